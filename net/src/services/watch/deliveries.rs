@@ -1,11 +1,11 @@
 //! Events on their way to watchers.
 
 use super::index::WatcherNumber;
+use super::numbered::Numbered;
 use super::response::Batch;
 use reeve_engine::btree::ReadView;
 use reeve_engine::mvcc::{Event, State, append_previous, previous_pair};
 use reeve_engine::pages::Stop;
-use std::collections::HashMap;
 
 /// The pair before an event, read at most once for all its watchers.
 pub(super) enum Previous {
@@ -17,10 +17,23 @@ pub(super) enum Previous {
     Missing,
 }
 
+impl Previous {
+    /// As an encoded field of `event`; `None` if pages are missing.
+    pub(super) fn read(&mut self, view: &ReadView<'_>, event: &Event<'_>) -> Option<&[u8]> {
+        if let Previous::Unread = self {
+            *self = read_previous(view, event);
+        }
+        match self {
+            Previous::Read(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+}
+
 /// Events on their way to watchers. `None`: something is missing, the watcher has to read from the store.
 #[derive(Default)]
 pub(super) struct Deliveries {
-    pub(super) by_watcher: HashMap<WatcherNumber, Option<Batch>>,
+    pub(super) by_watcher: Numbered<WatcherNumber, Option<Batch>>,
     /// Of all events.
     bytes: usize,
 }
@@ -43,12 +56,9 @@ impl Deliveries {
         if !prev_kv {
             return self.push(number, event, &[]);
         }
-        if let Previous::Unread = previous {
-            *previous = read_previous(view, event);
-        }
-        match previous {
-            Previous::Read(bytes) => self.push(number, event, bytes),
-            _ => {
+        match previous.read(view, event) {
+            Some(bytes) => self.push(number, event, bytes),
+            None => {
                 self.by_watcher.insert(number, None);
             }
         }

@@ -5,11 +5,14 @@
 //! continue from, not a queue. Lagging watchers whose clients take more share one scan of the store, until they have
 //! reached the hub's revision.
 
-use super::deliveries::{Deliveries, Previous};
+mod live;
+
+use super::deliveries::Deliveries;
 use super::following::Sink;
 use super::hand_over::HandOver;
 use super::index::{WatcherIndex, WatcherNumber};
 use super::lagging::Lagging;
+use super::numbered::Numbered;
 use super::response::Batch;
 use super::watcher::{WatchOptions, Watcher};
 use crate::metrics::{Level, Time, observe, shift};
@@ -17,10 +20,10 @@ use crate::reactor::Signal;
 use crate::sequencer::Gate;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
-use reeve_engine::mvcc::{Event, Events, State};
+use reeve_engine::mvcc::{Event, State};
 use reeve_engine::pages::Stop;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -29,9 +32,6 @@ const UNSENT_LIMIT: usize = 1 << 20;
 
 /// A message with events of several revisions is not larger than this, in bytes: many clients take 4 MiB at most.
 const MESSAGE_BYTES: usize = 1 << 20;
-
-/// Batches that are taken from the ring at a time.
-const BATCHES_AT_ONCE: usize = 256;
 
 /// One Watch call.
 struct Stream {
@@ -50,8 +50,10 @@ pub(super) enum Creation {
 
 #[derive(Default)]
 struct HubState {
-    streams: HashMap<u64, Stream>,
-    watchers: HashMap<WatcherNumber, Watcher>,
+    streams: Numbered<u64, Stream>,
+    watchers: Numbered<WatcherNumber, Watcher>,
+    /// How many of them want to be told how far they are.
+    notified: usize,
     index: WatcherIndex,
     lagging: Lagging,
     next_stream: u64,
@@ -145,6 +147,7 @@ impl Hub {
         state.next_watcher += 1;
         open.watchers.insert(id, number);
         state.index.add(&options.watched, number);
+        state.notified += usize::from(options.progress_notify);
         if !live {
             state.lagging.insert(number);
         }
@@ -246,6 +249,7 @@ impl Hub {
         if let Some(watcher) = state.watchers.remove(&number) {
             shift(Level::Watchers, -1);
             state.index.remove(&watcher.options.watched, number);
+            state.notified -= usize::from(watcher.options.progress_notify);
             state.lagging.remove(number);
             self.gate.events.remove_watcher();
         }
@@ -255,75 +259,6 @@ impl Hub {
         let store = self.gate.store();
         let view = store.view();
         State::load(&view).map(|state| state.revision)
-    }
-
-    /// Hands what is new in the ring to the live watchers. True if there may be more.
-    pub(crate) fn deliver_live(&self) -> bool {
-        let mut state = self.state.borrow_mut();
-        let state = &mut *state;
-        if state.watchers.is_empty() {
-            return false;
-        }
-        let (first, batches) = self.gate.events.read(state.cursor, BATCHES_AT_ONCE);
-        let lost = first > state.cursor;
-        state.cursor = first + batches.len() as u64;
-        for (place, batch) in batches.iter().enumerate() {
-            if batch.revision <= state.revision {
-                continue;
-            }
-            let gap = batch.after_revision > state.revision || (lost && place == 0);
-            match &batch.events {
-                Some(events) if !gap && events.oversized().is_empty() => {
-                    self.deliver(state, events);
-                }
-                _ => state.all_lag(state.revision + 1),
-            }
-            state.revision = batch.revision;
-        }
-        batches.len() == BATCHES_AT_ONCE
-    }
-
-    /// Hands events to the live watchers, each transaction in a message of its own, as etcd does.
-    fn deliver(&self, state: &mut HubState, events: &Events) {
-        let mut deliveries = Deliveries::default();
-        let store = self.gate.store();
-        let view = store.view();
-        let mut revision = 0;
-        for event in events.iter() {
-            if event.revision.main != revision {
-                self.hand_over_live(state, &mut deliveries, revision);
-                revision = event.revision.main;
-            }
-            let watchers = &state.watchers;
-            let mut previous = Previous::Unread;
-            state.index.find(event.key, |number| {
-                let Some(watcher) = watchers.get(&number) else {
-                    return;
-                };
-                if watcher.live && watcher.wants(&event) {
-                    deliveries.add(
-                        number,
-                        &event,
-                        watcher.options.prev_kv,
-                        &mut previous,
-                        &view,
-                    );
-                }
-            });
-        }
-        self.hand_over_live(state, &mut deliveries, revision);
-    }
-
-    /// Gives the live watchers what one transaction is to them.
-    fn hand_over_live(&self, state: &mut HubState, deliveries: &mut Deliveries, revision: i64) {
-        if deliveries.by_watcher.is_empty() {
-            return;
-        }
-        let mut hand_over = HandOver::begin();
-        for (number, delivery) in deliveries.by_watcher.drain() {
-            self.hand_over(state, number, delivery, revision, None, &mut hand_over);
-        }
-        hand_over.end();
     }
 
     /// Gives a watcher its events, or lets it lag from `first_revision` on.
@@ -344,8 +279,7 @@ impl Hub {
         };
         let crowded = header_revision.is_none() && stream.sink.unsent() > UNSENT_LIMIT;
         let Some(mut events) = delivery.filter(|_| !crowded) else {
-            watcher.live = false;
-            watcher.next_revision = watcher.next_revision.max(first_revision);
+            watcher.lag_from(first_revision);
             state.lagging.insert(number);
             return;
         };
@@ -373,6 +307,9 @@ impl Hub {
     /// Tells watchers that asked for it, and were told nothing for long, how far they are.
     pub(crate) fn notify_progress(&self, now: Instant) {
         let mut state = self.state.borrow_mut();
+        if state.notified == 0 {
+            return;
+        }
         let HubState {
             watchers,
             streams,
@@ -428,8 +365,7 @@ impl Hub {
     /// Whether time alone may give the hub something to do.
     pub(super) fn needs_ticks(&self) -> bool {
         let state = self.state.borrow();
-        let by_time = |watcher: &Watcher| watcher.options.progress_notify;
-        !state.lagging.is_empty() || state.watchers.values().any(by_time)
+        !state.lagging.is_empty() || state.notified > 0
     }
 
     /// Whether any watcher lags.
@@ -571,8 +507,7 @@ impl HubState {
     fn all_lag(&mut self, revision: i64) {
         for (number, watcher) in &mut self.watchers {
             if watcher.live {
-                watcher.live = false;
-                watcher.next_revision = watcher.next_revision.max(revision);
+                watcher.lag_from(revision);
                 self.lagging.insert(*number);
             }
         }

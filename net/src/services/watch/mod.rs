@@ -7,6 +7,7 @@ mod hand_over;
 mod hub;
 mod index;
 mod lagging;
+mod numbered;
 mod response;
 mod watcher;
 
@@ -49,12 +50,17 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
 
 /// Delivers events for ever.
 pub(crate) async fn run(hub: Rc<Hub>) {
+    let mut notified = Instant::now();
     loop {
         while hub.deliver_live() {
             reactor::yield_if_needed().await;
         }
         let busy = hub.has_lagging() && catch_up::catch_up(&hub).await;
-        hub.notify_progress(Instant::now());
+        // It looks at every watcher, so not for each event.
+        if notified.elapsed() >= TICK / 2 {
+            notified = Instant::now();
+            hub.notify_progress(notified);
+        }
         if busy {
             reactor::yield_if_needed().await;
         } else if hub.needs_ticks() {

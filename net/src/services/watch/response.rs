@@ -8,6 +8,47 @@ use reeve_api::etcdserverpb as pb;
 /// Tag of `WatchResponse.events`, a length-delimited field with number 11.
 const EVENTS_TAG: u8 = 11 << 3 | 2;
 
+/// Tag of `WatchResponse.watch_id`, a varint with number 2.
+const WATCH_ID_TAG: u8 = 2 << 3;
+
+/// Responses with one and the same event, to any number of watchers.
+#[derive(Debug)]
+pub(crate) struct SingleEvent<'e> {
+    event: &'e [u8],
+    /// The last response. All begin with the same header.
+    bytes: Vec<u8>,
+    header_bytes: usize,
+}
+
+impl<'e> SingleEvent<'e> {
+    /// For an encoded event.
+    pub(crate) fn new(header: pb::ResponseHeader, event: &'e [u8]) -> Self {
+        let head = pb::WatchResponse {
+            header: Some(header),
+            ..pb::WatchResponse::default()
+        };
+        let bytes = head.encode_to_vec();
+        SingleEvent {
+            event,
+            header_bytes: bytes.len(),
+            bytes,
+        }
+    }
+
+    /// The message to one watcher, with the encoded `prev_kv` field or nothing.
+    pub(crate) fn message(&mut self, watch_id: i64, previous: &[u8]) -> Bytes {
+        let bytes = &mut self.bytes;
+        bytes.truncate(self.header_bytes);
+        if watch_id != 0 {
+            bytes.push(WATCH_ID_TAG);
+            encode_varint(watch_id.cast_unsigned(), bytes);
+        }
+        bytes.push(EVENTS_TAG);
+        encode_varint((self.event.len() + previous.len()) as u64, bytes);
+        [&bytes[..], self.event, previous].concat().into()
+    }
+}
+
 /// The events of one response to one watcher.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
@@ -167,6 +208,35 @@ mod tests {
             ..head()
         };
         assert_eq!(batch(&["a", "b"]).whole(&head()), expected.encode_to_vec());
+    }
+
+    #[test]
+    fn a_single_event_is_what_prost_would_encode() {
+        let header = pb::ResponseHeader {
+            revision: 7,
+            ..Default::default()
+        };
+        let encoded = event("a").encode_to_vec();
+        let mut single = SingleEvent::new(header, &encoded);
+        for (watch_id, prev_kv) in [(300, None), (0, event("p").kv), (-5, None), (1, None)] {
+            let only = mvccpb::Event {
+                prev_kv: prev_kv.clone(),
+                ..Default::default()
+            };
+            let expected = pb::WatchResponse {
+                header: Some(header),
+                watch_id,
+                events: vec![mvccpb::Event {
+                    prev_kv,
+                    ..event("a")
+                }],
+                ..Default::default()
+            };
+            assert_eq!(
+                single.message(watch_id, &only.encode_to_vec()),
+                expected.encode_to_vec()
+            );
+        }
     }
 
     #[test]

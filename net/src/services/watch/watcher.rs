@@ -39,6 +39,12 @@ impl Watcher {
         self.live && self.start <= revision
     }
 
+    /// It is to read from the store, from this revision on at the earliest.
+    pub(super) fn lag_from(&mut self, revision: i64) {
+        self.live = false;
+        self.next_revision = self.next_revision.max(revision);
+    }
+
     /// Whether it is to have this event, and has not had it.
     pub(super) fn wants(&self, event: &Event<'_>) -> bool {
         let filtered = match event.kind {
