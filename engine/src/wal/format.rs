@@ -310,9 +310,35 @@ pub(super) const fn segment_payload_bytes(segment_bytes: u64) -> usize {
     ((segment_bytes as usize / BLOCK_BYTES).saturating_sub(1)) * BLOCK_PAYLOAD_BYTES
 }
 
-/// Bytes of data that an entry may have at most in a log whose segments have this length: half of what a segment holds.
-/// [`Wal::append`](super::Wal::append) refuses more.
+/// Bytes of data that no entry exceeds: what early releases take, whose segments had 64 MiB and held two such entries.
+const ENTRY_LIMIT: usize = segment_payload_bytes(64 << 20) / 2;
+
+/// The same for a configuration or a snapshot point. Real ones have some hundred bytes.
+const STATE_LIMIT: usize = 128 << 10;
+
+/// Bytes of data that a configuration or a snapshot point may have at most in a log whose segments have this length.
+pub(super) const fn largest_state(segment_bytes: u64) -> usize {
+    let eighth = segment_payload_bytes(segment_bytes) / 8;
+    if eighth < STATE_LIMIT {
+        eighth
+    } else {
+        STATE_LIMIT
+    }
+}
+
+/// Bytes of data that an entry may have at most in a log whose segments have this length: it has to fit into one, behind a head
+/// with a configuration and a snapshot point. [`Wal::append`](super::Wal::append) refuses more.
 #[must_use]
 pub const fn largest_entry(segment_bytes: u64) -> usize {
-    segment_payload_bytes(segment_bytes) / 2
+    let payload = segment_payload_bytes(segment_bytes);
+    let fitting = if payload / 8 < STATE_LIMIT {
+        payload / 2
+    } else {
+        payload - 4 * STATE_LIMIT
+    };
+    if fitting < ENTRY_LIMIT {
+        fitting
+    } else {
+        ENTRY_LIMIT
+    }
 }

@@ -88,8 +88,12 @@ pub use record::{Entry, HardState, Record, SnapshotPoint};
 pub use recovery::Recovered;
 pub use replay::Replay;
 
-/// The default length of a segment.
-pub const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
+/// The default length of a segment: the shortest that holds the largest entry which any release sends. A log always takes some
+/// segments more than it holds, which is much beside a small store.
+pub const DEFAULT_SEGMENT_BYTES: u64 = 33 << 20;
+
+const _: () = assert!(largest_entry(DEFAULT_SEGMENT_BYTES) == largest_entry(MAXIMUM_SEGMENT_BYTES));
+
 /// The shortest segment: its identity and three blocks.
 pub const MINIMUM_SEGMENT_BYTES: u64 = 4 * crate::disk::BLOCK_BYTES as u64;
 /// The longest segment.
@@ -123,7 +127,7 @@ pub struct WalOptions {
     /// Whose log it is.
     pub identity: Identity,
     /// Length of the segments to be made: a multiple of 4096 from [`MINIMUM_SEGMENT_BYTES`] to
-    /// [`MAXIMUM_SEGMENT_BYTES`]. Existing segments keep theirs. A record may be half as long.
+    /// [`MAXIMUM_SEGMENT_BYTES`]. Existing segments keep theirs. It bounds entries: [`largest_entry`].
     pub segment_bytes: u64,
     /// Entries kept in memory, in bytes. Entries that are not durable yet are kept beyond it.
     pub cache_bytes: usize,
@@ -137,7 +141,7 @@ pub struct WalOptions {
 }
 
 impl WalOptions {
-    /// Defaults: segments of 64 MiB, 64 MiB of entries in memory, owner 1.
+    /// Defaults: segments of 33 MiB, 64 MiB of entries in memory, owner 1.
     #[must_use]
     pub const fn new(identity: Identity) -> Self {
         Self {
@@ -567,6 +571,12 @@ impl Wal {
         }
     }
 
+    /// Bytes gathered whose flush has not begun.
+    #[must_use]
+    pub fn waiting_bytes(&self) -> u64 {
+        self.gathering.bytes() as u64
+    }
+
     /// Lets the log try again what the disk had no room for, after space was freed; [`Wal::pump`] begins.
     pub fn retry_space(&mut self) {
         self.preparation.retry();
@@ -595,7 +605,7 @@ impl Wal {
             removed: self.preparation.removed,
             segments: self.segments.len() as u64,
             cached_bytes: self.log.cached_bytes() as u64,
-            waiting_bytes: self.gathering.bytes() as u64,
+            waiting_bytes: self.waiting_bytes(),
             ..self.statistics
         }
     }

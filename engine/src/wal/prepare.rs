@@ -34,7 +34,7 @@ const ZERO_BYTES: usize = 1 << 20;
 const _: () = assert!(ZERO_BYTES >= 200 * BLOCK_BYTES);
 
 /// Spare files kept to be recycled. A checkpoint lets go of several segments at once.
-const KEPT_SPARES: usize = 4;
+const KEPT_SPARES: usize = 6;
 
 /// A segment ready to be written to.
 #[derive(Debug)]

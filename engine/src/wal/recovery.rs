@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::blocking::Blocking;
-use super::format::{largest_entry, seed_of, segment_payload_bytes};
+use super::format::{largest_entry, largest_state, seed_of, segment_payload_bytes};
 use super::gather::{Gathering, Mark};
 use super::log::Log;
 use super::prepare::{Pace, Preparation, Prepared, Spare};
@@ -251,7 +251,7 @@ fn recover(
     found: &mut Vec<Found>,
 ) -> Result<Recovered, WalError> {
     let (mut scan, dirt) = scan_all(blocking, options, found)?;
-    let state_limit = segment_payload_bytes(options.segment_bytes) / 8;
+    let state_limit = largest_state(options.segment_bytes);
     let (expected, sealed, last_index) = (scan.expected, scan.sealed, scan.last_index());
     let last_group = scan.last_group.take();
     let (log, segments, previous) = scan.into_log();
@@ -493,7 +493,7 @@ impl Wal {
             owner: options.owner,
             cache_bytes: options.cache_bytes,
             entry_limit: largest_entry(options.segment_bytes),
-            state_limit: payload / 8,
+            state_limit: largest_state(options.segment_bytes),
             written: log.head(),
             log,
             gathering: Gathering::new(expected, GROUP_BYTES.min(payload / 4)),

@@ -154,6 +154,26 @@ fn large_records_take_groups_of_their_own() {
     reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
 }
 
+/// Members of earlier releases send entries of half of their longer segments.
+#[test]
+fn the_largest_entry_of_any_release_fits_behind_the_largest_head() {
+    let bytes = reeve_engine::wal::DEFAULT_SEGMENT_BYTES;
+    let mut rig = Rig::new(bytes);
+    assert_eq!(rig.wal.largest_entry(), (16_384 - 1) * 4056 / 2);
+    let state = Bytes::from(vec![3; 128 << 10]);
+    rig.append(entry(1, 1, &[1; 2 << 20]));
+    rig.append(Record::Configuration(state.clone()));
+    rig.append(Record::SnapshotPoint(reeve_engine::wal::SnapshotPoint {
+        index: 1,
+        term: 1,
+        data: state,
+    }));
+    rig.append(entry(2, 1, &vec![2; rig.wal.largest_entry()]));
+    rig.settle().unwrap();
+    assert_eq!(rig.wal.statistics().segments, 2);
+    reopen(&rig.medium, bytes, &rig.state);
+}
+
 #[test]
 fn entries_are_superseded_also_across_segments() {
     let mut rig = Rig::new(SMALL_SEGMENT);

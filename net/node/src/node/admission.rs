@@ -151,6 +151,13 @@ impl Admission {
 impl<D: Disk> Node<D> {
     /// Finds room for commands that are to be proposed: for all of them, or for none. Answers what they may take.
     pub(super) fn find_room(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
+        self.check_log_room(commands)?;
+        let demand = self.find_pages(commands)?;
+        self.log_room.take(commands);
+        Ok(demand)
+    }
+
+    fn find_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
         self.await_inherited();
         if self.admission.awaits_others {
             // What lacks room itself may wait for long: then another member should hear of it, and lead.

@@ -84,6 +84,9 @@ pub(crate) struct Checkpoints {
     is_repeated: bool,
     /// Blocks that the log had written when the last checkpoint began.
     blocks_at_last: u64,
+    /// Bytes that the log had more than the page file at the start, until a checkpoint with all of them begins. Otherwise a member
+    /// that is killed again and again would have ever more to apply.
+    inherited_bytes: u64,
     /// The last entry of the log, and since when it is the last.
     quiet_since: (u64, u64),
     /// Whether that was long ago when it was last looked at.
@@ -91,7 +94,7 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(file: FileHandle) -> Self {
+    pub(crate) fn new(file: FileHandle, inherited_bytes: u64) -> Self {
         Checkpoints {
             file,
             job: None,
@@ -103,6 +106,7 @@ impl Checkpoints {
             log_retry_ms: 0,
             is_repeated: false,
             blocks_at_last: 0,
+            inherited_bytes,
             quiet_since: (0, 0),
             was_quiet: false,
         }
@@ -401,7 +405,7 @@ impl<D: Disk> Node<D> {
         }
         let log_bytes = self.checkpoints.log_bytes(&self.wal);
         self.store.dirty_bytes() >= options.dirty_bytes
-            || log_bytes >= self.log_between_checkpoints()
+            || log_bytes + self.inherited_bytes() >= self.log_between_checkpoints()
             || (self.wal.space() == Space::Full
                 && log_bytes >= options.log_bytes / LOG_PARTS_WHEN_FULL)
             || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
@@ -411,6 +415,16 @@ impl<D: Disk> Node<D> {
                 && self.would_checkpoint_help())
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
+    }
+
+    /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
+    fn inherited_bytes(&self) -> u64 {
+        let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
+        if is_applied {
+            self.checkpoints.inherited_bytes
+        } else {
+            0
+        }
     }
 
     /// Bytes of the log after which a checkpoint begins.
@@ -482,6 +496,7 @@ impl<D: Disk> Node<D> {
         };
         if is_whole && job.is_some() {
             self.checkpoints.blocks_at_last = self.wal.statistics().blocks;
+            self.checkpoints.inherited_bytes -= self.inherited_bytes();
             self.checkpoints.is_repeated = is_repeated;
             self.defragmentation.checkpoint_begun();
         }

@@ -1,6 +1,6 @@
 //! Entries that the log takes: nothing larger is proposed, and nothing larger is taken from others.
 //!
-//! The log takes no entry of more than half a segment. One that came so far would stop this member, and whoever led after it
+//! The log takes no entry that does not fit into a segment. One that came so far would stop this member, and whoever led after it
 //! when the same was asked again.
 
 use crate::node::Node;
@@ -18,8 +18,9 @@ pub enum ProposalRefusal {
         /// The largest size.
         limit: usize,
     },
-    /// It may be taken shortly: the page file is being given more room, or it is being looked up how much the command takes.
-    #[error("it waits for room in the page file: propose it again")]
+    /// It may be taken shortly: the log is behind, the page file is being given more room, or it is being looked up how much the
+    /// command takes.
+    #[error("it waits for room in the log or the page file: propose it again")]
     AwaitsRoom,
     /// The disk is full, and the page file has no room for what the command takes.
     #[error("the disk has no room for it")]

@@ -19,7 +19,12 @@ const RESERVED_PART: u64 = 8;
 /// what frees space.
 const SMALL_PART: u64 = 4;
 /// Bytes that an entry takes in the log beside its data, at most.
-const ENTRY_OVERHEAD: u64 = 64;
+pub(super) const ENTRY_OVERHEAD: u64 = 64;
+
+/// Bytes of a segment of this size that are kept.
+pub(super) fn reserved_log_bytes(segment: u64) -> u64 {
+    RESERVED_LOG_BYTES.min(segment / RESERVED_PART)
+}
 
 /// Bytes that have to be left of a segment of this size before these entries are taken.
 fn room_wanted(entries: &[Entry], segment: u64) -> u64 {
@@ -27,7 +32,7 @@ fn room_wanted(entries: &[Entry], segment: u64) -> u64 {
         .iter()
         .map(|entry| entry.data.len() as u64 + ENTRY_OVERHEAD)
         .sum();
-    let reserved = RESERVED_LOG_BYTES.min(segment / RESERVED_PART);
+    let reserved = reserved_log_bytes(segment);
     let has_commands = entries.iter().any(|it| it.kind == EntryKind::Command);
     let kept = match has_commands {
         // A leader that begins, and changes of the members: rare, small, and without them nothing goes on.

@@ -12,6 +12,7 @@ mod full_disk;
 mod housekeeping;
 mod large_store;
 mod leases;
+mod log_room;
 mod members;
 mod pace;
 mod recovery;
@@ -45,6 +46,7 @@ use comparison::Comparisons;
 use defragmentation::Defragmentation;
 use housekeeping::Housekeeping;
 use leases::{LeaseQuestions, note_lease};
+use log_room::LogRoom;
 use pace::WritePace;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthState;
@@ -86,6 +88,7 @@ pub struct Node<D> {
     checkpoints: Checkpoints,
     pace: WritePace,
     admission: Admission,
+    log_room: LogRoom,
     defragmentation: Defragmentation,
     writes: Writes,
     output: Output,
@@ -155,6 +158,7 @@ impl<D: Disk> Node<D> {
             checkpoints,
             pace: WritePace::default(),
             admission: Admission::default(),
+            log_room: LogRoom::default(),
             defragmentation: Defragmentation::default(),
             writes: Writes::default(),
             output: Output::default(),
@@ -275,6 +279,7 @@ impl<D: Disk> Node<D> {
         self.write_out(now_ms, turn)?;
         self.give_way(now_ms, turn)?;
         self.wal.pump(&mut self.disk)?;
+        turn.room_settled |= self.log_room.take_news();
         turn.early_faults = self.foresight.take();
         turn.work_left |= self.store.collect();
         // Whatever comes next may take long: what readers have left behind must not wait for it.
@@ -289,8 +294,10 @@ impl<D: Disk> Node<D> {
         for completion in completions.drain(..) {
             if self.wal.owns(completion.token) {
                 let event = self.wal.on_completion(&mut self.disk, completion)?;
-                if let Some(LogEvent::Read { ticket, entries }) = event {
-                    self.read_back(ticket, entries)?;
+                match event {
+                    Some(LogEvent::Read { ticket, entries }) => self.read_back(ticket, entries)?,
+                    Some(_) => self.log_room.note_progress(),
+                    None => {}
                 }
             } else if Checkpoints::owns(completion.token) {
                 let (store, disk) = (&mut self.store, &mut self.disk);

@@ -74,10 +74,11 @@ impl<D: Disk> Node<D> {
         }
         let entries_to_apply = wal.last_index() - state.applied_index;
         let entries = recovered.entries.iter();
-        let commands_to_apply = entries
+        let commands_to_apply: Vec<Bytes> = entries
             .filter(|it| it.index > state.applied_index && it.kind == EntryKind::Command)
             .map(|it| it.data.clone())
             .collect();
+        let inherited_bytes = commands_to_apply.iter().map(|it| it.len() as u64).sum();
         let raft = Raft::new(consensus_config(&options), recovered)?;
         let pipeline = Pipeline::new(applier, members, &options)?;
         let housekeeping = Housekeeping::new(&store)?;
@@ -93,7 +94,7 @@ impl<D: Disk> Node<D> {
             pipeline,
             lessor,
             housekeeping,
-            Checkpoints::new(file),
+            Checkpoints::new(file, inherited_bytes),
             page_files,
         );
         Ok(Started {

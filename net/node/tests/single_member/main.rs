@@ -10,6 +10,7 @@ mod defragmentation;
 mod full_disk;
 mod large_checkpoint;
 mod large_store;
+mod log_room;
 mod page_file;
 mod room;
 

@@ -1,0 +1,63 @@
+//! How much the log is given at once, and how much of it a start has to apply.
+
+use super::{Member, fresh, options};
+use reeve_engine::command::{Body, Put};
+use reeve_node::{NodeOptions, ProposalRefusal};
+
+fn put(value: &[u8]) -> Body<'_> {
+    Body::Put(Put {
+        key: b"key",
+        value,
+        ..Put::default()
+    })
+}
+
+/// A member whose page file has room for much, and that makes no checkpoint by itself.
+fn roomy() -> NodeOptions {
+    let mut roomy = options();
+    roomy.checkpoints.dirty_bytes = 64 << 20;
+    roomy.checkpoints.dirty_limit = 128 << 20;
+    roomy.checkpoints.entries = u64::MAX;
+    roomy
+}
+
+#[test]
+fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
+    let mut member = Member::start_with(&fresh(), roomy());
+    member.settle();
+    let value = vec![7; 400 << 10];
+    // The page file is to have room for all of it.
+    for _ in 0..100 {
+        member.put(b"room", &value);
+    }
+    member.delete_for_good(b"room", b"");
+    for _ in 0..10 {
+        member.put(b"checkpoints", &value);
+    }
+    let mut taken = 0;
+    let refusal = loop {
+        match member.propose_once(&put(&value)) {
+            Ok(_) => taken += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!((taken, refusal), (21, ProposalRefusal::AwaitsRoom));
+    member.turn.room_settled = false;
+    member.settle();
+    assert!(member.turn.room_settled);
+    member.propose_once(&put(&value)).unwrap();
+}
+
+#[test]
+fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
+    let medium = fresh();
+    for _ in 0..8 {
+        let mut member = Member::start_with(&medium, roomy());
+        // A checkpoint is due after ten of them.
+        assert!(member.replayed < 25, "{}", member.replayed);
+        member.settle();
+        for _ in 0..6 {
+            member.put(b"key", &[7; 100 << 10]);
+        }
+    }
+}
