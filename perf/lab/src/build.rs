@@ -44,8 +44,8 @@ fn target_folder() -> PathBuf {
 }
 
 /// A binary of this workspace, built with optimisation.
-pub(crate) fn workspace_binary(package: &str, name: &str) -> LabResult<PathBuf> {
-    run(Command::new("cargo").args(["build", "--release", "-p", package, "--bin", name]))?;
+pub(crate) fn workspace_binary(name: &str) -> LabResult<PathBuf> {
+    run(Command::new("cargo").args(["build", "--release", "--workspace", "--bin", name]))?;
     let binary = target_folder().join("release").join(name);
     if binary.exists() {
         return Ok(binary);

@@ -166,16 +166,14 @@ impl Lab {
             _ if !wanted(kind) => Err(format!("{} was left out", kind.name())),
             Some(path) => Ok(path.clone()),
             None if kind == Kind::Etcd => build::etcd().map_err(|error| error.to_string()),
-            None => {
-                build::workspace_binary("reeve-net", "reeve").map_err(|error| error.to_string())
-            }
+            None => build::workspace_binary("reeve").map_err(|error| error.to_string()),
         };
         Ok(Self {
             scale,
             generator: Generator {
                 binary: match &run.bench {
                     Some(path) => path.clone(),
-                    None => build::workspace_binary("reeve-bench", "reeve-bench")?,
+                    None => build::workspace_binary("reeve-bench")?,
                 },
                 output: run.data.clone(),
             },

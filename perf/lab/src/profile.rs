@@ -57,12 +57,12 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
     let binary = match (kind, given) {
         (_, Some(path)) => PathBuf::from(path),
         (Kind::Etcd, None) => etcd()?,
-        (Kind::Reeve, None) => workspace_binary("reeve-net", "reeve")?,
+        (Kind::Reeve, None) => workspace_binary("reeve")?,
     };
     let generator = Generator {
         binary: match std::env::var_os("REEVE_LAB_BENCH") {
             Some(path) => PathBuf::from(path),
-            None => workspace_binary("reeve-bench", "reeve-bench")?,
+            None => workspace_binary("reeve-bench")?,
         },
         output: output.clone(),
     };

@@ -323,6 +323,12 @@ impl Server {
         allocated(&self.directory)
     }
 
+    /// Has the kernel hold all of its data. Some hosts take from their page cache what nobody has used for some seconds, however
+    /// much memory is free; then a store that fits into memory would be measured as one that does not.
+    pub(crate) fn read_files(&self) {
+        read_through(&self.directory);
+    }
+
     /// Where its data is.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
@@ -336,6 +342,19 @@ impl Drop for Server {
             let _ = member.child.wait();
         }
         let _ = fs::remove_dir_all(&self.directory);
+    }
+}
+
+/// Reads all files at or below `path` but those of a log, as far as they are still there.
+fn read_through(path: &Path) {
+    if let Ok(entries) = fs::read_dir(path) {
+        let others = entries
+            .flatten()
+            .filter(|it| !it.file_name().to_string_lossy().ends_with("wal"));
+        others.for_each(|entry| read_through(&entry.path()));
+    } else if let Ok(file) = fs::File::open(path) {
+        let mut file = std::io::BufReader::with_capacity(1 << 20, file);
+        let _ = std::io::copy(&mut file, &mut std::io::sink());
     }
 }
 
