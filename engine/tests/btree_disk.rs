@@ -37,8 +37,12 @@ const CACHE_BYTES: u64 = 512 << 10;
 
 impl Run {
     fn new(seed: u64, shape: Shape) -> Run {
+        let mut rig = Rig::new(CACHE_BYTES);
+        if seed % 2 == 1 {
+            rig.write(begin_stems).unwrap();
+        }
         Run {
-            rig: Rig::new(CACHE_BYTES),
+            rig,
             random: Random(seed | 1),
             shape,
             model: Model::new(),
@@ -52,6 +56,11 @@ impl Run {
 
     fn change(&mut self, removes: u64) {
         let key = key(&mut self.random, self.shape);
+        // Some copies are taken at once, others much later or never.
+        let ahead = [&key[..], &key[..key.len() / 2]][key.len() % 2];
+        self.rig
+            .look(|reader| reader.view().copy_ahead(TreeId::Keys, ahead))
+            .unwrap();
         if self.random.below(10) < removes {
             let removed = self.rig.remove(&key).unwrap();
             assert_eq!(removed, self.model.remove(&key[..]).is_some());

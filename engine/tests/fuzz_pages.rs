@@ -122,7 +122,7 @@ fn walk(reader: &Reader, tree: TreeId) -> u64 {
         let (key_code, key) = look(space, || here.key());
         let (blob_code, _) = look(space, || here.record().blob());
         code |= key_code | blob_code;
-        if let Some(key) = key.filter(|_| step % 16 == 0) {
+        if let Some(key) = key.as_deref().filter(|_| step % 16 == 0) {
             code |= look(space, || view.get(tree, key).map(|_| ())).0;
             code |= look(space, || view.count_live(tree, b"", Some(key))).0;
             let mut other = view.cursor(tree);

@@ -79,7 +79,7 @@ impl AlarmTable {
         let mut cursor = view.cursor(TreeId::Meta);
         let mut entry = cursor.seek(ALARM)?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             let Some(alarm) = alarm_of(key) else {
                 break;
             };

@@ -12,6 +12,7 @@ use crate::lease;
 use crate::mvcc::KeyValues;
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
+use std::borrow::Cow;
 
 /// Keys gathered at once.
 const BATCH_KEYS: usize = 64;
@@ -109,7 +110,7 @@ impl Deletes {
                 false => cursor.seek_live(start)?,
             };
             while let Some(here) = live_key(entry, interval)? {
-                if !batch.push(here) {
+                if !batch.push(&here) {
                     return Ok(());
                 }
                 entry = cursor.next_live()?;
@@ -131,7 +132,8 @@ impl Deletes {
         let outcome = (|| {
             let mut entry = cursor.seek(&start)?;
             while let Some(here) = entry {
-                let Some(key) = here.key()?.strip_prefix(&prefix[..]) else {
+                let row = here.key()?;
+                let Some(key) = row.strip_prefix(&prefix[..]) else {
                     break;
                 };
                 if !batch.push(key) {
@@ -165,12 +167,15 @@ impl Deletes {
     }
 }
 
-fn live_key<'v>(entry: Option<Entry<'v>>, interval: &Interval<'_>) -> Outcome<Option<&'v [u8]>> {
+fn live_key<'v>(
+    entry: Option<Entry<'v>>,
+    interval: &Interval<'_>,
+) -> Outcome<Option<Cow<'v, [u8]>>> {
     let Some(entry) = entry else {
         return Ok(None);
     };
     let key = entry.key()?;
-    Ok((!interval.is_beyond(key)).then_some(key))
+    Ok((!interval.is_beyond(&key)).then_some(key))
 }
 
 #[derive(Debug, Default)]

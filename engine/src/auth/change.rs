@@ -311,7 +311,7 @@ impl<W: Writer> Changer<'_, W> {
         let Some(entry) = cursor.seek(from)? else {
             return Ok(None);
         };
-        let key = entry.key()?;
+        let key = &*entry.key()?;
         if !key.starts_with(USER) {
             return Ok(None);
         }

@@ -233,7 +233,8 @@ impl<V: View> Court<'_, V> {
         let Some(entry) = cursor.seek(resume)? else {
             return Ok(Ok(true));
         };
-        let Some(key) = entry.key()?.strip_prefix(&prefix[..]) else {
+        let row = entry.key()?;
+        let Some(key) = row.strip_prefix(&prefix[..]) else {
             return Ok(Ok(true));
         };
         if let Err(refusal) = self.check_credentials() {

@@ -153,7 +153,8 @@ fn names_behind(
     let mut cursor = view.cursor(TreeId::Auth);
     let mut entry = cursor.seek(&resume)?;
     while let Some(here) = entry {
-        let Some(name) = here.key()?.strip_prefix(prefix) else {
+        let key = here.key()?;
+        let Some(name) = key.strip_prefix(prefix) else {
             break;
         };
         if !budget.take() {

@@ -3,7 +3,7 @@
 mod live_backward;
 
 use super::descent::{DEPTH_LIMIT, child, open};
-use super::record::{Entry, Record};
+use super::record::Entry;
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
 use crate::pages::node::Node;
@@ -191,7 +191,7 @@ impl<'v> Cursor<'v> {
             return None;
         }
         let leaf = self.levels[0].as_ref()?;
-        Record::of(&self.pages, &leaf.node, leaf.index).map(Entry::new)
+        Entry::of(&self.pages, &leaf.node, leaf.index)
     }
 
     fn leaf(&self, levels: &Levels<'v>) -> Outcome<Level<'v>> {
@@ -203,11 +203,11 @@ impl<'v> Cursor<'v> {
 
     fn arrive(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         let leaf = self.leaf(&levels)?;
-        let record = Record::of(&self.pages, &leaf.node, leaf.index);
-        let record = record.ok_or_else(|| malformed(&leaf.node, "a cell contradicts itself"))?;
+        let entry = Entry::of(&self.pages, &leaf.node, leaf.index);
+        let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell contradicts itself"))?;
         self.levels = levels;
         (self.is_behind, self.is_before) = (false, false);
-        Ok(Some(Entry::new(record)))
+        Ok(Some(entry))
     }
 
     /// The way to where `key` is or would be, and whether it is there.

@@ -10,7 +10,7 @@
 use super::cursor::Cursor;
 use super::descent::{Way, leaf, open_staged, way};
 use super::editor::Editor;
-use super::record::Record;
+use super::record::Entry;
 use super::search::malformed;
 use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
@@ -136,12 +136,12 @@ impl Editor<'_> {
             return Ok(None);
         };
         let last = leaf.count().checked_sub(1);
-        let last = last.and_then(|last| Record::of(&pages, &leaf, last));
+        let last = last.and_then(|last| Entry::of(&pages, &leaf, last));
         let last = last.ok_or_else(|| malformed(&leaf, "a cell contradicts itself"))?;
         let mut cursor = Cursor::new(pages, *self.root, self.tree);
-        cursor.seek(super::record::Entry::new(last).key()?)?;
+        cursor.seek(&last.key()?)?;
         match cursor.next()? {
-            Some(entry) => Ok(Some(entry.key()?.to_vec())),
+            Some(entry) => Ok(Some(entry.key()?.into_owned())),
             None => Ok(None),
         }
     }

@@ -6,6 +6,7 @@ use super::run::{self, RunOwner};
 use crate::pages::cell::{CellKey, LONG_KEY_HERE, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
 use crate::pages::node_edit::NodeEdit;
+use crate::pages::stem::{MovedCell, Stem};
 use crate::pages::{Generation, PageNumber, Reference, Workspace};
 
 /// Memory that operations use again and again.
@@ -32,6 +33,8 @@ pub(crate) struct Editor<'a> {
     pub(crate) workspace: &'a mut Workspace,
     pub(crate) root: &'a mut TreeRoot,
     pub(crate) tree: u8,
+    /// Whether leaves that are built anew get a stem.
+    pub(crate) has_stems: bool,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) last_insert: &'a mut LastInsert,
     /// Whether an operation that grows the tree may use the reserve.
@@ -94,6 +97,29 @@ impl Editor<'_> {
     /// A page that may be changed in place.
     pub(crate) fn edit(&mut self, page: PageNumber) -> NodeEdit<'_> {
         NodeEdit::new(self.workspace.edit(page))
+    }
+
+    /// The stem of a leaf with the keys from the first of these to the second.
+    pub(crate) fn stem_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
+        match self.has_stems {
+            true => Stem::common(first, last),
+            false => Stem::NONE,
+        }
+    }
+
+    /// Builds a leaf anew, of the cells with these numbers.
+    pub(crate) fn rebuild_leaf<'c>(
+        &mut self,
+        page: PageNumber,
+        numbers: std::ops::Range<usize>,
+        cell: impl Fn(usize) -> MovedCell<'c>,
+    ) {
+        // A single key would share all of itself, and nothing with the next one.
+        let stem = match numbers.len() > 1 {
+            true => self.stem_for(cell(numbers.start).key(), cell(numbers.end - 1).key()),
+            false => Stem::NONE,
+        };
+        self.edit(page).rebuild(stem.bytes(), numbers.map(cell));
     }
 
     /// A new empty page of this tree.

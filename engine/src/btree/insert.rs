@@ -3,13 +3,14 @@
 use super::descent::{Step, Way, staged_leaf, way};
 use super::editor::{Editor, LastInsert};
 use super::search::{find, malformed};
-use super::split::{VirtualLeaf, choose_split, separator};
+use super::split::{VirtualLeaf, plan_split};
 use super::{KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
 use crate::pages::cell::{
     CAPACITY, CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LONG_KEY_HERE, LeafCell, REFERENCE_BYTES,
     SLOT_BYTES,
 };
 use crate::pages::node::Node;
+use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, Reference};
 
 /// A record to be inserted.
@@ -90,8 +91,9 @@ struct Plan {
     way: Way,
     index: usize,
     replaced: Option<Replaced>,
-    /// Cells that stay in the leaf if it must be split; the separator is in the scratch.
-    split: Option<usize>,
+    /// Cells that stay in the leaf if it must be built anew: all, if another stem is enough. Otherwise it is split, and the
+    /// separator is in the scratch.
+    left: Option<usize>,
 }
 
 impl Editor<'_> {
@@ -141,7 +143,7 @@ impl Editor<'_> {
                 way,
                 index: 0,
                 replaced: None,
-                split: None,
+                left: None,
             },
         );
         Ok(())
@@ -165,22 +167,24 @@ impl Editor<'_> {
             length: record.cell_bytes(),
             key: record.key,
         };
-        let mut split = None;
+        let mut left = None;
         let mut needed = way.top as u64 + 1;
         let mut separator_run = 0;
-        if cells.bytes() > CAPACITY {
+        if cells.keeps_stem() && cells.bytes() <= CAPACITY {
+            // It fits as it is.
+        } else if self.fits_with_other_stem(&cells) {
+            left = Some(cells.count());
+        } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
                 leaf: way.steps[0].page,
                 index: index.wrapping_sub(1),
             };
             let is_ascending = appends && (way.is_rightmost || last == *self.last_insert);
-            let left = choose_split(&cells, is_ascending);
-            let (low, high) = (cells.key(left - 1), cells.key(left));
-            separator(&pages, &low, &high, &mut self.scratch.separator)?;
+            let separator = &mut self.scratch.separator;
+            left = Some(plan_split(&pages, &cells, is_ascending, separator)?);
             needed += way.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
-            split = Some(left);
         }
         let runs = self.runs(record, found.is_err(), separator_run);
         self.workspace
@@ -189,8 +193,14 @@ impl Editor<'_> {
             way,
             index,
             replaced,
-            split,
+            left,
         })
+    }
+
+    fn fits_with_other_stem(&self, cells: &VirtualLeaf<'_>) -> bool {
+        let count = cells.count();
+        let stem = self.stem_for(cells.stem_and_key(0), cells.stem_and_key(count - 1));
+        stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
     fn apply(&mut self, record: &NewRecord<'_>, plan: Plan) {
@@ -198,27 +208,28 @@ impl Editor<'_> {
             mut way,
             index,
             replaced,
-            split,
+            left,
         } = plan;
         self.make_writable(&mut way);
         let mut cell = std::mem::take(&mut self.scratch.cell);
-        self.encode(
-            record,
-            replaced.and_then(|replaced| replaced.key_run),
-            &mut cell,
-        );
         let page = way.steps[0].page;
+        let stem = match left {
+            Some(_) => 0,
+            None => self.edit(page).node().stem().len(),
+        };
+        let key_run = replaced.and_then(|replaced| replaced.key_run);
+        self.encode(record, key_run, stem, &mut cell);
         *self.last_insert = LastInsert { leaf: page, index };
-        match split {
+        match left {
             Some(left) => {
                 let place = (index, replaced.is_some());
-                self.split_leaf(&way, place, (&cell, record.live), left);
+                self.redistribute(&way, place, MovedCell::whole(&cell, record.live), left);
             }
             None => {
-                let mut leaf = self.edit(page);
+                let (mut leaf, key) = (self.edit(page), &record.key_here()[stem..]);
                 match replaced {
-                    Some(_) => leaf.replace(index, record.key_here(), &cell, record.live),
-                    None => leaf.insert(index, record.key_here(), &cell, record.live),
+                    Some(_) => leaf.replace(index, key, &cell, record.live),
+                    None => leaf.insert(index, key, &cell, record.live),
                 }
                 let before = replaced.is_some_and(|replaced| replaced.live);
                 self.add_live(&way, 0, i64::from(record.live) - i64::from(before));
@@ -228,15 +239,22 @@ impl Editor<'_> {
         self.free_run(replaced.and_then(|replaced| replaced.blob_run));
     }
 
-    /// Makes the cell and its runs; a replaced record's key stays where it is.
-    fn encode(&mut self, record: &NewRecord<'_>, key_run: Option<Reference>, cell: &mut Vec<u8>) {
-        let key = match key_run {
+    /// Makes the cell, for a page whose stem has so many bytes, and its runs; a replaced record's key stays where it is.
+    fn encode(
+        &mut self,
+        record: &NewRecord<'_>,
+        key_run: Option<Reference>,
+        stem: usize,
+        cell: &mut Vec<u8>,
+    ) {
+        let mut key = match key_run {
             Some(run) => CellKey {
                 here: record.key_here(),
                 run: Some(run),
             },
             None => self.create_key(record.key),
         };
+        key.here = &key.here[stem..];
         let blob = match record.blob {
             Some(blob) if record.blob_in_run() => CellBlob::Run(self.create_blob(record.key, blob)),
             Some(blob) => CellBlob::Here(blob),
@@ -250,7 +268,7 @@ impl Editor<'_> {
         cell.clear();
         new.encode(cell);
         assert!(
-            cell.len() == record.cell_bytes(),
+            stem + cell.len() == record.cell_bytes(),
             "the cell is as long as was planned"
         );
     }

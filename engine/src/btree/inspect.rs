@@ -1,7 +1,7 @@
 //! A tree page by page, in the order of its keys, for people who look into a store: what is damaged is named and passed over.
 
 use super::descent::open;
-use super::record::{Entry, Record};
+use super::record::Entry;
 use super::search::malformed;
 use super::store::Store;
 use super::view::sealed::Rooted;
@@ -84,8 +84,8 @@ impl TreeInspector {
         let broken = || malformed(&node, "a broken cell");
         if seen.level == 0 {
             for index in 0..node.count() {
-                let found = Record::of(&pages, &node, index).ok_or_else(broken)?;
-                record(&Entry::new(found), space);
+                let found = Entry::of(&pages, &node, index).ok_or_else(broken)?;
+                record(&found, space);
             }
             return Ok(());
         }

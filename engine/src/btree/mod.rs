@@ -22,6 +22,8 @@ mod search;
 #[cfg(test)]
 mod search_test;
 mod split;
+#[cfg(test)]
+mod stem_test;
 mod store;
 mod store_upkeep;
 mod verify;
@@ -38,6 +40,7 @@ pub use store::{OpenedStore, Store, StoreOptions};
 pub use verify::Census;
 pub use view::View;
 
+pub(crate) use crate::pages::stem::STEM_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use crate::pages::cell::{CellBlob, LeafCell, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
 use crate::pages::node::Node;
 use crate::pages::{Outcome, Pages};
+use std::borrow::Cow;
 
 /// A record of a tree, borrowed from the view that found it.
 #[derive(Clone, Copy, Debug)]
@@ -63,23 +64,31 @@ impl<'a> Record<'a> {
 /// A record with its key, where a cursor stands.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
+    /// What the cell leaves out of the key.
+    stem: &'a [u8],
     record: Record<'a>,
 }
 
 impl<'a> Entry<'a> {
-    pub(crate) fn new(record: Record<'a>) -> Entry<'a> {
-        Entry { record }
+    /// The entry of cell `index` of a leaf.
+    pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Entry<'a>> {
+        Some(Entry {
+            stem: leaf.stem(),
+            record: Record::of(pages, leaf, index)?,
+        })
     }
 
     /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may need pages.
     ///
     /// # Errors
     /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
-    pub fn key(&self) -> Outcome<&'a [u8]> {
-        match &self.record.cell.key.run {
-            None => Ok(self.record.cell.key.here),
-            Some(reference) => run::read(&self.record.pages, reference, KIND_KEY),
-        }
+    pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
+        let key = &self.record.cell.key;
+        Ok(match &key.run {
+            None if self.stem.is_empty() => key.here.into(),
+            None => [self.stem, key.here].concat().into(),
+            Some(reference) => run::read(&self.record.pages, reference, KIND_KEY)?.into(),
+        })
     }
 
     /// The record under that key.

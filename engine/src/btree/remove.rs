@@ -1,11 +1,12 @@
 //! Removing records, and pages that have become empty or small.
 
-use super::descent::{Way, open_staged, staged_leaf, way};
+use super::descent::{Way, leaf, open_staged, staged_leaf, way};
 use super::editor::Editor;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
 use crate::pages::cell::{CAPACITY, CellBlob, CellKey, InnerCell, SLOT_BYTES};
 use crate::pages::node::Node;
+use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, Reference, TreeId, header};
 
 /// When pages merge.
@@ -57,13 +58,33 @@ impl Editor<'_> {
         self.add_live(&way, 0, -i64::from(was_live));
         self.free_run(key_run);
         self.free_run(blob_run);
-        self.tidy(&way);
+        self.tidy(&way, 0);
         Ok(true)
     }
 
-    /// Removes empty pages and merges small ones, from the leaf of `way` upwards.
-    fn tidy(&mut self, way: &Way) {
-        for level in 0..=way.top {
+    /// See [`Store::pack`](super::Store::pack).
+    pub(crate) fn pack(&mut self, key: &[u8]) -> Outcome<()> {
+        let pages = self.workspace.pages();
+        let Some(leaf) = leaf(&pages, self.root, self.tree, key)? else {
+            return Ok(());
+        };
+        if self.root.level == 0 || find(&leaf, key, &pages)? != Ok(leaf.count() - 1) {
+            return Ok(());
+        }
+        let mut way = way(self.workspace, self.root, self.tree, key)?;
+        self.workspace
+            .check_room(2 * (way.top as u64 + 1), self.from_reserve)?;
+        self.make_writable(&mut way);
+        let index = way.steps[1].index;
+        if index > 0 && self.merge_pair(&way, 0, index) {
+            self.tidy(&way, 1);
+        }
+        Ok(())
+    }
+
+    /// Removes empty pages and merges small ones, from the page of `way` at level `from` upwards.
+    fn tidy(&mut self, way: &Way, from: usize) {
+        for level in from..=way.top {
             let page = way.steps[level].page;
             let node = self.edit(page);
             let (count, used) = (node.node().count(), node.node().used_bytes());
@@ -216,8 +237,13 @@ impl Editor<'_> {
         self.workspace.stage(right).ok()?;
         let left = open_staged(self.workspace, left, self.tree, level).ok()?;
         let right = open_staged(self.workspace, right, self.tree, level).ok()?;
-        let fits = left.used_bytes() + right.used_bytes() <= room;
-        fits.then(|| (*left.page(), *right.page()))
+        let mut bytes = left.whole_bytes() + right.whole_bytes();
+        if level == 0 {
+            let (first, last) = (left.moved_cell(0), right.moved_cell(right.count() - 1));
+            let stem = self.stem_for(first.key(), last.key());
+            bytes = stem.leaf_bytes(left.count() + right.count(), bytes);
+        }
+        (bytes <= room).then(|| (*left.page(), *right.page()))
     }
 
     fn rebuild_merged(
@@ -227,10 +253,16 @@ impl Editor<'_> {
         right: &Node<'_>,
         first: &[u8],
     ) {
-        let skip = usize::from(!first.is_empty());
-        let first = (!first.is_empty()).then_some((first, false));
-        let all = cells(left, 0).chain(first).chain(cells(right, skip));
-        self.edit(merged).rebuild(all);
+        let cell = |at: usize| match at.checked_sub(left.count()) {
+            None => left.moved_cell(at),
+            Some(0) if left.level() > 0 => MovedCell::whole(first, false),
+            Some(at) => right.moved_cell(at),
+        };
+        let all = 0..left.count() + right.count();
+        match left.level() {
+            0 => self.rebuild_leaf(merged, all, cell),
+            _ => self.edit(merged).rebuild(&[], all.map(cell)),
+        }
     }
 }
 
@@ -246,10 +278,4 @@ fn own_key(cell: InnerCell<'_>) -> OwnKey {
         here: cell.key.here.to_vec(),
         run: cell.key.run,
     }
-}
-
-fn cells<'a>(node: &Node<'a>, skip: usize) -> impl Iterator<Item = (&'a [u8], bool)> + use<'a> {
-    let node = *node;
-    (skip..node.count())
-        .filter_map(move |index| Some((node.cell(index)?, node.slot(index)?.is_live())))
 }

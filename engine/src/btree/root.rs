@@ -24,6 +24,9 @@ pub(crate) struct Root {
     /// Write-outs that were finished then.
     pub(crate) write_outs: u64,
     pub(crate) trees: [TreeRoot; TreeId::COUNT],
+    /// Leaves of `keys` get stems. That begins with the first row of `facts`: the store is large then, and early releases, to which
+    /// a small one may go back, refuse it anyway.
+    pub(crate) has_stems: bool,
 }
 
 impl Root {

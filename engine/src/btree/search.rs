@@ -4,8 +4,14 @@ use super::run;
 use crate::pages::cell::CellKey;
 use crate::pages::header::{self, KIND_KEY};
 use crate::pages::node::{Node, Slot, head_of};
-use crate::pages::{Damage, Outcome, Pages};
+use crate::pages::{Damage, Outcome, Pages, load_lines};
 use std::cmp::Ordering;
+
+/// So many slots were loaded with the header of their page.
+const FEW_SLOTS: usize = 60;
+
+/// More are looked through in so many parts.
+const PARTS: usize = 8;
 
 /// Damage of the page of `node`.
 #[cold]
@@ -13,16 +19,19 @@ pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Damage {
     Damage::malformed(header::number(node.page()), what)
 }
 
-/// Compares a whole key with the key of a cell. Looks at the run of a long one only if it must.
+/// Compares what follows a stem of so many bytes in a key with the key of a cell. Looks at the run of a long one only if it must.
 #[inline]
-pub(crate) fn compare(key: &[u8], cell: &CellKey<'_>, pages: &Pages<'_>) -> Outcome<Ordering> {
+fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Outcome<Ordering> {
     let Some(long) = &cell.run else {
         return Ok(key.cmp(cell.here));
     };
     let known = key.get(..cell.here.len());
     match known.unwrap_or(key).cmp(cell.here) {
         // All that the cell holds is the same, and `key` goes on.
-        Ordering::Equal if known.is_some() => Ok(key.cmp(run::read(pages, long, KIND_KEY)?)),
+        Ordering::Equal if known.is_some() => {
+            let whole = run::read(pages, long, KIND_KEY)?;
+            Ok(key.cmp(whole.get(stem..).unwrap_or_default()))
+        }
         decided => Ok(decided),
     }
 }
@@ -38,10 +47,22 @@ pub(crate) fn find(
     let Some(slots) = node.slots().get(first..) else {
         return Ok(Err(0));
     };
+    let stem = node.stem();
+    let key = match stem.is_empty() {
+        true => key,
+        false => match key.strip_prefix(stem) {
+            Some(rest) => rest,
+            None if key < stem => return Ok(Err(0)),
+            None => return Ok(Err(node.count())),
+        },
+    };
     let head = head_of(key, prefix);
-    let mut low = first + slots.partition_point(|slot| Slot::from_bytes(*slot).head() < head);
+    let mut low = first + heads_below(slots, head);
     let same = node.slots().get(low..).unwrap_or(&[]);
     let mut high = low + equal_heads(same, head);
+    if low < high && node.level() == 0 {
+        load_lines(node.cell(low).unwrap_or_default());
+    }
     if prefix > 0 {
         // Every cell shows what all keys begin with. This one is looked at next anyway, and any other would have to come from
         // memory, too.
@@ -61,13 +82,29 @@ pub(crate) fn find(
         let middle = low + (high - low) / 2;
         let cell = node.key(middle);
         let cell = cell.ok_or_else(|| malformed(node, "a cell contradicts itself"))?;
-        match compare(key, &cell, pages)? {
+        match compare(key, stem.len(), &cell, pages)? {
             Ordering::Less => high = middle,
             Ordering::Equal => return Ok(Ok(middle)),
             Ordering::Greater => low = middle + 1,
         }
     }
     Ok(Err(low))
+}
+
+/// How many slots have a lower head. Many slots take many lines of the cache, for each of which a plain search would wait.
+#[inline]
+fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
+    let is_below = |slot: &[u8; 8]| Slot::from_bytes(*slot).head() < head;
+    if slots.len() <= FEW_SLOTS {
+        return slots.partition_point(is_below);
+    }
+    // None of these looks depends on another, so the processor waits for all of them together.
+    let stride = slots.len().div_ceil(PARTS);
+    let pivots = slots.iter().step_by(stride).skip(1);
+    let start = stride * pivots.filter(|slot| is_below(slot)).count();
+    let near = &slots[start..slots.len().min(start + stride)];
+    load_lines(near.as_flattened());
+    start + near.partition_point(is_below)
 }
 
 /// How many slots from the first have this head. Mostly none or one.

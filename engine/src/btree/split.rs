@@ -6,6 +6,7 @@ use super::run;
 use crate::pages::cell::{CAPACITY, CellKey, InnerCell, SLOT_BYTES};
 use crate::pages::header::KIND_KEY;
 use crate::pages::node::Node;
+use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, PageNumber, Pages, Reference};
 
 /// A split may be this part of a page away from the middle, if that makes the separator shorter.
@@ -19,15 +20,20 @@ pub(crate) struct VirtualLeaf<'a> {
     pub(crate) index: usize,
     /// Whether it replaces the one there.
     pub(crate) replaces: bool,
-    /// Its length.
+    /// Its length without a stem.
     pub(crate) length: usize,
     /// Its whole key.
     pub(crate) key: &'a [u8],
 }
 
 impl<'a> VirtualLeaf<'a> {
-    fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.node.count() + usize::from(!self.replaces)
+    }
+
+    /// Whether the new key begins with the stem of the page. If not, it is the first or the last.
+    pub(crate) fn keeps_stem(&self) -> bool {
+        self.node.stem().is_empty() || self.key.starts_with(self.node.stem())
     }
 
     /// The index in the node of a cell that is not the new one.
@@ -35,10 +41,10 @@ impl<'a> VirtualLeaf<'a> {
         index - usize::from(!self.replaces && index > self.index)
     }
 
-    /// Bytes of a cell and its slot.
+    /// Bytes of a cell and its slot, if the stem is kept.
     fn cell_bytes(&self, index: usize) -> usize {
         let length = if index == self.index {
-            self.length
+            self.length - self.node.stem().len()
         } else {
             self.node
                 .slot(self.old_index(index))
@@ -47,20 +53,33 @@ impl<'a> VirtualLeaf<'a> {
         length + SLOT_BYTES
     }
 
-    /// Bytes of all cells and slots.
-    pub(crate) fn bytes(&self) -> usize {
+    /// Bytes of all cells and slots, without a stem.
+    pub(crate) fn whole_bytes(&self) -> usize {
         let replaced = match self.node.slot(self.index) {
-            Some(slot) if self.replaces => slot.length() + SLOT_BYTES,
+            Some(slot) if self.replaces => self.node.stem().len() + slot.length() + SLOT_BYTES,
             _ => 0,
         };
-        self.node.used_bytes() - replaced + self.length + SLOT_BYTES
+        self.node.whole_bytes() - replaced + self.length + SLOT_BYTES
     }
 
-    /// The key of a cell; of the new one the whole, of others what the cell holds.
+    /// Bytes of all cells and slots and of the stem, if that is kept.
+    pub(crate) fn bytes(&self) -> usize {
+        self.whole_bytes() - (self.count() - 1) * self.node.stem().len()
+    }
+
+    /// The key of a cell as a stem and its rest, as far as the page holds it.
+    pub(crate) fn stem_and_key(&self, index: usize) -> [&'a [u8]; 2] {
+        match index == self.index {
+            true => [&[], self.key],
+            false => [self.node.stem(), self.key(index).here],
+        }
+    }
+
+    /// The key of a cell behind the stem, if that is kept; of the new one all, of others what the cell holds.
     pub(crate) fn key(&self, index: usize) -> CellKey<'a> {
         if index == self.index {
             return CellKey {
-                here: self.key,
+                here: &self.key[self.node.stem().len()..],
                 run: None,
             };
         }
@@ -71,18 +90,46 @@ impl<'a> VirtualLeaf<'a> {
     }
 }
 
-/// How many cells stay in the left page.
-pub(crate) fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
+/// How many cells stay in the left page, and in `into` the key that separates them from the others.
+pub(crate) fn plan_split(
+    pages: &Pages<'_>,
+    cells: &VirtualLeaf<'_>,
+    is_ascending: bool,
+    into: &mut Vec<u8>,
+) -> Outcome<usize> {
+    let stem = cells.node.stem();
+    into.clear();
+    into.extend_from_slice(stem);
+    if cells.keeps_stem() {
+        let left = choose_split(cells, is_ascending);
+        separate(pages, &cells.key(left - 1), &cells.key(left), into)?;
+        return Ok(left);
+    }
+    // With a shorter stem the others might fill many pages, so the new key goes to one of its own. All others on its side of the
+    // stem will go there, too, or each of them could get a page.
+    if cells.index == 0 {
+        return Ok(1);
+    }
+    while into.pop_if(|byte| *byte == u8::MAX).is_some() {}
+    let Some(last) = into.last_mut() else {
+        unreachable!("the new key lies above all that begin with the stem")
+    };
+    *last += 1;
+    Ok(cells.count() - 1)
+}
+
+fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
     let count = cells.count();
     if is_ascending {
         return count - 1;
     }
-    let total = cells.bytes();
+    let stem = cells.node.stem().len();
+    let (total, room) = (cells.bytes() - stem, CAPACITY - stem);
     let mut left = 0;
     let mut best = (usize::MAX, usize::MAX, 0);
     for index in 1..count {
         left += cells.cell_bytes(index - 1);
-        let fits = left <= CAPACITY && total - left <= CAPACITY;
+        let fits = left <= room && total - left <= room;
         let distance = (total / 2).abs_diff(left);
         if !fits || (distance > WINDOW && best.0 < usize::MAX) {
             continue;
@@ -99,16 +146,17 @@ pub(crate) fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize
     best.2
 }
 
-/// Writes to `into` the shortest key that is above `low` and not above `high`.
-pub(crate) fn separator(
+/// Makes of their stem in `into` the shortest key that is above `low` and not above `high`.
+fn separate(
     pages: &Pages<'_>,
     low: &CellKey<'_>,
     high: &CellKey<'_>,
     into: &mut Vec<u8>,
 ) -> Outcome<()> {
+    let stem = into.len();
     let mut shorten = |low: &[u8], high: &[u8]| {
         let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
-        into.clear();
+        into.truncate(stem);
         into.extend_from_slice(&high[..high.len().min(common + 1)]);
         common
     };
@@ -118,7 +166,8 @@ pub(crate) fn separator(
         return Ok(());
     }
     let whole = |key: &CellKey<'_>| match &key.run {
-        Some(reference) => run::read(pages, reference, KIND_KEY).map(<[u8]>::to_vec),
+        Some(reference) => run::read(pages, reference, KIND_KEY)
+            .map(|whole| whole.get(stem..).unwrap_or_default().to_vec()),
         None => Ok(key.here.to_vec()),
     };
     shorten(&whole(low)?, &whole(high)?);
@@ -134,12 +183,13 @@ struct Carry {
 }
 
 impl Editor<'_> {
-    /// Puts the new cell into the leaf of `way` and moves all but the first `left` cells to a new page.
-    pub(crate) fn split_leaf(
+    /// Builds the leaf of `way` anew with the new cell, and moves all but the first `left` cells to a new page, if there are more.
+    /// The counts above it follow.
+    pub(crate) fn redistribute(
         &mut self,
         way: &Way,
         (index, replaces): (usize, bool),
-        (cell, live): (&[u8], bool),
+        new: MovedCell<'_>,
         left: usize,
     ) {
         let page = way.steps[0].page;
@@ -148,21 +198,19 @@ impl Editor<'_> {
             unreachable!("it was planned with")
         };
         let count = node.count() + usize::from(!replaces);
-        let cells = |range: std::ops::Range<usize>| {
-            range.map(move |at| {
-                if at == index {
-                    return (cell, live);
-                }
-                let at = at - usize::from(!replaces && at > index);
-                old_cell(&node, at)
-            })
+        let cell = |at: usize| match at == index {
+            true => new,
+            false => node.moved_cell(at - usize::from(!replaces && at > index)),
         };
-        let right = self.create(0);
-        self.edit(right).rebuild(cells(left..count));
         let keeps_left = !replaces && left == index && left == node.count();
         if !keeps_left {
-            self.edit(page).rebuild(cells(0..left));
+            self.rebuild_leaf(page, 0..left, cell);
         }
+        if left == count {
+            return self.carry_up(way, None);
+        }
+        let right = self.create(0);
+        self.rebuild_leaf(right, left..count, cell);
         let separator = std::mem::take(&mut self.scratch.separator);
         let key = self.create_key(&separator);
         let carry = Carry {
@@ -171,7 +219,7 @@ impl Editor<'_> {
             right: self.fresh(right),
         };
         self.scratch.separator = separator;
-        self.carry_up(way, carry);
+        self.carry_up(way, Some(carry));
     }
 
     /// A reference to a page just made or changed.
@@ -187,10 +235,9 @@ impl Editor<'_> {
         }
     }
 
-    /// Inserts the carried separator above the leaf, splitting inner pages as needed, and brings the
+    /// Inserts the carried separator, if there is one, above the leaf, splitting inner pages as needed, and brings the
     /// counts on the way up to date.
-    fn carry_up(&mut self, way: &Way, carry: Carry) {
-        let mut carry = Some(carry);
+    fn carry_up(&mut self, way: &Way, mut carry: Option<Carry>) {
         for level in 0..=way.top {
             let page = way.steps[level].page;
             let left = self.fresh(page);
@@ -228,7 +275,7 @@ impl Editor<'_> {
         }
         .encode(&mut second);
         self.edit(page)
-            .rebuild([(&first[..], false), (&second[..], false)].into_iter());
+            .rebuild(&[], inner_cells([&first[..], &second[..]]));
         self.root.level = level;
         self.root.reference = self.fresh(page);
     }
@@ -277,7 +324,9 @@ impl Editor<'_> {
         let Some(node) = Node::new(old) else {
             unreachable!("it was planned with")
         };
-        let mut cells: Vec<&[u8]> = (0..node.count()).map(|at| old_cell(&node, at).0).collect();
+        let mut cells: Vec<&[u8]> = (0..node.count())
+            .map(|at| node.moved_cell(at).bytes)
+            .collect();
         cells.insert(index, cell);
         let appends = is_ascending && index == node.count();
         let left = if appends {
@@ -298,12 +347,12 @@ impl Editor<'_> {
             },
         }
         .encode(&mut bare);
-        let rest = cells[left + 1..].iter().map(|cell| (*cell, false));
+        let rest = cells[left + 1..].iter().copied();
         let right = self.create(level);
         self.edit(right)
-            .rebuild(std::iter::once((&bare[..], false)).chain(rest));
+            .rebuild(&[], inner_cells(std::iter::once(&bare[..]).chain(rest)));
         self.edit(page)
-            .rebuild(cells[..left].iter().map(|cell| (*cell, false)));
+            .rebuild(&[], inner_cells(cells[..left].iter().copied()));
         Carry {
             here: first.key.here.to_vec(),
             run: first.key.run,
@@ -326,10 +375,8 @@ fn middle(cells: &[&[u8]]) -> usize {
     best.1
 }
 
-fn old_cell<'a>(node: &Node<'a>, index: usize) -> (&'a [u8], bool) {
-    let (cell, slot) = (node.cell(index), node.slot(index));
-    let (Some(cell), Some(slot)) = (cell, slot) else {
-        unreachable!("the cells of a valid page are valid")
-    };
-    (cell, slot.is_live())
+fn inner_cells<'a>(
+    cells: impl IntoIterator<Item = &'a [u8]>,
+) -> impl Iterator<Item = MovedCell<'a>> {
+    cells.into_iter().map(|cell| MovedCell::whole(cell, false))
 }

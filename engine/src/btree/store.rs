@@ -91,6 +91,7 @@ impl Store {
             .set_cache_bytes(options.cache_bytes);
         let mut root = Root {
             stamp: opened.meta.stamp,
+            has_stems: opened.meta.has_stems,
             ..Root::default()
         };
         for (tree, (reference, level)) in root.trees.iter_mut().zip(opened.meta.roots) {
@@ -162,7 +163,9 @@ impl Store {
 
     pub(super) fn editor(&mut self, tree: TreeId) -> Editor<'_> {
         self.workspace.begin_operation();
+        self.root.has_stems |= !self.root.tree(TreeId::Facts).is_empty();
         Editor {
+            has_stems: self.root.has_stems && tree == TreeId::Keys,
             workspace: &mut self.workspace,
             root: &mut self.root.trees[tree as usize],
             tree: tree as u8,
@@ -202,6 +205,15 @@ impl Store {
     /// [`Stop`](crate::pages::Stop), having changed nothing.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
+    }
+
+    /// Joins the leaf that ends with `key`, if one does, to the leaf before it, if both fit into one. For who makes all records
+    /// of a tree shorter, in the order of their keys.
+    ///
+    /// # Errors
+    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
+        self.editor(tree).pack(key)
     }
 
     /// Makes the working root the published one: all changes since the last call become visible

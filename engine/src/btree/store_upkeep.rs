@@ -29,6 +29,7 @@ impl Store {
         };
         let mut meta = Meta {
             summary,
+            has_stems: self.root.has_stems,
             ..Meta::default()
         };
         for (place, tree) in meta.roots.iter_mut().zip(&self.root.trees) {

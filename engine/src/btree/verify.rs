@@ -176,19 +176,23 @@ impl<'a> Walk<'a> {
     }
 
     fn leaf(&mut self, node: &Node<'a>, bounds: Bounds<'_>) -> Result<u64, Damage> {
-        let mut last: Option<&[u8]> = None;
+        let (mut key, mut last) = (Vec::new(), Vec::new());
         for index in 0..node.count() {
             let cell = node
                 .leaf_cell(index)
                 .ok_or_else(|| malformed(node, "a broken cell"))?;
-            let key = self.key(&cell.key)?;
-            if key < bounds.from || bounds.to.is_some_and(|to| key >= to) {
+            key.clear();
+            if cell.key.run.is_none() {
+                key.extend_from_slice(node.stem());
+            }
+            key.extend_from_slice(self.key(&cell.key)?);
+            if &key[..] < bounds.from || bounds.to.is_some_and(|to| &key[..] >= to) {
                 return Err(malformed(node, "a key is out of bounds"));
             }
-            if last.is_some_and(|last| last >= key) {
+            if index > 0 && last >= key {
                 return Err(malformed(node, "its keys are not in order"));
             }
-            last = Some(key);
+            std::mem::swap(&mut key, &mut last);
             if let CellBlob::Run(reference) = &cell.blob {
                 self.run(reference, KIND_BLOB)?;
             }

@@ -323,7 +323,7 @@ impl LessorLoad {
         let mut cursor = view.cursor(TreeId::Leases);
         let mut entry = cursor.seek(&self.resume)?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             if !budget.take() {
                 return Ok(Step::Yield);
             }

@@ -99,7 +99,7 @@ impl LeaseKeysTask {
         let mut cursor = view.cursor(TreeId::LeaseKeys);
         let mut entry = cursor.seek(&self.resume)?;
         while let Some(here) = entry {
-            let row = here.key()?;
+            let row = &*here.key()?;
             let Some(key) = row.strip_prefix(&self.prefix[..]) else {
                 break;
             };

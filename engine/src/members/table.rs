@@ -35,7 +35,7 @@ impl MemberTable {
         let mut cursor = view.cursor(TreeId::Members);
         let mut entry = cursor.seek(MEMBER)?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             if let Some(id) = id_behind(MEMBER, key) {
                 table.members.insert(id, decode(id, key, &here.record())?);
             } else if let Some(id) = id_behind(REMOVED, key) {

@@ -132,7 +132,7 @@ impl Count {
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek_live(&next.key())?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is no revision");
             };

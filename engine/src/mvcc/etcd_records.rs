@@ -67,7 +67,7 @@ impl EtcdRecordsTask {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            let (key, record) = (here.key()?, here.record());
+            let (key, record) = (&*here.key()?, here.record());
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
             let counts = stays(revision, &change, &state, &self.overtaken)

@@ -16,7 +16,7 @@
 
 use super::history;
 use super::revision::Revision;
-use crate::btree::{Record, TreeId, View};
+use crate::btree::{ReadView, Record, TreeId, View};
 use crate::pages::{Outcome, PageFault};
 use crate::rows::{RowReader, Writer, bad_record_error, put_varint};
 
@@ -144,13 +144,18 @@ pub(crate) fn note_missing(view: &impl View, record: Record<'_>, faults: &mut Ve
     }
 }
 
+/// Copies the leaf with the facts of a place for the writer.
+pub(crate) fn copy_ahead(view: &ReadView<'_>, place: Revision) -> Outcome<()> {
+    view.copy_ahead(TreeId::Facts, locate(place).0.bytes())
+}
+
 /// Sees that each place that holds facts belongs to one key, and each key with a place finds it filled.
 #[cfg(test)]
 pub(super) fn check_places(view: &impl View) -> Outcome<()> {
     let mut places = std::collections::HashSet::new();
     let mut cursor = view.cursor(TreeId::Keys);
     while let Some(entry) = cursor.next()? {
-        let key = entry.key()?;
+        let key = &*entry.key()?;
         let row = history::decode_key_row(view, key, entry.record())?;
         if let Some(place) = row.place {
             assert!(

@@ -146,7 +146,7 @@ impl HashKvTask {
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             let revision = revision_of(key)?;
             if revision.main > at {
                 break;
@@ -298,7 +298,7 @@ impl HashTask {
         let mut cursor = view.cursor(tree).for_long_walks();
         let mut entry = cursor.seek(resume)?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             if !budget.take() {
                 return Ok(false);
             }

@@ -51,7 +51,7 @@ impl Overtaken {
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = cursor.seek(&next.key())?;
         while let Some(here) = entry {
-            let revision = revision_of(here.key()?)?;
+            let revision = revision_of(&here.key()?)?;
             if revision.main > up_to {
                 break;
             }

@@ -7,13 +7,15 @@
 //! each leaf of `keys` with a key that goes     1 copy, and 1 more where the rows become longer and no longer fit
 //! one row of `revisions` for each key          its key, which that leaf held, and up to 32 bytes beyond what was there
 //! each leaf of `lease_keys` with such a key    1 copy
+//! in a large store, for each key               the stem that its leaf held only once, and once more what its row grows by
 //! ```
 //!
 //! Keys above a kilobyte take more than this says; and of a transaction, the branch counts that takes more.
 
 use super::VALUE_INLINE_LIMIT;
+use super::facts;
 use super::history::stored_key_row;
-use crate::btree::{KEY_INLINE_LIMIT, Store, TreeId, View, blob_pages};
+use crate::btree::{KEY_INLINE_LIMIT, STEM_LIMIT, Store, TreeId, View, blob_pages};
 use crate::command::{
     AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, note_lengths,
 };
@@ -324,6 +326,9 @@ impl Room {
             let leaves = view.count_leaves(TreeId::Keys, from, to, LEAVES)?;
             let attached = view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
+            if facts::are_apart(view)? {
+                self.bytes += keys * (STEM_LIMIT as u64 + LONGER);
+            }
         }
         Ok(())
     }
@@ -340,6 +345,10 @@ impl Room {
             let attached = view.count_leaves(TreeId::LeaseKeys, &from, to, LEAVES)?;
             let leaves = view.count_leaves(TreeId::Keys, &[], None, keys.min(LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
+            if facts::are_apart(view)? {
+                // Rows are short there, and may become several times as long. `lease_keys` has the whole keys.
+                self.bytes += keys * LONGER;
+            }
         }
         Ok(())
     }
@@ -482,11 +491,11 @@ mod tests {
     #[test]
     fn a_deletion_takes_no_more_than_was_said() {
         for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5)] {
-            for is_apart in [false, true] {
+            // Keys mostly come in no order; in order they fill their pages, and share more.
+            for (is_apart, step) in [(false, 0x9e37_79b9), (true, 0x9e37_79b9), (true, 1)] {
                 let mut member = Member::new();
                 member.apply(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 100 }));
-                // Not in order, as keys come.
-                let scattered = (0..3000_u32).map(|index| index.wrapping_mul(0x9e37_79b9));
+                let scattered = (0..3000_u32).map(|index| index.wrapping_mul(step));
                 let keys: Vec<_> = scattered.map(|it| format!("{it:0length$x}")).collect();
                 let value = vec![b'v'; value];
                 for keys in keys.chunks(300) {
@@ -509,7 +518,7 @@ mod tests {
                     assert!(matches!(done, Ok(Step::Done(()))));
                     member.store.publish();
                 }
-                let what = format!("{length} {} {is_apart}", value.len());
+                let what = format!("{length} {} {is_apart} {step}", value.len());
                 let revoke = LeaseRevoke {
                     id: 7,
                     expired_in_term: 0,

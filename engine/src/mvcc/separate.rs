@@ -158,6 +158,8 @@ impl SeparateTask {
                 if let Some(taken) = taken.filter(|taken| taken.main == place.main) {
                     progress.next = progress.next.max(taken.sub + 1);
                 }
+                // Without their facts, and with a stem, the keys of several leaves fit into one.
+                store.pack(TreeId::Keys, key)?;
                 progress.behind.clear();
                 progress.behind.extend_from_slice(key);
                 self.done += 1;
@@ -183,7 +185,7 @@ impl SeparateTask {
                 && self.keys.len() < BATCH
             {
                 let key = here.key()?;
-                if key > behind {
+                if *key > *behind {
                     self.keys.push(key.into());
                 }
                 entry = cursor.next()?;

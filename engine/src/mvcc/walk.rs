@@ -5,6 +5,7 @@ use crate::btree::{Cursor, Entry, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
+use std::borrow::Cow;
 
 /// What a visit says about the rest of the walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl Walk {
         view: &'v V,
         course: &Course<'_>,
         budget: &mut Budget,
-        visit: &mut dyn FnMut(&'v V, &'v [u8], Version<'v>) -> Outcome<Flow>,
+        visit: &mut dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow>,
     ) -> Outcome<Step<Flow>> {
         let mut last = None;
         let outcome = self.walk(view, course, budget, visit, &mut last);
@@ -56,7 +57,7 @@ impl Walk {
             && !matches!(outcome, Ok(Step::Done(_)))
         {
             self.resume.clear();
-            self.resume.extend_from_slice(last);
+            self.resume.extend_from_slice(&last);
             self.started = true;
         }
         outcome
@@ -67,8 +68,8 @@ impl Walk {
         view: &'v V,
         course: &Course<'_>,
         budget: &mut Budget,
-        visit: &mut dyn FnMut(&'v V, &'v [u8], Version<'v>) -> Outcome<Flow>,
-        last: &mut Option<&'v [u8]>,
+        visit: &mut dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow>,
+        last: &mut Option<Cow<'v, [u8]>>,
     ) -> Outcome<Step<Flow>> {
         if course.interval.is_empty() {
             return Ok(Step::Done(Flow::Continue));
@@ -77,14 +78,14 @@ impl Walk {
         let mut entry = self.begin(&mut cursor, course)?;
         while let Some(here) = entry {
             let key = here.key()?;
-            if is_past(course, key) {
+            if is_past(course, &key) {
                 break;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, course, key, &here)?
-                && visit(view, key, version)? == Flow::Stop
+            if let Some(version) = version_here(view, course, &key, &here)?
+                && visit(view, &key, version)? == Flow::Stop
             {
                 return Ok(Step::Done(Flow::Stop));
             }

@@ -113,7 +113,7 @@ impl<'r> WatchScan<'r> {
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(here) = entry {
-            let key = here.key()?;
+            let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is no revision");
             };
@@ -151,7 +151,7 @@ impl<'r> WatchScan<'r> {
 
     /// Whether the value of a change will be read. One with a long key, which lies beside its value, is not looked at.
     fn wants(&self, change: &Entry<'_>, observer: &mut dyn Observer) -> bool {
-        let revision = change.key().ok().and_then(Revision::from_key);
+        let revision = change.key().ok().and_then(|key| Revision::from_key(&key));
         let change = revision.and_then(|it| decode_revision_row(it, change.record()).ok());
         let key = change.and_then(|change| change.key);
         key.is_some_and(|key| self.interval.contains(key) && observer.wants(key))

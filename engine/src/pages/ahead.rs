@@ -12,10 +12,17 @@ const LINE_BYTES: usize = 64;
 /// So many of these are loaded of each page: the header, and the slots of some sixty cells.
 const LINES: usize = 8;
 
-/// Begins to load the header and the slots of a tree page. Nothing waits for that.
+/// Begins to load the header, the slots and the stem of a tree page. Nothing waits for that.
 #[inline]
 pub(crate) fn load_slots(page: &PageBytes) {
-    for line in page.chunks_exact(LINE_BYTES).take(LINES) {
+    load_lines(page);
+    load(page[page.len() - LINE_BYTES..].as_ptr());
+}
+
+/// Begins to load the first lines of `bytes`.
+#[inline]
+pub(crate) fn load_lines(bytes: &[u8]) {
+    for line in bytes.chunks(LINE_BYTES).take(LINES) {
         load(line.as_ptr());
     }
 }

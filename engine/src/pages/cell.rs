@@ -14,7 +14,8 @@
 //!
 //! Leaf cell: flags u8, bytes of the key here u16, bytes of the inline part u16, key, inline part, then
 //! if `LONG_KEY` a reference to the run that holds the whole key, then if `BLOB_RUN` a reference to the
-//! run that holds the blob, or if `BLOB_HERE` the blob itself up to the end of the cell.
+//! run that holds the blob, or if `BLOB_HERE` the blob itself up to the end of the cell. The key here is
+//! what follows the stem of the leaf.
 
 use super::header::HEADER_BYTES;
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
@@ -40,10 +41,10 @@ pub(crate) const CAPACITY: usize = PAGE_BYTES - HEADER_BYTES;
 /// The longest cell: two of them, with their slots, always fit into one page, so a page always splits in two.
 pub(crate) const CELL_LIMIT: usize = CAPACITY / 2 - SLOT_BYTES;
 
-/// Bytes of a long key that its cell holds.
+/// Bytes of a long key that its cell and the stem of its page hold.
 pub(crate) const LONG_KEY_HERE: usize = 256;
-/// The longest common prefix that is made use of. The heads behind it then lie in what every cell
-/// holds of its key, so they sort like the whole keys.
+/// The longest common prefix that is made use of, with the stem. The heads behind it then lie in what every
+/// cell holds of its key, so they sort like the whole keys.
 pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_HERE - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;

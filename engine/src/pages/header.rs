@@ -9,11 +9,12 @@
 //!   6  u16  cells
 //!   8  u64  generation: the checkpoint that wrote the page (zero in memory until then)
 //!  16  u64  born: the stamp of the batch that made the page
-//!  24  u16  where the cells begin; they reach to the end of the page
+//!  24  u16  where the cells begin; they reach to the stem
 //!  26  u16  bytes among the cells that belong to no cell
-//!  28  u16  bytes that all keys of the page begin with
+//!  28  u8   bytes that all keys of the page begin with, behind the stem
+//!  29  u8   bytes of the stem (leaf only; see the module `stem`)
 //!  30  u16  live records (leaf only)
-//!  32       slots, then free space, then cells
+//!  32       slots, then free space, then cells, then the stem
 //! ```
 //!
 //! The first page of an overflow run has the same first 24 bytes, with the number of pages of the run
@@ -99,8 +100,12 @@ field!(
     garbage, set_garbage, u16, 26
 );
 field!(
-    /// Bytes that all keys of the page begin with.
-    prefix, set_prefix, u16, 28
+    /// Bytes that all keys of the page begin with, behind the stem.
+    prefix, set_prefix, u8, 28
+);
+field!(
+    /// Bytes of a leaf's stem.
+    stem, set_stem, u8, 29
 );
 field!(
     /// Live records of a leaf.

@@ -5,7 +5,7 @@
 //!    32  8 bytes  "reevepgs"
 //!    40  u32  format version
 //!    44  u32  bytes of a page
-//!    48  u64  features that a reader must understand: bit 0, the tree `facts` is not empty
+//!    48  u64  features that a reader must understand: bit 0, the tree `facts` is not empty; bit 1, leaves may have stems
 //!    56  u32  cipher; 0: none
 //!    60  u32  zero
 //!    64  2 u64  identity: cluster and member
@@ -37,6 +37,8 @@ pub const FORMAT_VERSION: u32 = 1;
 const FACTS_ROOT: usize = TreeId::Facts as usize;
 /// The feature that stands for it.
 const FACTS: u64 = 1;
+/// The feature of leaves with stems, whose keys early releases would take for damaged.
+const STEMS: u64 = 2;
 /// Roots of trees that a meta page has room for.
 pub(crate) const ROOT_LIMIT: usize = 16;
 /// Directories that a meta page has room for.
@@ -121,6 +123,8 @@ pub(crate) struct Meta {
     pub(crate) pages: u64,
     /// Root and level of each tree.
     pub(crate) roots: [(Reference, u8); ROOT_LIMIT],
+    /// Leaves may have stems.
+    pub(crate) has_stems: bool,
     pub(crate) directories: Vec<Option<Place>>,
 }
 
@@ -184,7 +188,8 @@ impl Meta {
         put(AT_VERSION, &FORMAT_VERSION.to_le_bytes());
         put(AT_PAGE_BYTES, &(PAGE_BYTES as u32).to_le_bytes());
         let has_facts = self.roots[FACTS_ROOT].0.page != PageNumber::NONE;
-        let features = if has_facts { FACTS } else { 0 };
+        let feature = |is_used, bit| if is_used { bit } else { 0 };
+        let features = feature(has_facts, FACTS) | feature(self.has_stems, STEMS);
         put(AT_FEATURES, &features.to_le_bytes());
         put(AT_IDENTITY, &self.summary.identity[0].to_le_bytes());
         put(AT_IDENTITY + 8, &self.summary.identity[1].to_le_bytes());
@@ -223,7 +228,7 @@ impl Meta {
         }
         let (version, features) = (u32_at(page, AT_VERSION), u64_at(page, AT_FEATURES));
         let cipher = u32_at(page, AT_CIPHER);
-        if version != FORMAT_VERSION || features & !FACTS != 0 || cipher != 0 {
+        if version != FORMAT_VERSION || features & !(FACTS | STEMS) != 0 || cipher != 0 {
             return Err(MetaError::Unknown {
                 version,
                 features,
@@ -248,6 +253,7 @@ impl Meta {
             stamp: header::born(page),
             pages: u64_at(page, AT_PAGES),
             roots: decode_roots(page)?,
+            has_stems: features & STEMS != 0,
             directories: decode_directories(page)?,
         })
     }

@@ -10,13 +10,14 @@ mod bitmap;
 pub(crate) mod cell;
 mod check;
 mod checkpoint;
+mod copies_ahead;
 pub mod drive;
 mod epoch;
 mod fault;
 mod fill;
 mod frozen;
 mod growth;
-#[allow(dead_code, reason = "defragmentation follows")]
+#[allow(dead_code, reason = "each field is read and set alike")]
 pub(crate) mod header;
 mod identity;
 mod image;
@@ -34,6 +35,7 @@ mod space;
 mod staging;
 #[cfg(test)]
 mod stale_fault_test;
+pub(crate) mod stem;
 mod table;
 mod tree_id;
 mod used_map;
@@ -55,7 +57,7 @@ pub use space::PageSpace;
 pub use tree_id::TreeId;
 pub use write_out::WriteOutSummary;
 
-pub(crate) use ahead::load_slots;
+pub(crate) use ahead::{load_lines, load_slots};
 pub(crate) use allocator::Allocator;
 pub(crate) use epoch::{EpochCell, EpochGuard, Seat};
 pub(crate) use fill::run_references;

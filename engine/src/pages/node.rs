@@ -12,7 +12,8 @@
 
 use super::cell::{CAPACITY, CellKey, InnerCell, LeafCell, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
-use super::identity::PageBytes;
+use super::identity::{PAGE_BYTES, PageBytes};
+use super::stem::MovedCell;
 
 /// Set in a slot's length if the record is live.
 pub(crate) const LIVE: u16 = 0x8000;
@@ -116,7 +117,13 @@ impl<'a> Node<'a> {
         self.slots.len()
     }
 
-    /// Bytes that all keys of the page begin with.
+    /// What the cells leave out of their keys.
+    #[inline]
+    pub(crate) fn stem(&self) -> &'a [u8] {
+        &self.page[PAGE_BYTES - usize::from(header::stem(self.page))..]
+    }
+
+    /// Bytes that all keys of the page begin with, behind the stem.
     #[inline]
     pub(crate) fn prefix(&self) -> usize {
         usize::from(header::prefix(self.page))
@@ -138,6 +145,18 @@ impl<'a> Node<'a> {
     pub(crate) fn cell(&self, index: usize) -> Option<&'a [u8]> {
         let slot = self.slot(index)?;
         self.page.get(slot.offset()..slot.offset() + slot.length())
+    }
+
+    /// A cell of a valid page, for another one.
+    pub(crate) fn moved_cell(&self, index: usize) -> MovedCell<'a> {
+        let (Some(bytes), Some(slot)) = (self.cell(index), self.slot(index)) else {
+            unreachable!("the cells of a valid page are valid")
+        };
+        MovedCell {
+            stem: self.stem(),
+            bytes,
+            live: slot.is_live(),
+        }
     }
 
     /// A cell of a leaf.
@@ -168,11 +187,17 @@ impl<'a> Node<'a> {
         usize::from(self.level() > 0)
     }
 
-    /// Bytes of all cells and their slots.
+    /// Bytes of all cells and their slots, and of the stem.
     pub(crate) fn used_bytes(&self) -> usize {
         let cells = usize::from(header::cells_start(self.page));
         let area = self.page.len().saturating_sub(cells);
         area.saturating_sub(usize::from(header::garbage(self.page))) + self.count() * SLOT_BYTES
+    }
+
+    /// Bytes that they would take without a stem.
+    pub(crate) fn whole_bytes(&self) -> usize {
+        let stem = self.stem().len();
+        (self.used_bytes() + self.count() * stem).saturating_sub(stem)
     }
 
     /// Bytes that a further cell and its slot can take.

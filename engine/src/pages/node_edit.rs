@@ -6,6 +6,7 @@ use super::cell::{
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes, Reference};
 use super::node::{Node, Slot, head_of};
+use super::stem::MovedCell;
 
 /// A tree page that is being changed. Its contents are consistent before and after each call.
 #[derive(Debug)]
@@ -32,9 +33,15 @@ impl<'a> NodeEdit<'a> {
         edit
     }
 
+    /// Where the cells end.
+    fn cells_end(&self) -> usize {
+        PAGE_BYTES - usize::from(header::stem(self.page))
+    }
+
+    /// The stem stays.
     fn clear(&mut self) {
         header::set_cells(self.page, 0);
-        header::set_cells_start(self.page, PAGE_BYTES as u16);
+        header::set_cells_start(self.page, self.cells_end() as u16);
         header::set_garbage(self.page, 0);
         header::set_prefix(self.page, 0);
         header::set_live(self.page, 0);
@@ -88,7 +95,7 @@ impl<'a> NodeEdit<'a> {
     /// Moves all cells together at the end of the page.
     fn compact(&mut self) {
         let old = *self.page;
-        let mut start = PAGE_BYTES;
+        let mut start = self.cells_end();
         for index in 0..self.count() {
             let slot = self.slot(index);
             let (from, length) = (slot.offset(), slot.length());
@@ -163,9 +170,9 @@ impl<'a> NodeEdit<'a> {
                 .zip(high.here)
                 .take_while(|(a, b)| a == b)
                 .count();
-            prefix = same.min(PREFIX_LIMIT);
+            prefix = same.min(PREFIX_LIMIT - node.stem().len());
         }
-        header::set_prefix(self.page, prefix as u16);
+        header::set_prefix(self.page, prefix as u8);
         for index in 0..count {
             let slot = self.slot(index);
             let head = self
@@ -232,21 +239,25 @@ impl<'a> NodeEdit<'a> {
         cell.child
     }
 
-    /// Replaces all cells; `cells` are in order, each with whether it is live.
-    pub(crate) fn rebuild<'c>(&mut self, cells: impl Iterator<Item = (&'c [u8], bool)>) {
+    /// Replaces the stem and all cells; `cells` are in order, and their keys begin with `stem`.
+    pub(crate) fn rebuild<'c>(&mut self, stem: &[u8], cells: impl Iterator<Item = MovedCell<'c>>) {
+        header::set_stem(self.page, stem.len() as u8);
+        self.page[PAGE_BYTES - stem.len()..].copy_from_slice(stem);
         self.clear();
-        let mut live_cells = 0;
-        for (index, (cell, live)) in cells.enumerate() {
-            let start = usize::from(header::cells_start(self.page));
+        let (mut start, mut live_cells) = (self.cells_end(), 0);
+        for (index, cell) in cells.enumerate() {
+            let length = cell.bytes_behind(stem.len()) - SLOT_BYTES;
             assert!(
-                Self::slot_at(index + 1) + cell.len() <= start,
+                Self::slot_at(index + 1) + length <= start,
                 "the caller has measured them"
             );
-            let offset = self.place(cell);
-            self.set_slot(index, Slot::new(0, offset, cell.len() as u16, live));
+            start -= length;
+            cell.write_behind(stem.len(), &mut self.page[start..start + length]);
+            self.set_slot(index, Slot::new(0, start as u16, length as u16, cell.live));
             header::set_cells(self.page, index as u16 + 1);
-            live_cells += u16::from(live);
+            live_cells += u16::from(cell.live);
         }
+        header::set_cells_start(self.page, start as u16);
         header::set_live(self.page, live_cells);
         let gap = Self::slot_at(self.count())..usize::from(header::cells_start(self.page));
         self.page[gap].fill(0);

@@ -4,6 +4,7 @@ use super::cell::{CAPACITY, CellKey, LONG_KEY_HERE, PREFIX_LIMIT, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
 use super::node::{Node, head_of};
+use super::stem::STEM_LIMIT;
 
 /// Checks what [`NodeEdit`](super::node_edit::NodeEdit) relies on, and the order of the keys as far as the page holds them.
 ///
@@ -16,7 +17,11 @@ pub(crate) fn validate_tree_page(page: &PageBytes) -> Result<(), &'static str> {
     if start > PAGE_BYTES || start < slots_end {
         return Err("cells and slots overlap");
     }
-    let mut bytes = 0;
+    let stem = node.stem().len();
+    if stem > STEM_LIMIT || (stem > 0 && node.level() > 0) {
+        return Err("the stem is too long");
+    }
+    let mut bytes = stem;
     for index in 0..node.count() {
         bytes += check_cell(&node, index, start)?;
     }
@@ -35,14 +40,16 @@ pub(crate) fn validate_tree_page(page: &PageBytes) -> Result<(), &'static str> {
 
 fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'static str> {
     let slot = node.slot(index).ok_or("a slot is missing")?;
-    if slot.offset() < start {
+    let stem = node.stem().len();
+    if slot.offset() < start || slot.offset() + slot.length() > PAGE_BYTES - stem {
         return Err("a cell lies outside the cells");
     }
     let key = node.key(index).ok_or("a cell contradicts itself")?;
     if index >= node.first_key() && head_of(key.here, node.prefix()) != slot.head() {
         return Err("a slot does not fit its key");
     }
-    if key.run.is_some() && (key.here.len() != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
+    let here = stem + key.here.len();
+    if key.run.is_some() && (here != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
         return Err("a long key is short");
     }
     Ok(slot.length())
@@ -50,7 +57,8 @@ fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'st
 
 fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
     let (first, prefix) = (node.first_key(), node.prefix());
-    if prefix > PREFIX_LIMIT {
+    let stem = node.stem().len();
+    if stem + prefix > PREFIX_LIMIT {
         return Err("the common prefix is too long");
     }
     let mut last: Option<CellKey<'_>> = None;
@@ -60,7 +68,7 @@ fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
         if key.here.len() < prefix || key.here.get(..prefix) != before.here.get(..prefix) {
             return Err("a key does not begin like the others");
         }
-        if last.is_some_and(|last| !may_precede(&last, &key)) {
+        if last.is_some_and(|last| !may_precede(&last, &key, stem)) {
             return Err("the keys are not in order");
         }
         last = Some(key);
@@ -69,11 +77,11 @@ fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
 }
 
 /// Whether one key can come before the other, by what their cells hold.
-fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>) -> bool {
+fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>, stem: usize) -> bool {
     if before.run.is_none() && after.run.is_none() {
         return before.here < after.here;
     }
     // As far as both are known; if that is the same, the runs decide.
-    let known = |key: &[u8]| key.len().min(LONG_KEY_HERE);
+    let known = |key: &[u8]| key.len().min(LONG_KEY_HERE - stem);
     before.here[..known(before.here)] <= after.here[..known(after.here)]
 }

@@ -36,6 +36,12 @@ pub trait Writer: View {
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool>;
+
+    /// As [`Store::pack`].
+    ///
+    /// # Errors
+    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()>;
 }
 
 impl Writer for Store {
@@ -52,5 +58,9 @@ impl Writer for Store {
 
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         Store::remove(self, tree, key)
+    }
+
+    fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
+        Store::pack(self, tree, key)
     }
 }

@@ -39,7 +39,7 @@ impl SnapshotReader {
                 if into.len() >= limit {
                     return Ok(false);
                 }
-                let (key, record) = (here.key()?, here.record());
+                let (key, record) = (&*here.key()?, here.record());
                 let travels = match tree {
                     // The receiver would never learn that they are dead.
                     TreeId::Revisions => !self.dead.contains(view, key)?,

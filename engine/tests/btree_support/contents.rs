@@ -38,7 +38,7 @@ fn walk_tree(
     while let Some(here) = entry {
         let key = patiently_or_damage(space, || here.key())?;
         let value = patiently_or_damage(space, || value_of(&here.record()))?;
-        each(key, value);
+        each(&key, value);
         entry = patiently_or_damage(space, || cursor.next())?;
     }
     Ok(())

@@ -106,6 +106,11 @@ pub fn value(random: &mut Random, shape: Shape) -> Value {
     }
 }
 
+/// Makes a store one of those whose leaves have stems.
+pub fn begin_stems(store: &mut reeve_engine::btree::Store) -> Outcome<()> {
+    store.insert(TreeId::Facts, b"any", b"", None, true)
+}
+
 /// What a view says of one key is what the model says.
 pub fn check_get(view: &impl View, model: &Model, key: &[u8]) -> Outcome<()> {
     let found = match view.get(TreeId::Keys, key)? {
@@ -149,7 +154,7 @@ fn same_key(entry: Option<Entry<'_>>, expected: Option<&Rc<[u8]>>) -> Outcome<()
         Some(entry) => Some(entry.key()?),
         None => None,
     };
-    assert_eq!(key, expected.map(Rc::as_ref));
+    assert_eq!(key.as_deref(), expected.map(Rc::as_ref));
     Ok(())
 }
 

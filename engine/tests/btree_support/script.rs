@@ -33,6 +33,8 @@ pub struct Script {
     pub rig: Rig,
     pub random: Random,
     shape: Shape,
+    /// Its leaves are yet to get stems.
+    wants_stems: bool,
     pub model: Model,
     published: Model,
     /// Contents of all checkpoints begun so far, by applied index.
@@ -57,6 +59,7 @@ impl Script {
             rig,
             random: Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             shape,
+            wants_stems: seed % 2 == 1,
             published: model.clone(),
             states,
             model,
@@ -93,6 +96,9 @@ impl Script {
     }
 
     fn change(&mut self) -> Result<(), End> {
+        if std::mem::take(&mut self.wants_stems) {
+            self.act(|rig| super::begin_stems(&mut rig.store))?;
+        }
         let key = key(&mut self.random, self.shape);
         if self.random.below(10) < 4 {
             let removed = self.act(|rig| rig.store.remove(TreeId::Keys, &key))?;

@@ -81,7 +81,7 @@ impl Stretch {
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek(&from)?;
         while let Some(here) = entry {
-            if here.key()? >= &to[..] {
+            if *here.key()? >= to[..] {
                 break;
             }
             bytes += row_bytes(here.record());
@@ -152,7 +152,7 @@ impl DeadRows {
     }
 
     pub(super) fn of_entry(entry: &Entry<'_>) -> Outcome<Self> {
-        Self::decode(Stretch::from_key(entry.key()?)?, entry.record())
+        Self::decode(Stretch::from_key(&entry.key()?)?, entry.record())
     }
 
     fn decode(stretch: Stretch, record: Record<'_>) -> Outcome<Self> {

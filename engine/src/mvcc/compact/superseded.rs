@@ -133,7 +133,7 @@ impl Superseded {
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(here) = entry {
-            let (key, record) = (here.key()?, here.record());
+            let (key, record) = (&*here.key()?, here.record());
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is no revision");
             };

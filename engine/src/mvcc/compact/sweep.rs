@@ -83,7 +83,7 @@ impl Sweep {
             if !budget.take() {
                 return Ok(Look::Spent);
             }
-            let key = here.key()?;
+            let key = &*here.key()?;
             if self.is_thorough || Share::read(key, here.record())?.is_mostly_dead() {
                 return Ok(Look::Found(DeadRows::of_entry(&here)?));
             }

@@ -104,4 +104,9 @@ impl Writer for FaultyStore<'_> {
         self.faults.strike()?;
         self.store.remove(tree, key)
     }
+
+    fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
+        self.faults.strike()?;
+        self.store.pack(tree, key)
+    }
 }

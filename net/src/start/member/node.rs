@@ -24,8 +24,8 @@ const ENTRIES_BYTES: u64 = 64 << 20;
 /// Bytes of pages written in a millisecond while clients write.
 const PAGES_PACE: u64 = 64 << 10;
 
-/// Threads that bring pages in from the disk.
-const PAGE_HELPERS: usize = 2;
+/// Threads that bring pages in from the disk. They mostly wait, and disks do many reads at once in the time of one.
+const PAGE_HELPERS: usize = 8;
 
 /// From so many keys on, what puts change of them is kept apart: their rows then take more than what changes in memory
 /// between two checkpoints.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 
 /// Commands in a window, unless so many pages do not fit into memory.
-const WINDOW: usize = 1 << 13;
+const WINDOW: usize = 1 << 15;
 
 /// Pages that a command needs which no other one does, about: that of its key, and that of what changes of it.
 const PAGES_PER_COMMAND: usize = 2;
@@ -28,6 +28,9 @@ const LOOKS: usize = 8;
 
 /// So few commands are applied faster than threads start.
 const FEW: usize = 1000;
+
+/// Of so many commands one is looked at, to see whether a window needs anything.
+const SAMPLE: usize = 64;
 
 /// Threads at most.
 const THREADS: usize = 4;
@@ -49,31 +52,47 @@ pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     reader.space().look_for_writes();
     let mut first = 0;
     if started.node.is_alone() {
-        bring_in(&reader, &commands[..window]);
+        bring_in_together(started, &sorted_keys(&commands[..window]), threads + 1);
         first = 1;
     }
     let commands = Arc::new(commands);
-    for thread in 0..threads {
+    for number in 0..threads {
         let (reader, commands) = (started.node.reader(), Arc::clone(&commands));
-        let begun = std::thread::Builder::new()
-            .name("warm-up".to_owned())
-            .spawn(move || {
-                let windows = commands.chunks(window).skip(first + thread);
-                for window in windows.step_by(threads) {
-                    if !bring_in(&reader, window) {
-                        return;
-                    }
+        let begun = thread().spawn(move || {
+            let windows = commands.chunks(window).skip(first + number);
+            for window in windows.step_by(threads) {
+                if lacks_pages(&reader, window) && !bring_in(&reader, &sorted_keys(window)) {
+                    return;
                 }
-            });
+            }
+        });
         if let Err(error) = begun {
             crate::warn!("pages are not brought in ahead", "error" => error.to_string());
         }
     }
 }
 
-/// Brings in what these commands will need. Whether that was possible; if not, whoever needs the page will say why.
-fn bring_in(reader: &Reader, commands: &[Bytes]) -> bool {
-    let mut keys: Vec<Bytes> = Vec::with_capacity(commands.len());
+/// Brings in what these keys need, by so many threads of which this is one. Each takes a part of them.
+fn bring_in_together(started: &Started<TimedDisk>, keys: &[Bytes], threads: usize) {
+    let mut parts = keys.chunks(keys.len().div_ceil(threads).max(1));
+    let own = parts.next().unwrap_or_default();
+    std::thread::scope(|scope| {
+        for part in parts {
+            let (reader, thread) = (started.node.reader(), thread());
+            // What a thread that does not begin was to bring in comes when it is needed.
+            drop(thread.spawn_scoped(scope, move || bring_in(&reader, part)));
+        }
+        bring_in(&started.node.reader(), own);
+    });
+}
+
+fn thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("warm-up".to_owned())
+}
+
+/// The keys that these commands will read, in order.
+fn sorted_keys<'a>(commands: impl IntoIterator<Item = &'a Bytes>) -> Vec<Bytes> {
+    let mut keys = Vec::new();
     for command in commands {
         // One that cannot be read is reported when it is applied.
         let _ = prefetch_keys(command, &mut |tree, key| {
@@ -83,7 +102,19 @@ fn bring_in(reader: &Reader, commands: &[Bytes]) -> bool {
         });
     }
     keys.sort_unstable();
-    let mut left = &keys[..];
+    keys
+}
+
+/// Whether some of these commands need what is not there. Soon most pages are, and to look up every key would only keep the memory
+/// busy.
+fn lacks_pages(reader: &Reader, commands: &[Bytes]) -> bool {
+    let (view, keys) = (reader.view(), sorted_keys(commands.iter().step_by(SAMPLE)));
+    keys.iter().any(|key| misses(&view, key, &mut Vec::new()))
+}
+
+/// Brings in what these keys need. Whether that was possible; if not, whoever needs the page will say why.
+fn bring_in(reader: &Reader, keys: &[Bytes]) -> bool {
+    let mut left = keys;
     while !left.is_empty() {
         // Pages that come too early would only have others leave.
         if reader.space().is_nearly_full() {

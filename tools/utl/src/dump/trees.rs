@@ -105,7 +105,7 @@ fn damaged(damage: &Damage) -> Line {
 }
 
 fn record(tree: TreeId, entry: &Entry<'_>, space: &PageSpace) -> Result<Line, Damage> {
-    let key = patiently(space, || entry.key())?;
+    let key = &*patiently(space, || entry.key())?;
     let (inline, blob) = (
         entry.record().inline(),
         entry.record().blob_length().unwrap_or(0),

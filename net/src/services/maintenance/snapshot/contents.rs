@@ -174,7 +174,7 @@ impl Contents {
             if !budget.take() {
                 return Ok(false);
             }
-            let key = here.key()?;
+            let key = &*here.key()?;
             let id = key.try_into().map(i64::from_be_bytes).unwrap_or_default();
             if let Some(lease) = load_lease(view, id)? {
                 writer.put(key, &tables::lease(id, lease))?;

@@ -1,0 +1,145 @@
+//! Leaves with stems: what they save, and keys that do not share them.
+
+use super::{Store, StoreOptions, TreeId, View};
+use crate::pages::cell::CAPACITY;
+use reeve_random::SplitMix64;
+use std::collections::BTreeMap;
+
+fn store(is_large: bool) -> Store {
+    let mut store = Store::in_memory(StoreOptions::default());
+    if is_large {
+        make_large(&mut store);
+    }
+    store
+}
+
+fn make_large(store: &mut Store) {
+    store
+        .insert(TreeId::Facts, b"any", b"", None, true)
+        .unwrap();
+}
+
+fn put(store: &mut Store, key: &[u8], inline: &[u8]) {
+    store.insert(TreeId::Keys, key, inline, None, true).unwrap();
+}
+
+/// Leaves of `keys`, in a store that is sound.
+fn leaves(store: &Store) -> u64 {
+    store.verify().unwrap();
+    store
+        .count_leaves(TreeId::Keys, &[], None, u64::MAX)
+        .unwrap()
+}
+
+fn numbered(number: u32) -> Vec<u8> {
+    format!("{number:064}").into_bytes()
+}
+
+#[test]
+fn what_keys_share_is_stored_once_in_a_large_store_alone() {
+    let [small, large] = [false, true].map(|is_large| {
+        let mut store = store(is_large);
+        (0..20_000).for_each(|number| put(&mut store, &numbered(number), b"row"));
+        assert_eq!(store.root.has_stems, is_large);
+        leaves(&store)
+    });
+    // A cell takes 80 bytes with its slot, and 19 behind a stem.
+    assert_eq!(small, 20_000_u64.div_ceil(CAPACITY as u64 / 80));
+    assert!(large <= 20_000 * 21 / CAPACITY as u64, "{large}");
+}
+
+#[test]
+fn keys_that_approach_a_full_leaf_from_outside_share_their_pages() {
+    for stem in [vec![b'm'; 60], [&[b'm'][..], &[0xff; 59]].concat()] {
+        let mut store = store(true);
+        for number in 0..500_u16 {
+            put(
+                &mut store,
+                &[&stem[..], &number.to_be_bytes()].concat(),
+                b"",
+            );
+        }
+        assert_eq!(leaves(&store), 1);
+        for distance in (1..=100).rev() {
+            put(&mut store, &[b'm' + distance], b"");
+            put(&mut store, &[b'm' - distance], b"");
+        }
+        assert_eq!(leaves(&store), 3);
+    }
+}
+
+#[test]
+fn leaves_whose_rows_have_become_short_are_packed() {
+    let mut store = store(false);
+    (0..20_000).for_each(|number| put(&mut store, &numbered(number), &[7; 60]));
+    let before = leaves(&store);
+    make_large(&mut store);
+    for key in (0..20_000).map(numbered) {
+        put(&mut store, &key, b"row");
+        store.pack(TreeId::Keys, &key).unwrap();
+    }
+    assert!(
+        leaves(&store) * 4 < before,
+        "{} of {before}",
+        leaves(&store)
+    );
+    assert_eq!(store.count_live(TreeId::Keys, &[], None).unwrap(), 20_000);
+}
+
+/// A few long beginnings of which each is the beginning of others, cut anywhere, and short ends; some keys are long ones.
+fn related_key(random: &mut SplitMix64) -> Vec<u8> {
+    let filler = [0, b'k', 0xff][(random.draw() % 3) as usize];
+    let length = match random.draw() % 40 {
+        0 => random.draw() % 300,
+        1 => 1020 + random.draw() % 8,
+        rest => [10, 63, 64, 70][rest as usize % 4],
+    };
+    let mut key = vec![filler; length as usize];
+    for _ in 0..random.draw() % 4 {
+        key.push([0, 1, 2, b'a', b'k', b'z', 0xfd, 0xfe, 0xff][(random.draw() % 9) as usize]);
+    }
+    key
+}
+
+#[test]
+fn keys_that_begin_like_each_other_are_kept_as_by_a_map() {
+    for seed in 0..6 {
+        let (mut random, mut store) = (SplitMix64::new(seed), store(true));
+        let mut model = BTreeMap::new();
+        for step in 0..30_000 {
+            let key = related_key(&mut random);
+            let is_growing = step / 5000 % 2 == 0;
+            let next = model
+                .range(key.clone()..)
+                .next()
+                .map(|(key, _): (&Vec<u8>, _)| key.clone());
+            match (random.draw() % 10, next) {
+                (0, Some(next)) => store.pack(TreeId::Keys, &next).unwrap(),
+                (1..8, Some(next)) if !is_growing => {
+                    assert!(store.remove(TreeId::Keys, &next).unwrap());
+                    model.remove(&next);
+                }
+                _ => {
+                    let longest = [4, 40, 2000][seed as usize % 3];
+                    let row = vec![step as u8; (random.draw() % longest) as usize];
+                    put(&mut store, &key, &row);
+                    model.insert(key.clone(), row);
+                }
+            }
+            let found = store.get(TreeId::Keys, &key).unwrap();
+            assert_eq!(
+                found.map(|it| it.inline()),
+                model.get(&key).map(|it| &it[..])
+            );
+            if step % 1000 == 999 {
+                store.publish();
+                store.verify().unwrap();
+                let mut cursor = store.cursor(TreeId::Keys);
+                for key in model.keys() {
+                    assert_eq!(cursor.next().unwrap().unwrap().key().unwrap(), &key[..]);
+                }
+                assert!(cursor.next().unwrap().is_none());
+            }
+        }
+    }
+}
