@@ -5,13 +5,11 @@
 //! simulated disk, a cache far smaller than the store, seeded random operations.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::rig::Rig;
-use btree_support::*;
+use crate::btree_support::rig::Rig;
+use crate::btree_support::*;
+use crate::effort;
 use reeve_engine::btree::{Pinned, Reader, Store, TreeId, View};
 use reeve_engine::pages::{CheckpointJob, drive};
-
-mod btree_support;
-mod effort;
 
 /// A pin and what its view has to show.
 struct Memory {

@@ -1,11 +1,9 @@
 //! The end of a store while others still read from it.
 #![allow(clippy::unwrap_used, clippy::expect_used, dead_code)]
 
-use btree_support::Value;
-use btree_support::rig::Rig;
+use crate::btree_support::Value;
+use crate::btree_support::rig::Rig;
 use reeve_engine::btree::{TreeId, View};
-
-mod btree_support;
 
 fn key(number: u32) -> Vec<u8> {
     format!("{number:08}").into_bytes()

@@ -6,12 +6,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::*;
+use crate::btree_support::*;
+use crate::effort;
 use proptest::prelude::*;
 use reeve_engine::btree::{Store, StoreOptions, TreeId};
-
-mod btree_support;
-mod effort;
 
 fn run(seed: u64, shape: Shape, operations: u64) {
     let mut random = Random(seed | 1);

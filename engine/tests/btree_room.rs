@@ -1,10 +1,8 @@
 //! Room in the page file: free pages that lie apart are no room for a large value.
 #![allow(clippy::unwrap_used, clippy::expect_used, dead_code)]
 
-use btree_support::Value;
-use btree_support::rig::Rig;
-
-mod btree_support;
+use crate::btree_support::Value;
+use crate::btree_support::rig::Rig;
 
 const CACHE_BYTES: u64 = 512 << 10;
 

@@ -5,9 +5,10 @@
 //! made right again, so that nothing is refused before it is looked at.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::contents::patiently_or_damage;
-use btree_support::rig::{Rig, new_medium, path};
-use forge::{FIRST, forge, mend};
+use crate::btree_support::contents::patiently_or_damage;
+use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::forge::{FIRST, forge, mend};
+use crate::fuzz;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Reader, TreeId, View};
 use reeve_engine::command::{
@@ -19,11 +20,6 @@ use reeve_engine::mvcc::{
     Answer, Budget, Events, HashKvTask, HashTask, RangeTask, Step, WatchScan,
 };
 use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageSpace, Stop};
-
-mod btree_support;
-mod forge;
-#[allow(clippy::print_stdout, dead_code, unreachable_pub)]
-mod fuzz;
 
 /// Entries that a walk looks at: damaged pages may name each other many times.
 const ENTRIES: usize = 2000;

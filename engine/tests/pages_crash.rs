@@ -6,17 +6,15 @@
 //! simulated disk, small stores, checkpoints and write-outs without one in small steps.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::rig::{Rig, new_medium, path};
-use btree_support::script::{CACHE_BYTES, End, Script, compare};
-use btree_support::{Model, Random, Shape};
+use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::btree_support::script::{CACHE_BYTES, End, Script, compare};
+use crate::btree_support::{Model, Random, Shape};
+use crate::effort;
 use reeve_engine::disk::simulated::{FailNth, Fate, Fault, Request, Verdict};
 use reeve_engine::disk::{Action, SimulatedMedium};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-
-mod btree_support;
-mod effort;
 
 /// Crash images looked at, per moment: more than there are of six changes at risk, so that all of them are.
 const IMAGES: usize = 1000;

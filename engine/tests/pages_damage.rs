@@ -6,15 +6,13 @@
 //! kind of page; each case on a copy of it, opened at the newest checkpoint and at the one before.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::contents::{Contents, contents_of, get_each, read_all};
-use btree_support::rig::{Rig, new_medium, path};
+use crate::btree_support::contents::{Contents, contents_of, get_each, read_all};
+use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::effort;
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::SimulatedMedium;
 use reeve_engine::pages::{Damage, OpenError, PAGE_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
-
-mod btree_support;
-mod effort;
 
 const CACHE_BYTES: u64 = 64 << 20;
 

@@ -5,12 +5,10 @@
 //! file, as when the operating system has dropped a page and read it again; and in the file too where the disk stays wrong.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::rig::{Rig, path};
+use crate::btree_support::rig::{Rig, path};
 use reeve_engine::btree::{DefragmentTask, Reader, Scrub, TreeId, View};
 use reeve_engine::disk::Operation;
 use reeve_engine::pages::{PAGE_BYTES, Stop, drive};
-
-mod btree_support;
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// Value of every record in the beginning.

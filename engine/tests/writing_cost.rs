@@ -1,15 +1,13 @@
 //! What compactions and puts write in a store that is much larger than what changes: not a page for each change.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use btree_support::patiently;
-use btree_support::rig::Rig;
+use crate::btree_support::patiently;
+use crate::btree_support::rig::Rig;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::command::{Body, Compact, Encoder, Header, Put};
 use reeve_engine::mvcc::{Answer, Budget, CompactTask, Events, SeparateTask, Step, Thoroughness};
 use reeve_engine::pages::PAGE_BYTES;
-
-mod btree_support;
 
 /// Memory for a part of the store.
 const CACHE_BYTES: u64 = 1 << 20;

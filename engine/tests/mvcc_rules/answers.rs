@@ -1,6 +1,6 @@
 //! Answers larger than one may be.
 
-use crate::server::{Server, get, put};
+use super::server::{Server, get, put};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, DeleteRange, Refusal, Txn};
 use reeve_engine::mvcc::{ANSWER_BYTES, Budget, ReadTxnTask, Step};
@@ -55,5 +55,5 @@ fn pairs_that_are_too_many_to_answer_are_deleted_all_the_same() {
         prev_kv: true,
     });
     assert_eq!(server.apply(&delete), Ok(Applied::TooLargeToAnswer));
-    assert_eq!(server.keys(crate::server::key_range("a", "\0")), "");
+    assert_eq!(server.keys(super::server::key_range("a", "\0")), "");
 }

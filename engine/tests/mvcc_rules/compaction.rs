@@ -1,6 +1,6 @@
 //! Compaction and hashes.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Put, RangeRequest, Refusal};
 

@@ -1,6 +1,6 @@
 //! What is not a rule of etcd, but of this interface.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::apply::{Applied, ApplyTask};
 use reeve_engine::command::{
     Body, CompareTarget, DeleteRange, Encoder, Header, Put, RangeRequest, Relation, Txn,

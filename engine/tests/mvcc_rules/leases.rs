@@ -1,6 +1,6 @@
 //! Leases.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, LeaseRevoke, Put, Refusal};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions, load_lease};

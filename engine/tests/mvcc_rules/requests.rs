@@ -1,6 +1,6 @@
 //! Ranges, puts and deletes.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::command::{Put, RangeRequest, Refusal, SortOrder, SortTarget};
 use reeve_engine::mvcc::{Budget, KeyValues, OperationResult, RangeTask};
 

@@ -1,6 +1,6 @@
 //! Which revision a change gets, and what gets none.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Put, Refusal};
 use reeve_engine::mvcc::ChangeKind;

@@ -1,6 +1,6 @@
 //! Transactions.
 
-use crate::server::*;
+use super::server::*;
 use reeve_engine::command::{
     Compare, CompareTarget, Operation, Put, RangeRequest, Refusal, Relation, Txn,
 };

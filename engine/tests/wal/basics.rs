@@ -10,7 +10,7 @@ use reeve_engine::wal::{
     WalError, WalOptions,
 };
 
-use crate::harness::*;
+use super::harness::*;
 
 fn reopen(medium: &SimulatedMedium, segment: u64, expected: &State) -> Vec<Notice> {
     let (mut disk, recovered) = open(medium, options(segment));

@@ -8,8 +8,8 @@ use reeve_engine::disk::simulated::{FailNth, Fate, Fault, Request, SECTOR_BYTES,
 use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedMedium};
 use reeve_engine::wal::{Event, Notice, Record, Space, WalError};
 
+use super::harness::*;
 use crate::effort::seeds;
-use crate::harness::*;
 
 /// Does something random to the log.
 fn act(rig: &mut Rig, chance: &mut Chance) {

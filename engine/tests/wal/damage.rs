@@ -10,8 +10,8 @@ use reeve_engine::disk::simulated::{Request, Verdict};
 use reeve_engine::disk::{BLOCK_BYTES, SimulatedMedium};
 use reeve_engine::wal::{Damage, Notice, WalError};
 
+use super::harness::*;
 use crate::effort::stride;
-use crate::harness::*;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 

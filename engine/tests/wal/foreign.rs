@@ -5,8 +5,8 @@ use reeve_engine::disk::SimulatedMedium;
 use reeve_engine::wal::{WalError, WalOptions};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::harness::*;
 use crate::fuzz;
-use crate::harness::*;
 
 const BLOCK: usize = 4096;
 const PAYLOAD: usize = BLOCK - 40;

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use reeve_engine::disk::Disk;
 use reeve_engine::wal::{Lookup, Record, WalOptions};
 
-use crate::harness::*;
+use super::harness::*;
 
 /// One step of a history. Numbers are taken modulo what is possible at that moment.
 #[derive(Debug, Clone)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use reeve_engine::disk::{Access, Disk, FileDisk};
 use reeve_engine::wal::{Entry, Notice, Record, Recovered, Replay, Wal, WalError, WalOptions};
 
-use crate::harness::{IDENTITY, entry, point, vote};
+use super::harness::{IDENTITY, entry, point, vote};
 
 fn open(disk: &mut FileDisk, directory: &Path, segment_bytes: u64) -> Recovered {
     let options = WalOptions {

@@ -2,7 +2,7 @@
 
 use reeve_engine::wal::{Event, Space, WalError};
 
-use crate::harness::*;
+use super::harness::*;
 
 const SEGMENT: u64 = 64 << 10;
 

@@ -1,12 +1,10 @@
 //! Known attacks on HTTP/2 servers: each ends at its limit, and what honest clients do does not reach it.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod support;
-
+use crate::support::*;
 use bytes::Bytes;
 use reeve_http2::{Config, ErrorCode, Event, Goodbye, limits};
 use std::time::Duration;
-use support::*;
 
 /// Repeats `attack` until the connection ends; answers after how many times, and why. Output is read all the time.
 fn until_cut(

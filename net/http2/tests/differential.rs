@@ -4,12 +4,10 @@
 //! check every byte and every header of the other.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod random;
-
+use crate::random::Random;
 use bytes::{Bytes, BytesMut};
 use h2::client;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
-use random::Random;
 use reeve_http2::{
     Config, Connection, ErrorCode, Event, RequestHead, StreamHandle, grpc::Messages,
 };

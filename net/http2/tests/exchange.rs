@@ -1,10 +1,8 @@
 //! Requests and responses that follow the rules.
 
-mod support;
-
+use crate::support::*;
 use bytes::Bytes;
 use reeve_http2::{Config, ContentKind, ErrorCode, Event, FieldKind, Method, StreamClosed};
-use support::*;
 
 fn unary(stream: u32, payload: &[u8]) -> Vec<u8> {
     let headers = frame(HEADERS, END_HEADERS, stream, &block(&CALL));

@@ -1,10 +1,8 @@
 //! Time: the handshake, pings of both sides.
 
-mod support;
-
+use crate::support::*;
 use reeve_http2::{Config, ErrorCode};
 use std::time::Duration;
-use support::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,9 +1,7 @@
 //! What breaks RFC 9113 ends the stream or the connection with the code that the RFC names.
 
-mod support;
-
+use crate::support::*;
 use reeve_http2::{Config, ErrorCode, Event};
-use support::*;
 
 const PROTOCOL: ErrorCode = ErrorCode::PROTOCOL_ERROR;
 const SIZE: ErrorCode = ErrorCode::FRAME_SIZE_ERROR;

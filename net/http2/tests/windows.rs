@@ -1,12 +1,10 @@
 //! Flow control in both directions, turns of streams that have to wait, and the output.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod support;
-
+use crate::support::*;
 use bytes::Bytes;
 use reeve_http2::{Config, ErrorCode, Event, StreamHandle, limits};
 use std::{collections::VecDeque, io::IoSlice};
-use support::*;
 
 /// Handles the events of a turn by sending from each stream's cursor.
 fn continue_sending(

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_raft::{Body, ProposeError, Role, TransferError};
 
-use crate::lab::{Lab, append, at, hard, vote};
+use super::lab::{Lab, append, at, hard, vote};
 
 /// 3.4: timeouts are chosen at random from a fixed interval.
 #[test]

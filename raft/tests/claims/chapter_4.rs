@@ -3,7 +3,7 @@
 
 use reeve_raft::{Body, ChangeKind, ProposeError, Role};
 
-use crate::lab::{Lab, append, at, change, vote};
+use super::lab::{Lab, append, at, change, vote};
 
 fn changed(lab: &mut Lab, leader: u64, kind: ChangeKind, member: u64) {
     lab.raft(leader)

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_raft::{Body, EntryKind, ProposeError, ReadContext, ReadError, Role};
 
-use crate::lab::Lab;
+use super::lab::Lab;
 
 /// 6.2: requests are routed to the leader.
 #[test]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_raft::{Body, PeerPhase, Role};
 
-use crate::lab::{Lab, append, at, hard};
+use super::lab::{Lab, append, at, hard};
 
 /// 9.6: a pre-vote changes no term and no vote, on either side.
 #[test]

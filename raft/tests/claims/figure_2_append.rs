@@ -2,7 +2,7 @@
 
 use reeve_raft::{Body, StepError};
 
-use crate::lab::{Lab, append, at, hard};
+use super::lab::{Lab, append, at, hard};
 
 /// Member 2 with a durable log of these terms, in term 3.
 fn follower(terms: &[u64]) -> Lab {

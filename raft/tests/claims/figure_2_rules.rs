@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_raft::{Body, EntryKind, PeerPhase, ReadContext, Role, SnapshotPoint};
 
-use crate::lab::{Lab, append, at, bodies, hard, vote};
+use super::lab::{Lab, append, at, bodies, hard, vote};
 use crate::support::configuration;
 
 #[test]

@@ -2,7 +2,7 @@
 
 use reeve_raft::Body;
 
-use crate::lab::{Lab, at, hard, vote};
+use super::lab::{Lab, at, hard, vote};
 
 const YES: Body = Body::VoteResponse { granted: true };
 const NO: Body = Body::VoteResponse { granted: false };

@@ -2,8 +2,8 @@
 
 use reeve_raft::MemberId;
 
+use super::world::{Event, World};
 use crate::support::data;
-use crate::world::{Event, World};
 
 impl World {
     pub(crate) fn propose(&mut self) -> Result<(), String> {

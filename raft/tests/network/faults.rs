@@ -2,8 +2,8 @@
 
 use reeve_raft::{ChangeKind, ConfigurationChange, MemberId};
 
-use crate::options::{MILLISECOND, SECOND};
-use crate::world::{Event, Fault, World};
+use super::options::{MILLISECOND, SECOND};
+use super::world::{Event, Fault, World};
 
 impl World {
     pub(crate) fn schedule_faults(&mut self) {

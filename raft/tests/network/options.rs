@@ -3,7 +3,7 @@
 
 use reeve_raft::{Config, MemberId, PlantedBug};
 
-use crate::random::Random;
+use super::random::Random;
 
 /// Microseconds.
 pub(crate) const MILLISECOND: u64 = 1000;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use reeve_raft::{Body, LogRead, MemberId, Message, Role};
 
-use crate::checks::Checks;
-use crate::options::{MILLISECOND, Options, SECOND, TICK};
-use crate::random::Random;
-use crate::summary::Summary;
+use super::checks::Checks;
+use super::options::{MILLISECOND, Options, SECOND, TICK};
+use super::random::Random;
+use super::summary::Summary;
 use crate::support::{Host, Machine, configuration};
 
 pub(crate) enum Event {

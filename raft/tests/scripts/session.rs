@@ -8,8 +8,8 @@ use reeve_raft::{
     Body, ChangeKind, Config, ConfigurationChange, Entry, EntryKind, LogRead, MemberId, Message,
 };
 
+use super::text;
 use crate::support::{Host, Machine, Turn, configuration};
-use crate::text;
 
 #[derive(Default)]
 pub(crate) struct Session {

@@ -1,8 +1,6 @@
 //! A host for tests that keeps the contract of the crate documentation to the letter, with a disk
 //! that loses at a crash what was not flushed.
 
-#![allow(dead_code, reason = "each test crate uses its own part")]
-
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -5,11 +5,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 mod changes;
-#[path = "../effort/mod.rs"]
-mod effort;
 mod generate;
 mod oracle;
 
+use crate::effort;
 use generate::{Keys, LEASES, Random, Request, principal};
 use oracle::{Oracle, Principal, Reading};
 use reeve_engine::apply::{Applied, Applier, ApplyTask};

@@ -2,23 +2,14 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "several_members/auto_compaction.rs"]
 mod auto_compaction;
-#[path = "several_members/comparison.rs"]
 mod comparison;
-#[path = "several_members/forwarding.rs"]
 mod forwarding;
-#[path = "several_members/full_disks.rs"]
 mod full_disks;
-#[path = "several_members/leases.rs"]
 mod leases;
-#[path = "several_members/membership.rs"]
 mod membership;
-#[path = "several_members/sizes.rs"]
 mod sizes;
-#[path = "several_members/slow_disks.rs"]
 mod slow_disks;
-#[path = "several_members/snapshots.rs"]
 mod snapshots;
 
 use bytes::Bytes;

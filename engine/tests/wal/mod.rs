@@ -4,11 +4,7 @@
 mod basics;
 mod crash;
 mod damage;
-#[path = "../effort/mod.rs"]
-mod effort;
 mod foreign;
-#[path = "../fuzz/mod.rs"]
-mod fuzz;
 mod harness;
 mod model;
 mod real_disk;

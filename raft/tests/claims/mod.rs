@@ -12,5 +12,3 @@ mod figure_2_append;
 mod figure_2_rules;
 mod figure_2_vote;
 mod lab;
-#[path = "../support/mod.rs"]
-mod support;

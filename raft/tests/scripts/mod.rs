@@ -1,6 +1,6 @@
 //! Golden scripts: each `*.txt` here is a session with a small cluster. Lines with `>` are commands, the
-//! lines after them what the members did, as recorded. `UPDATE=1 cargo test -p reeve-raft --test
-//! scripts` records anew; what has changed then is to be read and judged like code.
+//! lines after them what the members did, as recorded. `UPDATE=1 cargo test --workspace --test
+//! raft scripts::` records anew; what has changed then is to be read and judged like code.
 //!
 //! Points of the log are written index/term. Commands (members are numbers):
 //!
@@ -28,8 +28,6 @@
 )]
 
 mod session;
-#[path = "../support/mod.rs"]
-mod support;
 mod text;
 
 use std::fs;

@@ -3,7 +3,7 @@
 //! flushed, stand still, join and leave. While this goes on the invariants of Raft are checked after
 //! each event (`checks`), and at the end, with the faults over, the cluster must work again.
 //!
-//! `REEVE_RAFT_SEEDS=1000 REEVE_RAFT_FIRST_SEED=1 cargo test -p reeve-raft --test network`
+//! `REEVE_RAFT_SEEDS=1000 REEVE_RAFT_FIRST_SEED=1 cargo test --workspace --test raft network::`
 //! runs other seeds than the usual ones.
 
 #![allow(
@@ -18,8 +18,6 @@ mod faults;
 mod options;
 mod random;
 mod summary;
-#[path = "../support/mod.rs"]
-mod support;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -69,7 +67,7 @@ fn invariants_hold_under_faults() {
             }
             Err(finding) => panic!(
                 "seed {seed}: {finding}\nreplay: REEVE_RAFT_FIRST_SEED={seed} REEVE_RAFT_SEEDS=1 \
-                 cargo test -p reeve-raft --test network invariants_hold_under_faults"
+                 cargo test --workspace --test raft invariants_hold_under_faults"
             ),
         }
     }
