@@ -346,3 +346,35 @@ fn a_long_batch_that_is_written_out_in_parts() {
     let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.store.verify().unwrap().records, u64::from(inserted));
 }
+
+/// Early releases must not open it, whatever has become of the facts.
+#[test]
+fn a_file_says_for_ever_that_it_may_have_stems() {
+    let features = |rig: &Rig| {
+        let file = rig
+            .medium
+            .read_file(&crate::btree_support::rig::path())
+            .unwrap();
+        [file[48], file[8192 + 48]]
+    };
+    let mut rig = Rig::new(CACHE_BYTES);
+    let mut applied = 0;
+    let mut change = |rig: &mut Rig| {
+        for _ in 0..2 {
+            applied += 1;
+            rig.write(|store| store.insert(TreeId::Keys, b"key", b"", None, true))
+                .unwrap();
+            rig.store.publish();
+            rig.checkpoint(applied);
+        }
+        features(rig)
+    };
+    assert_eq!(change(&mut rig), [0, 0]);
+    rig.write(begin_stems).unwrap();
+    assert_eq!(change(&mut rig), [3, 3]);
+    rig.write(|store| store.remove(TreeId::Facts, b"any"))
+        .unwrap();
+    assert_eq!(change(&mut rig), [2, 2]);
+    let mut again = Rig::open(&rig.medium.copy(), CACHE_BYTES, |_| true).unwrap();
+    assert_eq!(change(&mut again), [2, 2]);
+}

@@ -26,6 +26,9 @@ const ENTRIES: usize = 2000;
 /// Steps of a task.
 const STEPS: usize = 300;
 
+/// The sample with so many puts has leaves with stems.
+const WITH_STEMS: u8 = 25;
+
 /// A small store with rows of all kinds, as the bytes of its file.
 fn sample(puts: u8) -> Vec<u8> {
     let mut rig = Rig::open(&new_medium(), u64::MAX, |_| true).unwrap();
@@ -62,6 +65,19 @@ fn sample(puts: u8) -> Vec<u8> {
                 ..Put::default()
             }),
         );
+    }
+    if puts == WITH_STEMS {
+        rig.write(crate::btree_support::begin_stems).unwrap();
+        for number in 0..300 {
+            let key = format!("{number:064}");
+            apply(
+                &mut rig,
+                &Body::Put(Put {
+                    key: key.as_bytes(),
+                    ..Put::default()
+                }),
+            );
+        }
     }
     let (key, range_end) = (&b"key\x01"[..], &b"key\x04"[..]);
     apply(
@@ -205,7 +221,7 @@ fn open_and_read(file: &[u8]) -> u64 {
 
 #[test]
 fn damaged_tree_pages() {
-    let seeds = [sample(3), sample(24), sample(90), sample(200)].map(|file| pages(&file));
+    let seeds = [3, 24, WITH_STEMS, 90, 200].map(|puts| pages(&sample(puts)));
     let whole = open_and_read(&forge(&seeds[1]));
     assert_eq!(whole, 0, "pages that are not damaged are read");
     fuzz::run("tree pages", &seeds, |input| open_and_read(&forge(input)));

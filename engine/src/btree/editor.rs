@@ -101,7 +101,8 @@ impl Editor<'_> {
 
     /// The stem of a leaf with the keys from the first of these to the second.
     pub(crate) fn stem_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
-        match self.has_stems {
+        // Cells that had a stem may not fit without, whatever a file says of itself.
+        match self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
             true => Stem::common(first, last),
             false => Stem::NONE,
         }

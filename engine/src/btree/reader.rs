@@ -135,6 +135,10 @@ impl Rooted for ReadView<'_> {
     fn tree_root(&self, tree: TreeId) -> TreeRoot {
         *self.root.tree(tree)
     }
+
+    fn has_stems(&self) -> bool {
+        self.root.has_stems
+    }
 }
 
 impl View for ReadView<'_> {}

@@ -241,6 +241,11 @@ impl Editor<'_> {
         if level == 0 {
             let (first, last) = (left.moved_cell(0), right.moved_cell(right.count() - 1));
             let stem = self.stem_for(first.key(), last.key());
+            // In a damaged file the two may not be in order.
+            let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
+            if !inner.iter().all(|cell| stem.begins(cell.key())) {
+                return None;
+            }
             bytes = stem.leaf_bytes(left.count() + right.count(), bytes);
         }
         (bytes <= room).then(|| (*left.page(), *right.page()))

@@ -2,6 +2,8 @@
 
 use super::{Store, StoreOptions, TreeId, View};
 use crate::pages::cell::CAPACITY;
+use crate::pages::node::Node;
+use crate::pages::stem::MovedCell;
 use reeve_random::SplitMix64;
 use std::collections::BTreeMap;
 
@@ -142,4 +144,34 @@ fn keys_that_begin_like_each_other_are_kept_as_by_a_map() {
             }
         }
     }
+}
+
+/// A damaged file may say that it has no stems, and have some.
+#[test]
+fn leaves_with_stems_split_also_where_none_are_expected() {
+    let mut store = store(true);
+    (0..2000).for_each(|number| put(&mut store, &numbered(2 * number), b""));
+    store.remove(TreeId::Facts, b"any").unwrap();
+    store.root.has_stems = false;
+    (0..2000).for_each(|number| put(&mut store, &numbered(2 * number + 1), b""));
+    assert!(leaves(&store) > 1);
+}
+
+/// Or its leaves, each sound in itself, are not in order.
+#[test]
+fn leaves_that_are_not_in_order_are_not_merged() {
+    let mut store = store(true);
+    (0..10).for_each(|number| put(&mut store, &numbered(number), &[7; 1000]));
+    (1..8).for_each(|number| put(&mut store, &numbered(number), b""));
+    assert_eq!(leaves(&store), 2);
+    let root = *store.root.tree(TreeId::Keys);
+    let mut editor = store.editor(TreeId::Keys);
+    let left = editor.edit(root.reference.page).child(0).page;
+    let mut left = editor.edit(left);
+    let old = *left.node().page();
+    let first = Node::new(&old).unwrap().moved_cell(0);
+    let stray = MovedCell::whole(&[0, 1, 0, 0, 0, b'z'], true);
+    left.rebuild(&[], [first, stray].into_iter());
+    store.pack(TreeId::Keys, &numbered(9)).unwrap();
+    assert!(store.verify().is_err());
 }

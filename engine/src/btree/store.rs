@@ -252,6 +252,10 @@ impl Rooted for Store {
     fn tree_root(&self, tree: TreeId) -> TreeRoot {
         *self.root.tree(tree)
     }
+
+    fn has_stems(&self) -> bool {
+        self.root.has_stems
+    }
 }
 
 impl View for Store {}

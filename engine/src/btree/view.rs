@@ -18,6 +18,8 @@ pub(crate) mod sealed {
         fn pages(&self) -> Pages<'_>;
         #[doc(hidden)]
         fn tree_root(&self, tree: TreeId) -> TreeRoot;
+        #[doc(hidden)]
+        fn has_stems(&self) -> bool;
     }
 }
 

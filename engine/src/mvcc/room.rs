@@ -13,7 +13,6 @@
 //! Keys above a kilobyte take more than this says; and of a transaction, the branch counts that takes more.
 
 use super::VALUE_INLINE_LIMIT;
-use super::facts;
 use super::history::stored_key_row;
 use crate::btree::{KEY_INLINE_LIMIT, STEM_LIMIT, Store, TreeId, View, blob_pages};
 use crate::command::{
@@ -326,7 +325,7 @@ impl Room {
             let leaves = view.count_leaves(TreeId::Keys, from, to, LEAVES)?;
             let attached = view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
-            if facts::are_apart(view)? {
+            if view.has_stems() {
                 self.bytes += keys * (STEM_LIMIT as u64 + LONGER);
             }
         }
@@ -345,7 +344,7 @@ impl Room {
             let attached = view.count_leaves(TreeId::LeaseKeys, &from, to, LEAVES)?;
             let leaves = view.count_leaves(TreeId::Keys, &[], None, keys.min(LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
-            if facts::are_apart(view)? {
+            if view.has_stems() {
                 // Rows are short there, and may become several times as long. `lease_keys` has the whole keys.
                 self.bytes += keys * LONGER;
             }

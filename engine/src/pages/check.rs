@@ -30,29 +30,22 @@ impl PageSpace {
     /// then its bytes change between two looks. Or the file was cut before it: so `paging` must be locked, or the page could go
     /// while it is looked at.
     pub(super) fn check(&self, fault: &PageFault) -> Result<(), Damage> {
+        let mut first = [0; PAGE_BYTES];
+        self.copy_first(fault, &mut first)?;
+        match fault.count {
+            1 => check_page(fault, &first),
+            _ => compare(fault, self.hash_run(fault, &first), &first),
+        }
+    }
+
+    /// Copies the first page of what was brought in for `fault`, while `paging` is locked.
+    pub(super) fn copy_first(&self, fault: &PageFault, into: &mut PageBytes) -> Result<(), Damage> {
         let end = fault.page.0.saturating_add(fault.count);
         if end > self.cut_at.load(Ordering::Acquire) {
             return Err(Damage::malformed(fault.page, "behind the end of the file"));
         }
-        let mut first = [0; PAGE_BYTES];
-        if !self.copy_mapped(fault.page, &mut first) {
+        if !self.copy_mapped(fault.page, into) {
             return Err(Damage::malformed(fault.page, "outside the mapping"));
-        }
-        let found = if fault.count == 1 {
-            xxh3_64(&first)
-        } else {
-            self.hash_run(fault, &first)
-        };
-        compare(fault, found, &first)?;
-        if fault.count == 1 && header::is_tree_page(&first) {
-            validate_tree_page(&first).map_err(|what| Damage::malformed(fault.page, what))?;
-            // Whoever followed it would wait for ever for a write-out that completes it.
-            if !is_filled(&first) {
-                return Err(Damage::malformed(
-                    fault.page,
-                    "a reference was never completed",
-                ));
-            }
         }
         Ok(())
     }
@@ -133,6 +126,22 @@ impl PageSpace {
     pub fn expire_checks(&self) {
         self.residency.expire_checks();
     }
+}
+
+/// Checks the copy of a single page thoroughly.
+pub(super) fn check_page(fault: &PageFault, page: &PageBytes) -> Result<(), Damage> {
+    compare(fault, xxh3_64(page), page)?;
+    if header::is_tree_page(page) {
+        validate_tree_page(page).map_err(|what| Damage::malformed(fault.page, what))?;
+        // Whoever followed it would wait for ever for a write-out that completes it.
+        if !is_filled(page) {
+            return Err(Damage::malformed(
+                fault.page,
+                "a reference was never completed",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Compares the checksum `found` of a page or run that begins with `page` with what its parent knows.

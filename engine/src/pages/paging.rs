@@ -1,8 +1,9 @@
 //! Bringing pages in from the file, and giving their memory back.
 
+use super::check::check_page;
 use super::epoch::Seat;
 use super::fault::{Damage, DamageKind, Outcome, PageFault, Stop};
-use super::identity::{Generation, PageNumber};
+use super::identity::{Generation, PAGE_BYTES, PageNumber};
 use super::residency::{BLOCK_BYTES, BLOCK_PAGES, Presence};
 use super::space::{PageSpace, lock};
 use crate::sync::Ordering;
@@ -146,13 +147,18 @@ impl PageSpace {
             true => Ok(()),
             false => source.populate(fault.page, fault.count),
         };
+        let mut is_sound = populated.is_ok() && self.is_sound_page(fault, evictions);
         // From here on the pages do not go out again before their bits are set.
         let _paging = lock(&self.paging);
         if populated.is_ok() && evictions != self.evictions.load(Ordering::Acquire) {
+            is_sound = false;
             // They may have gone out already.
             populated = source.populate(fault.page, fault.count);
         }
-        let mut checked = self.check_populated(fault, populated);
+        let mut checked = match is_sound {
+            true => Ok(()),
+            false => self.check_populated(fault, populated),
+        };
         let is_stale = || fault.write_out != self.write_outs.load(Ordering::Acquire);
         if checked.is_err() && !is_stale() {
             // Perhaps a bit has changed in memory alone: what the disk holds decides.
@@ -172,6 +178,21 @@ impl PageSpace {
             self.tells_cached.store(true, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Checks a single page that was there when memory had been given back so many times. Others wait only while it is copied. If it is
+    /// not known to be sound, it has to be looked at once more.
+    fn is_sound_page(&self, fault: &PageFault, evictions: u64) -> bool {
+        if fault.count > 1 {
+            return false;
+        }
+        let mut copy = [0; PAGE_BYTES];
+        let is_copied = {
+            let _paging = lock(&self.paging);
+            evictions == self.evictions.load(Ordering::Acquire)
+                && self.copy_first(fault, &mut copy).is_ok()
+        };
+        is_copied && check_page(fault, &copy).is_ok()
     }
 
     fn check_populated(

@@ -33,6 +33,11 @@ impl Stem {
         stem
     }
 
+    /// Whether a key, which comes as a stem and its rest, begins with this one.
+    pub(crate) fn begins(&self, key: [&[u8]; 2]) -> bool {
+        key.into_iter().flatten().take(self.length).eq(self.bytes())
+    }
+
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }

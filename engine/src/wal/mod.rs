@@ -571,12 +571,6 @@ impl Wal {
         }
     }
 
-    /// Bytes gathered whose flush has not begun.
-    #[must_use]
-    pub fn waiting_bytes(&self) -> u64 {
-        self.gathering.bytes() as u64
-    }
-
     /// Lets the log try again what the disk had no room for, after space was freed; [`Wal::pump`] begins.
     pub fn retry_space(&mut self) {
         self.preparation.retry();
@@ -605,7 +599,7 @@ impl Wal {
             removed: self.preparation.removed,
             segments: self.segments.len() as u64,
             cached_bytes: self.log.cached_bytes() as u64,
-            waiting_bytes: self.waiting_bytes(),
+            waiting_bytes: self.gathering.bytes() as u64,
             ..self.statistics
         }
     }

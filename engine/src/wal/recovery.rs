@@ -362,7 +362,7 @@ fn adopt_spare(
 }
 
 /// Makes sure that there is a segment to write to, and that at most
-/// one unused segment of the right length is behind it.
+/// one unused segment that is long enough is behind it.
 fn ready_segments(
     blocking: &mut Blocking<'_>,
     directory: &Path,
@@ -372,7 +372,8 @@ fn ready_segments(
     options: &WalOptions,
 ) -> Result<Segments, WalError> {
     let used = segments.len();
-    let fits = |found: &Found| found.bytes == options.segment_bytes;
+    // A longer one is of an earlier release; the disk may have no room for another.
+    let fits = |found: &Found| found.bytes >= options.segment_bytes;
     let keep = if found.get(used).is_some_and(fits) {
         used + 1
     } else {

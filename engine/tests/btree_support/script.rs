@@ -274,6 +274,9 @@ pub fn compare(rig: &Rig, model: &Model) -> Result<(), Damage> {
     let counted = patiently_or_damage(&rig.space, || {
         reeve_engine::btree::View::count_live(&rig.store, TreeId::Keys, b"", None)
     })?;
+    patiently_or_damage(&rig.space, || {
+        reeve_engine::btree::View::get(&rig.store, TreeId::Facts, b"any").map(drop)
+    })?;
     let live = model.values().filter(|value| value.live).count();
     assert_eq!(counted, live as u64);
     Ok(())

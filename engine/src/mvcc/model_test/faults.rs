@@ -45,6 +45,10 @@ impl<V: View> Rooted for FaultyView<'_, V> {
     fn tree_root(&self, tree: TreeId) -> TreeRoot {
         self.view.tree_root(tree)
     }
+
+    fn has_stems(&self) -> bool {
+        self.view.has_stems()
+    }
 }
 
 impl<V: View> View for FaultyView<'_, V> {
@@ -72,6 +76,10 @@ impl Rooted for FaultyStore<'_> {
 
     fn tree_root(&self, tree: TreeId) -> TreeRoot {
         self.store.tree_root(tree)
+    }
+
+    fn has_stems(&self) -> bool {
+        self.store.has_stems()
     }
 }
 

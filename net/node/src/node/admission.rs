@@ -24,6 +24,7 @@
 //! Copies of changed pages are not counted, as they come back; but only between two entries. So on every member an entry begins
 //! when as many pages are free as it may take, or when neither the disk nor a checkpoint gives any more.
 
+use super::log_room::Origin;
 use super::{Node, ProposalRefusal, Turn};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
@@ -150,10 +151,14 @@ impl Admission {
 
 impl<D: Disk> Node<D> {
     /// Finds room for commands that are to be proposed: for all of them, or for none. Answers what they may take.
-    pub(super) fn find_room(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
-        self.check_log_room(commands)?;
+    pub(super) fn find_room(
+        &mut self,
+        commands: &[Bytes],
+        origin: Origin,
+    ) -> Result<Demand, ProposalRefusal> {
+        self.check_log_room(commands, origin)?;
         let demand = self.find_pages(commands)?;
-        self.log_room.take(commands);
+        self.log_room.take(commands, origin);
         Ok(demand)
     }
 
@@ -235,7 +240,9 @@ impl<D: Disk> Node<D> {
     pub(super) fn take_group(&mut self, message: Message) -> Result<(), StepError> {
         let leads = self.raft.is_leader() && message.term == self.raft.term();
         let found = match &message.body {
-            Body::Propose { id, data, .. } if leads => Some((*id, self.find_room(data))),
+            Body::Propose { id, data, .. } if leads => {
+                Some((*id, self.find_room(data, Origin::Forwarded)))
+            }
             // The core refuses it.
             _ => None,
         };

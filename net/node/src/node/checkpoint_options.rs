@@ -3,7 +3,7 @@
 /// The log between two checkpoints of a small store: disks are small where stores are.
 const LOG_BYTES: u64 = 32 << 20;
 
-/// And of a large one: applying it again takes a start two or three seconds.
+/// And of a large one: applying it again takes a start about two seconds.
 const LOG_LIMIT: u64 = 128 << 20;
 
 /// Pages written in advance at once, at most.

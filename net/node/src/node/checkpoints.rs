@@ -4,6 +4,8 @@
 //! All of it happens in slices, one a turn, and through the node's own disk: under the simulator a crash can come between
 //! any two of them.
 
+mod schedule;
+
 use super::pace::Slice;
 use crate::NodeError;
 use crate::node::{Node, Turn};
@@ -18,16 +20,6 @@ const OWNER: u64 = 2;
 const TOKEN_JOB: u64 = OWNER << 56 | 1;
 /// Allocation of room.
 const TOKEN_ROOM: u64 = OWNER << 56 | 2;
-
-/// The part of the bytes in a store after which in the log there is a further checkpoint.
-const LOG_PART: u64 = 8;
-
-/// Bytes that this leaves out of account: what a checkpoint of a small store writes is little beside its log.
-const SMALL_STORE: u64 = 256 << 20;
-
-/// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
-/// it makes superfluous become the next ones.
-const LOG_PARTS_WHEN_FULL: u64 = 16;
 
 /// Page images that the store takes back from a checkpoint in one turn.
 const IMAGES_PER_TURN: usize = 1024;
@@ -388,60 +380,6 @@ impl<D: Disk> Node<D> {
     fn entries_since_checkpoint(&self) -> u64 {
         let applied = self.pipeline.applier().state().applied_index;
         applied - self.store.newest_checkpoint().applied_index
-    }
-
-    fn is_checkpoint_due(&mut self, now_ms: u64) -> bool {
-        let last = self.wal.last_index();
-        let (seen, since) = self.checkpoints.quiet_since;
-        if seen != last || self.wal.is_pending() {
-            self.checkpoints.quiet_since = (last, now_ms);
-        }
-        let options = &self.options.checkpoints;
-        let is_quiet = seen == last && now_ms.saturating_sub(since) >= options.quiet_ms;
-        self.checkpoints.was_quiet = is_quiet;
-        if is_quiet {
-            // From here on a damaged end of the log is not taken for the torn end of a crash.
-            self.wal.seal();
-        }
-        let log_bytes = self.checkpoints.log_bytes(&self.wal);
-        self.store.dirty_bytes() >= options.dirty_bytes
-            || log_bytes + self.inherited_bytes() >= self.log_between_checkpoints()
-            || (self.wal.space() == Space::Full
-                && log_bytes >= options.log_bytes / LOG_PARTS_WHEN_FULL)
-            || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
-            // The log is cut behind the older checkpoint: on a full disk that should not be an old one.
-            || (is_quiet && self.is_disk_full && self.would_checkpoint_help())
-            || ((self.is_short_of_pages() || self.admission.awaits_checkpoint())
-                && self.would_checkpoint_help())
-            || self.defragmentation.wants_checkpoint()
-            || self.has_moved_enough(now_ms)
-    }
-
-    /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
-    fn inherited_bytes(&self) -> u64 {
-        let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
-        if is_applied {
-            self.checkpoints.inherited_bytes
-        } else {
-            0
-        }
-    }
-
-    /// Bytes of the log after which a checkpoint begins.
-    fn log_between_checkpoints(&self) -> u64 {
-        let options = &self.options.checkpoints;
-        let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
-        part.max(options.log_bytes).min(options.log_limit)
-    }
-
-    /// Whether what is under way should be complete: a checkpoint when half of the log is there after which the next one begins,
-    /// and anything else when one is due.
-    pub(super) fn is_checkpoint_late(&self) -> bool {
-        let Some(job) = &self.checkpoints.job else {
-            return false;
-        };
-        let parts = if job.is_checkpoint() { 2 } else { 1 };
-        self.checkpoints.log_bytes(&self.wal) >= self.log_between_checkpoints() / parts
     }
 
     /// Whether something waits for what a checkpoint brings back.

@@ -17,7 +17,7 @@ impl<D: Disk> Node<D> {
             self.raft.drain(&mut self.output);
             if self.output.is_empty() {
                 self.snapshot_refused();
-                self.log_room.note_appended();
+                self.log_room.note_appended(&self.wal);
                 return Ok(());
             }
             // What the core gives out may leave before this write is durable: it holds back what may not. What it says of

@@ -8,35 +8,73 @@ use super::{Node, ProposalRefusal};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Room, RoomFor};
-use reeve_engine::wal::Space;
+use reeve_engine::wal::{Space, Wal};
+use std::collections::VecDeque;
 
-/// While so many bytes wait for a flush, further commands wait before the log. That is work for eight flushes, and a quarter of a
-/// segment.
-const BURST_BYTES: u64 = 8 << 20;
+/// While so many bytes of one origin are not durable, its further commands wait before the log. That is work for six flushes; all
+/// origins together take little more than half a segment.
+const BURST_BYTES: u64 = 6 << 20;
+
+/// Whose commands they are. Each waits only for its own, so that none can keep the others out.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    /// Clients of this member.
+    Clients,
+    /// Those of other members.
+    Forwarded,
+    /// Leases that have run out.
+    Expiry,
+}
+
+/// Bytes by [`Origin`].
+type Shares = [u64; 3];
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct LogRoom {
-    /// Bytes that were proposed and that the log has not been given yet.
-    proposed: u64,
+    /// What was proposed, and the log has not been given yet.
+    proposed: Shares,
+    /// What it has been given and is not durable, each with its last index.
+    appended: VecDeque<(u64, Shares)>,
+    /// The sum of both.
+    open: Shares,
     /// Somebody waits, and whether the log has got on since.
     awaited: Option<bool>,
 }
 
 impl LogRoom {
     /// These commands are proposed.
-    pub(super) fn take(&mut self, commands: &[Bytes]) {
-        self.proposed += log_bytes(commands);
+    pub(super) fn take(&mut self, commands: &[Bytes], origin: Origin) {
+        let bytes = log_bytes(commands);
+        self.proposed[origin as usize] += bytes;
+        self.open[origin as usize] += bytes;
     }
 
     /// The log has been given all that was proposed.
-    pub(super) fn note_appended(&mut self) {
-        self.proposed = 0;
+    pub(super) fn note_appended(&mut self, wal: &Wal) {
+        let proposed = std::mem::take(&mut self.proposed);
+        if proposed != Shares::default() {
+            self.appended.push_back((wal.last_index(), proposed));
+        }
+        self.release(wal);
     }
 
     /// The log has flushed something, or knows more of its next segment.
-    pub(super) fn note_progress(&mut self) {
+    pub(super) fn note_progress(&mut self, wal: &Wal) {
         self.awaited = self.awaited.map(|_| true);
+        self.release(wal);
+    }
+
+    fn release(&mut self, wal: &Wal) {
+        // What another leader has cut off never becomes durable.
+        while let Some(&(index, shares)) = self.appended.front()
+            && (index <= wal.durable_index() || !wal.is_pending())
+        {
+            self.appended.pop_front();
+            for (open, share) in self.open.iter_mut().zip(shares) {
+                *open -= share;
+            }
+        }
     }
 
     /// Whether those who wait should ask again.
@@ -47,23 +85,35 @@ impl LogRoom {
 
 fn log_bytes(commands: &[Bytes]) -> u64 {
     let lengths = commands.iter().map(|command| command.len() as u64);
-    lengths.map(|length| length + ENTRY_OVERHEAD).sum()
+    let bytes: u64 = lengths.map(|length| length + ENTRY_OVERHEAD).sum();
+    // Blocks have headers, too.
+    bytes + bytes / 64
 }
 
 impl<D: Disk> Node<D> {
     /// Whether the log can take these commands now.
-    pub(super) fn check_log_room(&mut self, commands: &[Bytes]) -> Result<(), ProposalRefusal> {
-        let (bytes, before) = (log_bytes(commands), self.log_room.proposed);
+    pub(super) fn check_log_room(
+        &mut self,
+        commands: &[Bytes],
+        origin: Origin,
+    ) -> Result<(), ProposalRefusal> {
+        let (bytes, before) = (
+            log_bytes(commands),
+            self.log_room.proposed.iter().sum::<u64>(),
+        );
         let room = self.wal.segment_room();
-        // Blocks have headers.
-        let wanted = (before + bytes) / 64 * 65 + reserved_log_bytes(room.segment);
-        let fits = match self.wal.space() {
-            _ if before + self.wal.waiting_bytes() > BURST_BYTES => false,
-            _ if wanted <= room.left => true,
+        let space = match self.wal.space() {
+            // A disk that was full is being asked again.
+            Space::Preparing if self.is_disk_full => Space::Full,
+            space => space,
+        };
+        let fits = match space {
+            _ if self.log_room.open[origin as usize] > BURST_BYTES => false,
+            _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
             _ if bytes <= BURST_BYTES => true,
             // It may need all of the next segment.
-            Space::Ready => before / 64 * 65 < room.left || before + self.wal.waiting_bytes() == 0,
+            Space::Ready => before < room.left || self.log_room.open == Shares::default(),
             Space::Preparing | Space::Full => false,
         };
         if fits {

@@ -46,7 +46,7 @@ use comparison::Comparisons;
 use defragmentation::Defragmentation;
 use housekeeping::Housekeeping;
 use leases::{LeaseQuestions, note_lease};
-use log_room::LogRoom;
+use log_room::{LogRoom, Origin};
 use pace::WritePace;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthState;
@@ -205,7 +205,7 @@ impl<D: Disk> Node<D> {
     pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
         self.check_entry_size(command.len())?;
         if self.raft.is_leader() {
-            let demand = self.find_room(std::slice::from_ref(&command))?;
+            let demand = self.find_room(std::slice::from_ref(&command), Origin::Clients)?;
             let point = self.raft.propose(command)?;
             self.admission.promise(point.index, demand);
         } else if self.raft.leader().is_none() {
@@ -296,7 +296,7 @@ impl<D: Disk> Node<D> {
                 let event = self.wal.on_completion(&mut self.disk, completion)?;
                 match event {
                     Some(LogEvent::Read { ticket, entries }) => self.read_back(ticket, entries)?,
-                    Some(_) => self.log_room.note_progress(),
+                    Some(_) => self.log_room.note_progress(&self.wal),
                     None => {}
                 }
             } else if Checkpoints::owns(completion.token) {

@@ -1,7 +1,7 @@
 //! How much the log is given at once, and how much of it a start has to apply.
 
 use super::{Member, fresh, options};
-use reeve_engine::command::{Body, Put};
+use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_node::{NodeOptions, ProposalRefusal};
 
 fn put(value: &[u8]) -> Body<'_> {
@@ -34,18 +34,52 @@ fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
     for _ in 0..10 {
         member.put(b"checkpoints", &value);
     }
-    let mut taken = 0;
+    member.answer(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 2 }));
+    let (mut taken, before) = (0, member.node.consensus().last_point().index);
     let refusal = loop {
         match member.propose_once(&put(&value)) {
             Ok(_) => taken += 1,
             Err(refusal) => break refusal,
         }
     };
-    assert_eq!((taken, refusal), (21, ProposalRefusal::AwaitsRoom));
+    assert_eq!((taken, refusal), (16, ProposalRefusal::AwaitsRoom));
+    // Leases end all the same.
+    member.now_ms += 10_000;
     member.turn.room_settled = false;
+    member.node.turn(member.now_ms, &mut member.turn).unwrap();
+    assert_eq!(
+        member.node.consensus().last_point().index,
+        before + taken + 1
+    );
     member.settle();
     assert!(member.turn.room_settled);
     member.propose_once(&put(&value)).unwrap();
+}
+
+#[test]
+fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() {
+    let medium = fresh();
+    let mut options = roomy();
+    (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
+    let mut member = Member::start_with(&medium, options);
+    member.settle();
+    medium.set_capacity(medium.used());
+    let value = vec![7; 100 << 10];
+    let mut taken = 0;
+    while let Ok(sequence) = member.try_propose(&put(&value)) {
+        member.settle();
+        assert!(
+            member.answer_to(sequence).is_some(),
+            "{taken} waits for room"
+        );
+        taken += 1;
+    }
+    assert!((15..20).contains(&taken), "two segments hold {taken}");
+    assert_eq!(
+        member.try_propose(&put(&value)),
+        Err(ProposalRefusal::NoSpace)
+    );
+    member.delete_for_good(b"key", b"");
 }
 
 #[test]

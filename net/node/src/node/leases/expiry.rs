@@ -2,6 +2,7 @@
 
 use crate::apply::Answered;
 use crate::node::Node;
+use crate::node::log_room::Origin;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Header, LeaseRevoke};
 use reeve_engine::disk::Disk;
@@ -33,7 +34,7 @@ impl<D: Disk> Node<D> {
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
                 unreachable!("a revoke is not nested");
             };
-            let Ok(demand) = self.find_room(std::slice::from_ref(&command)) else {
+            let Ok(demand) = self.find_room(std::slice::from_ref(&command), Origin::Expiry) else {
                 // The next pass may find room.
                 self.lessor.put_off(id, now_ms);
                 continue;

@@ -1,0 +1,80 @@
+//! When a checkpoint begins, and when it should be complete.
+
+use crate::node::Node;
+use reeve_engine::btree::{TreeId, View};
+use reeve_engine::disk::Disk;
+use reeve_engine::wal::Space;
+
+/// The part of the bytes in a store after which in the log there is a further checkpoint.
+const LOG_PART: u64 = 8;
+
+/// Bytes that this leaves out of account: what a checkpoint of a small store writes is little beside its log.
+const SMALL_STORE: u64 = 256 << 20;
+
+/// With more keys nearly every entry that a start applies needs pages of its own: it is left about half as many.
+const MANY_KEYS: u64 = 5_000_000;
+
+/// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
+/// it makes superfluous become the next ones.
+const LOG_PARTS_WHEN_FULL: u64 = 16;
+
+impl<D: Disk> Node<D> {
+    pub(super) fn is_checkpoint_due(&mut self, now_ms: u64) -> bool {
+        let last = self.wal.last_index();
+        let (seen, since) = self.checkpoints.quiet_since;
+        if seen != last || self.wal.is_pending() {
+            self.checkpoints.quiet_since = (last, now_ms);
+        }
+        let options = &self.options.checkpoints;
+        let is_quiet = seen == last && now_ms.saturating_sub(since) >= options.quiet_ms;
+        self.checkpoints.was_quiet = is_quiet;
+        if is_quiet {
+            // From here on a damaged end of the log is not taken for the torn end of a crash.
+            self.wal.seal();
+        }
+        let log_bytes = self.checkpoints.log_bytes(&self.wal);
+        self.store.dirty_bytes() >= options.dirty_bytes
+            || log_bytes + self.inherited_bytes() >= self.log_between_checkpoints()
+            || (self.wal.space() == Space::Full
+                && log_bytes >= options.log_bytes / LOG_PARTS_WHEN_FULL)
+            || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
+            // The log is cut behind the older checkpoint: on a full disk that should not be an old one.
+            || (is_quiet && self.is_disk_full && self.would_checkpoint_help())
+            || ((self.is_short_of_pages() || self.admission.awaits_checkpoint())
+                && self.would_checkpoint_help())
+            || self.defragmentation.wants_checkpoint()
+            || self.has_moved_enough(now_ms)
+    }
+
+    /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
+    pub(super) fn inherited_bytes(&self) -> u64 {
+        let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
+        if is_applied {
+            self.checkpoints.inherited_bytes
+        } else {
+            0
+        }
+    }
+
+    /// Bytes of the log after which a checkpoint begins.
+    fn log_between_checkpoints(&self) -> u64 {
+        let options = &self.options.checkpoints;
+        let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
+        let keys = self.store.count_live(TreeId::Keys, &[], None);
+        let limit = match keys.is_ok_and(|keys| keys > MANY_KEYS) {
+            true => options.log_limit / 16 * 9,
+            false => options.log_limit,
+        };
+        part.max(options.log_bytes).min(limit)
+    }
+
+    /// Whether what is under way should be complete: a checkpoint when half of the log is there after which the next one begins,
+    /// and anything else when one is due.
+    pub(in crate::node) fn is_checkpoint_late(&self) -> bool {
+        let Some(job) = &self.checkpoints.job else {
+            return false;
+        };
+        let parts = if job.is_checkpoint() { 2 } else { 1 };
+        self.checkpoints.log_bytes(&self.wal) >= self.log_between_checkpoints() / parts
+    }
+}
