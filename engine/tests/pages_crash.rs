@@ -332,7 +332,8 @@ fn every_operation_may_fail() {
     let failed = on_all_cores(0..faults.len() as u64, |which| {
         let fault = faults[which as usize];
         // Each of the first ones, among which is all that a new file needs; then some of those that repeat themselves.
-        let numbers = (0..).map(|number: u64| number + 8 * number.saturating_sub(60));
+        let left_out = effort::amount(22, 8);
+        let numbers = (0..).map(|number: u64| number + left_out * number.saturating_sub(60));
         numbers
             .take_while(|number| fail_one(*number, fault))
             .count() as u64

@@ -68,9 +68,8 @@ fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
     let used: Vec<usize> = (0..bytes.len())
         .step_by(512)
         .filter(|start| {
-            bytes[*start..bytes.len().min(start + 512)]
-                .iter()
-                .any(|byte| *byte != 0)
+            // At one go: byte by byte, a build without optimisation takes seconds for the empty part of a log.
+            ![0; 512].starts_with(&bytes[*start..bytes.len().min(start + 512)])
         })
         .collect();
     let place = |random: &mut Random| {

@@ -13,14 +13,16 @@ fn verify(fault: Fault) -> (Output, String) {
 
 /// A server that is wrong is looked at for longer if nothing was found: on a busy machine hardly anything happens in a second.
 fn verify_at(endpoint: &str, fault: Fault) -> (Output, String) {
-    let first = verify_for("1s", endpoint);
+    // At the end each key is asked for in turn, for five seconds if nobody answers.
+    let keys = if fault == Fault::Dies { "1" } else { "3" };
+    let first = verify_for("1s", keys, endpoint);
     if fault == Fault::None || first.0.status.code() != Some(0) {
         return first;
     }
-    verify_for("10s", endpoint)
+    verify_for("10s", keys, endpoint)
 }
 
-fn verify_for(duration: &str, endpoint: &str) -> (Output, String) {
+fn verify_for(duration: &str, keys: &str, endpoint: &str) -> (Output, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
         .args([
             "verify",
@@ -31,7 +33,7 @@ fn verify_for(duration: &str, endpoint: &str) -> (Output, String) {
             "--clients",
             "4",
         ])
-        .args(["--keys", "3", "--timeout", "2s"])
+        .args(["--keys", keys, "--timeout", "2s"])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
