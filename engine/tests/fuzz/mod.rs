@@ -1,7 +1,7 @@
-//! A small mutation fuzzer for parsers of foreign bytes, for stable Rust. Include it in a test binary:
+//! A small mutation fuzzer for parsers of foreign bytes, for stable Rust. Other crates include it:
 //!
 //! ```text
-//! #[path = "../fuzz/mod.rs"]
+//! #[path = "../../engine/tests/fuzz/mod.rs"]
 //! mod fuzz;
 //! ```
 //!
