@@ -18,3 +18,7 @@ mod pages_damage;
 mod pages_rot;
 mod wal;
 mod writing_cost;
+
+/// The server's. That of the C library gives the memory of simulated disks back at once, and most of the time goes to page faults.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
