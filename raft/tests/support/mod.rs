@@ -1,6 +1,8 @@
 //! A host for tests that keeps the contract of the crate documentation to the letter, with a disk
 //! that loses at a crash what was not flushed.
 
+#![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
+
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
