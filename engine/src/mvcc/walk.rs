@@ -14,6 +14,9 @@ pub(crate) enum Flow {
     Stop,
 }
 
+/// Is shown a key and its version.
+pub(crate) type Visit<'a, 'v, V> = dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow> + 'a;
+
 /// What a walk goes over, and as of when.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Course<'r> {
@@ -49,7 +52,7 @@ impl Walk {
         view: &'v V,
         course: &Course<'_>,
         budget: &mut Budget,
-        visit: &mut dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow>,
+        visit: &mut Visit<'_, 'v, V>,
     ) -> Outcome<Step<Flow>> {
         let mut last = None;
         let outcome = self.walk(view, course, budget, visit, &mut last);
@@ -68,7 +71,7 @@ impl Walk {
         view: &'v V,
         course: &Course<'_>,
         budget: &mut Budget,
-        visit: &mut dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow>,
+        visit: &mut Visit<'_, 'v, V>,
         last: &mut Option<Cow<'v, [u8]>>,
     ) -> Outcome<Step<Flow>> {
         if course.interval.is_empty() {
