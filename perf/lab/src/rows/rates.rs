@@ -20,6 +20,7 @@ pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResul
     let one = lab
         .generator
         .run(&server, &format!("put --duration {seconds}s"))?;
+    let reader = lab.generator.run(&server, "get --duration 2s --no-load")?;
     let (many_puts, one_put) = (operation(&many, "put")?, operation(&one, "put")?);
     figures.extend([
         figure("puts/s, 1,000 clients", many_puts.rate),
@@ -34,6 +35,10 @@ pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResul
         figure("p50 us, one client", one_put.latency_us.p50),
         figure("p99 us, one client", one_put.latency_us.p99),
         figure("server CPU us per put, one client", server_cpu(&one)),
+        figure(
+            "p50 us, one client's get",
+            operation(&reader, "get")?.latency_us.p50,
+        ),
     ]);
     Ok(())
 }
