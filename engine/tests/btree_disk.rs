@@ -54,11 +54,6 @@ impl Run {
 
     fn change(&mut self, removes: u64) {
         let key = key(&mut self.random, self.shape);
-        // Some copies are taken at once, others much later or never.
-        let ahead = [&key[..], &key[..key.len() / 2]][key.len() % 2];
-        self.rig
-            .look(|reader| reader.view().copy_ahead(TreeId::Keys, ahead))
-            .unwrap();
         if self.random.below(10) < removes {
             let removed = self.rig.remove(&key).unwrap();
             assert_eq!(removed, self.model.remove(&key[..]).is_some());

@@ -260,33 +260,3 @@ fn a_scrub_of_a_large_file_takes_its_time_with_little_in_memory() {
     }
     assert!((5..100).contains(&steps), "{steps}");
 }
-
-#[test]
-fn a_copy_that_a_reader_makes_for_the_writer_is_taken_only_if_it_is_right() {
-    let change = |rig: &mut Rig, number| {
-        let key = key(number);
-        rig.write(|store| store.insert(TreeId::Keys, &key, b"new", None, true))
-    };
-    let copy = |rig: &Rig, number| {
-        rig.reader
-            .view()
-            .copy_ahead(TreeId::Keys, &key(number))
-            .unwrap()
-    };
-    let mut rig = rig();
-    // The page rots after it was copied: the writer does not look at it.
-    copy(&rig, 700);
-    rig.rot(place_of(&rig, &key(701)) + 20);
-    let brought_in = rig.page_ins;
-    change(&mut rig, 700).unwrap();
-    assert_eq!(rig.page_ins, brought_in);
-    // It rots before: the writer finds that out, and has it brought in anew.
-    rig.rot(place_of(&rig, &key(1501)) + 20);
-    copy(&rig, 1500);
-    change(&mut rig, 1500).unwrap();
-    assert_eq!(rig.page_ins, brought_in + 1);
-    rig.store.publish();
-    for number in [701, 1501] {
-        assert_eq!(value(&mut rig, number).unwrap().unwrap(), VALUE);
-    }
-}

@@ -129,12 +129,6 @@ fn read(reader: &Reader) {
         let pair = [number, KEYS - 1 - number];
         let seen = space.with_pages(|| rounds(&reader.view(), &pair)).unwrap();
         assert_eq!(seen[0], seen[1], "one state at a time");
-        let copy = || {
-            reader
-                .view()
-                .copy_ahead(TreeId::Keys, &number.to_be_bytes())
-        };
-        space.with_pages(copy).unwrap();
         let pinned = space
             .with_pages(|| rounds(&reader.view_pinned(&pin).expect("it is alive"), &pair))
             .unwrap();

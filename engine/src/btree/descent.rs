@@ -59,23 +59,12 @@ pub(crate) fn leaf<'a>(
     if root.is_empty() {
         return Ok(None);
     }
-    open(pages, &leaf_reference(pages, root, tree, key)?, tree, 0).map(Some)
-}
-
-/// The reference to it, in a tree that is not empty.
-#[inline]
-pub(crate) fn leaf_reference(
-    pages: &Pages<'_>,
-    root: &TreeRoot,
-    tree: u8,
-    key: &[u8],
-) -> Outcome<Reference> {
-    let mut reference = root.reference;
-    for level in (1..=root.level).rev() {
-        let node = open(pages, &reference, tree, level)?;
-        reference = child(&node, child_index(&node, key, pages)?)?;
+    let mut node = open(pages, &root.reference, tree, root.level)?;
+    for level in (0..root.level).rev() {
+        let index = child_index(&node, key, pages)?;
+        node = open(pages, &child(&node, index)?, tree, level)?;
     }
-    Ok(reference)
+    Ok(Some(node))
 }
 
 /// One page on a way down.

@@ -1,10 +1,9 @@
 //! Reading published roots, on any thread.
 
-use super::descent::{leaf_reference, open};
 use super::root::{Root, TreeRoot};
 use super::view::View;
 use super::view::sealed::Rooted;
-use crate::pages::{EpochCell, EpochGuard, Outcome, PageSpace, Pages, Pins, Seat, TreeId, lock};
+use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Pins, Seat, TreeId, lock};
 use crate::sync::Mutex;
 use std::sync::Arc;
 
@@ -111,19 +110,6 @@ impl ReadView<'_> {
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.root.stamp
-    }
-
-    /// Copies the leaf where `key` belongs for the writer, who is about to change it.
-    ///
-    /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage; the writer does without the copy.
-    pub fn copy_ahead(&self, tree: TreeId, key: &[u8]) -> Outcome<()> {
-        let (pages, root) = (self.pages(), self.root.tree(tree));
-        if !root.is_empty() {
-            let reference = leaf_reference(&pages, root, tree as u8, key)?;
-            pages.copy_ahead(&reference, open(&pages, &reference, tree as u8, 0)?.page());
-        }
-        Ok(())
     }
 }
 

@@ -16,7 +16,7 @@
 
 use super::history;
 use super::revision::Revision;
-use crate::btree::{ReadView, Record, TreeId, View};
+use crate::btree::{Record, TreeId, View};
 use crate::pages::{Outcome, PageFault};
 use crate::rows::{RowReader, Writer, bad_record_error, put_varint};
 
@@ -142,11 +142,6 @@ pub(crate) fn note_missing(view: &impl View, record: Record<'_>, faults: &mut Ve
         let (row, _) = locate(place);
         super::prefetch::note_missing(view, TreeId::Facts, row.bytes(), faults);
     }
-}
-
-/// Copies the leaf with the facts of a place for the writer.
-pub(crate) fn copy_ahead(view: &ReadView<'_>, place: Revision) -> Outcome<()> {
-    view.copy_ahead(TreeId::Facts, locate(place).0.bytes())
 }
 
 /// Sees that each place that holds facts belongs to one key, and each key with a place finds it filled.

@@ -54,7 +54,7 @@ pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
 pub use events::{Event, Events, append_previous, previous_pair};
 pub use hash::{HashKvTask, HashTask, KvHash};
 pub use key_value::{KeyValue, KeyValues};
-pub use prefetch::{copy_ahead, missing_pages, missing_pages_of_key, prefetch_keys};
+pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
 pub use range::{RangeSummary, RangeTask, Values};
 pub use revision::Revision;
 pub use revision_row::ChangeKind;

@@ -1,8 +1,7 @@
 //! Which rows a command will read, and which pages of them are missing.
 
 use super::facts;
-use super::history::place_of;
-use crate::btree::{Cursor, Entry, ReadView, TreeId, View};
+use crate::btree::{Cursor, Entry, TreeId, View};
 use crate::command::{Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn};
 use crate::lease;
 use crate::pages::{Outcome, PageFault, Stop};
@@ -53,27 +52,6 @@ pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageF
     match view.get(TreeId::Keys, key) {
         Ok(Some(record)) => facts::note_missing(view, record, faults),
         look => note(look, faults),
-    }
-}
-
-/// Copies the leaves that the puts of a command will change, so that the writer need not: of a transaction, those that follow on
-/// success.
-pub fn copy_ahead(view: &ReadView<'_>, body: &Body<'_>) {
-    let copy = |put: &Put<'_>| match view.get(TreeId::Keys, put.key)?.and_then(place_of) {
-        Some(place) => facts::copy_ahead(view, place),
-        None => view.copy_ahead(TreeId::Keys, put.key),
-    };
-    // What is missing or damaged, the writer finds out by itself.
-    match body {
-        Body::Put(put) => drop(copy(put)),
-        Body::Txn(txn) => {
-            for operation in &txn.success {
-                if let Operation::Put(put) = operation {
-                    drop(copy(put));
-                }
-            }
-        }
-        _ => {}
     }
 }
 

@@ -42,7 +42,7 @@ impl Image {
     }
 
     /// A copy of `page`.
-    pub(super) fn copy_of(page: &PageBytes) -> Image {
+    fn copy_of(page: &PageBytes) -> Image {
         let layout = layout(1);
         // SAFETY: the layout's size is not zero, as asserted in `layout`.
         let bytes = unsafe { alloc(layout) };
@@ -126,11 +126,6 @@ impl ImagePool {
             }
             None => Image::copy_of(page),
         }
-    }
-
-    /// One that is kept, with whatever it holds.
-    pub(super) fn take(&mut self) -> Option<Image> {
-        self.free.pop()
     }
 
     /// An image of zeros.

@@ -10,7 +10,6 @@ mod bitmap;
 pub(crate) mod cell;
 mod check;
 mod checkpoint;
-mod copies_ahead;
 pub mod drive;
 mod epoch;
 mod fault;

@@ -2,7 +2,6 @@
 //! All pages of a store, as every thread sees them.
 
 use super::check::Comparison;
-use super::copies_ahead::CopiesAhead;
 use super::epoch::{Epochs, Seat};
 use super::fault::{Damage, Outcome, PageFault, Stop};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
@@ -21,7 +20,6 @@ use std::sync::PoisonError;
 #[derive(Debug)]
 pub struct PageSpace {
     pub(super) table: PageTable,
-    pub(super) copies: CopiesAhead,
     pub(super) residency: Residency,
     pub(super) source: Option<Box<dyn PageSource>>,
     pub(super) written: Mutex<WrittenMaps>,
@@ -63,7 +61,6 @@ impl PageSpace {
         let epochs = Epochs::new();
         PageSpace {
             table: PageTable::new(pages),
-            copies: CopiesAhead::default(),
             residency: Residency::new(clean),
             source,
             written: Mutex::new(WrittenMaps::default()),
@@ -110,7 +107,7 @@ impl PageSpace {
 /// Access to the pages that a root with stamp `stamp` may reach, for the length of an epoch.
 #[derive(Clone, Copy)]
 pub struct Pages<'a> {
-    pub(super) space: &'a PageSpace,
+    space: &'a PageSpace,
     guard: &'a Guard,
     stamp: u64,
 }

@@ -6,7 +6,6 @@
 //! that is wrong never gets into a page that has a right checksum.
 
 use super::check::compare;
-use super::copies_ahead::Original;
 use super::fault::{Damage, Outcome};
 use super::identity::{Generation, PageBytes, PageNumber, Reference};
 use super::image::Image;
@@ -27,13 +26,6 @@ impl Workspace {
         }
         // SAFETY: as in `Workspace::pages`; nothing is changed while `pages` is in use.
         let pages = unsafe { Pages::new(&self.space, self.seat.hold(), self.stamp) };
-        if self.space.copies.is_used() {
-            let original = Original::in_file(&pages.describe(reference, 1));
-            if let Some(image) = self.space.copies.take(original, &mut self.pool) {
-                self.staged.push((page, image));
-                return Ok(());
-            }
-        }
         let mut image = self.pool.copy_of(pages.page(reference)?);
         let known = pages.describe(reference, 1);
         let copy = image.page_mut();

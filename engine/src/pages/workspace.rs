@@ -3,7 +3,6 @@
 
 use super::allocator::Allocator;
 use super::bitmap::Bitmap;
-use super::copies_ahead::Original;
 use super::epoch::Seat;
 use super::fault::{NoSpace, Outcome};
 use super::header;
@@ -280,15 +279,8 @@ impl Workspace {
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
         let mut image = match self.space.table.get(page, self.seat.hold()) {
             Some(found) if found.born() == self.stamp => return page,
-            Some(found) => {
-                let born = found.born();
-                let ahead = self
-                    .space
-                    .copies
-                    .take(Original::Image { page, born }, &mut self.pool);
-                // SAFETY: this is the writer, and it changes nothing while the copy is made.
-                ahead.unwrap_or_else(|| self.pool.copy_of(unsafe { found.page() }))
-            }
+            // SAFETY: this is the writer, and it changes nothing while the copy is made.
+            Some(found) => self.pool.copy_of(unsafe { found.page() }),
             None => match self.take_staged(page).filter(|_| !self.misses_swept(page)) {
                 Some(image) => image,
                 None => unreachable!("page {page} was staged before the operation began to change"),

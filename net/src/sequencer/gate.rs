@@ -13,7 +13,6 @@ use crate::reactor::{self, Full, MailboxSender, Priority};
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
 use reeve_engine::command::{Body, Encoder, Header, Refusal, RequestId, check, size};
-use reeve_engine::mvcc::copy_ahead;
 use reeve_engine::pages::{Outcome as PageOutcome, Stop};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -50,8 +49,6 @@ pub(crate) struct RequestSettings {
     pub(crate) slow_request: Duration,
     /// `--warning-apply-duration`.
     pub(crate) slow_apply: Duration,
-    /// The sequencer has a core of its own, and the others spare it what they can. With few cores that would only be more work.
-    pub(crate) spares_sequencer: bool,
 }
 
 /// Who answers.
@@ -175,9 +172,6 @@ impl Gate {
                 .sequencer
                 .send(priority, Submission::Propose { request, command })
             {
-                Ok(()) if self.settings.spares_sequencer => {
-                    return copy_ahead(&self.store().view(), body);
-                }
                 Ok(()) => return,
                 Err(Full(_)) => Failure::TooManyRequests,
             },

@@ -34,7 +34,6 @@ fn gate(store: &Store, replacements: &Arc<Replacements>) -> (Gate, MailboxReceiv
         request_nonce: 3,
     };
     let settings = RequestSettings {
-        spares_sequencer: false,
         txn_operations: 128,
         request_bytes: 1 << 20,
         patience: PATIENCE,

@@ -116,7 +116,6 @@ impl Member {
             request_nonce: bootstrap.member ^ random(),
         };
         let settings = RequestSettings {
-            spares_sequencer: !client_reactors(reactors).contains(&SEQUENCER),
             txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
             request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
             patience: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),

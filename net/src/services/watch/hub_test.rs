@@ -55,7 +55,6 @@ fn hub(store: &Store) -> Rc<Hub> {
         request_nonce: 3,
     };
     let settings = RequestSettings {
-        spares_sequencer: false,
         txn_operations: 128,
         request_bytes: 1 << 20,
         patience: Duration::from_secs(7),
