@@ -403,7 +403,9 @@ impl<D: Disk> Node<D> {
         let options = &self.options.checkpoints;
         let bytes = match self.store.dirty_bytes() {
             _ if self.has_pages_enough() => options.slice_bytes * 8,
-            dirty if dirty >= options.dirty_bytes => options.slice_bytes * 4,
+            dirty if dirty >= options.dirty_bytes || self.is_checkpoint_urgent() => {
+                options.slice_bytes * 4
+            }
             _ => options.slice_bytes,
         };
         Slice {

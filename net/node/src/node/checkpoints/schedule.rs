@@ -56,25 +56,38 @@ impl<D: Disk> Node<D> {
         }
     }
 
+    fn has_many_keys(&self) -> bool {
+        let keys = self.store.count_live(TreeId::Keys, &[], None);
+        keys.is_ok_and(|keys| keys > MANY_KEYS)
+    }
+
+    /// Whether a start would take too long if the checkpoint under way went on as it does.
+    pub(super) fn is_checkpoint_urgent(&self) -> bool {
+        self.is_checkpoint_late() && self.has_many_keys()
+    }
+
     /// Bytes of the log after which a checkpoint begins.
     fn log_between_checkpoints(&self) -> u64 {
         let options = &self.options.checkpoints;
         let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
-        let keys = self.store.count_live(TreeId::Keys, &[], None);
-        let limit = match keys.is_ok_and(|keys| keys > MANY_KEYS) {
+        let limit = match self.has_many_keys() {
             true => options.log_limit / 16 * 9,
             false => options.log_limit,
         };
         part.max(options.log_bytes).min(limit)
     }
 
-    /// Whether what is under way should be complete: a checkpoint when half of the log is there after which the next one begins,
-    /// and anything else when one is due.
+    /// Whether what is under way should be complete: a checkpoint when half of the log is there after which the next one begins
+    /// (a quarter with many keys), and anything else when one is due.
     pub(in crate::node) fn is_checkpoint_late(&self) -> bool {
         let Some(job) = &self.checkpoints.job else {
             return false;
         };
-        let parts = if job.is_checkpoint() { 2 } else { 1 };
+        let parts = match job.is_checkpoint() {
+            true if self.has_many_keys() => 4,
+            true => 2,
+            false => 1,
+        };
         self.checkpoints.log_bytes(&self.wal) >= self.log_between_checkpoints() / parts
     }
 }
