@@ -15,6 +15,7 @@ mod fuzz_pages;
 mod mvcc_rules;
 mod pages_crash;
 mod pages_damage;
+mod pages_dropped;
 mod pages_rot;
 mod wal;
 mod writing_cost;

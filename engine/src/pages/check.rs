@@ -6,7 +6,6 @@ use super::fill::is_filled;
 use super::header;
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::residency::BLOCK_PAGES;
-use super::source::PageSource;
 use super::space::PageSpace;
 use super::validate::validate_tree_page;
 use crate::sync::Ordering;
@@ -82,17 +81,15 @@ impl PageSpace {
     /// Compares a resident page or run, which the caller's root reaches, once more. If it is not the same, it has to be brought
     /// in again.
     pub(super) fn compare_again(&self, fault: &PageFault) -> Comparison {
-        let is_dropped = self.source.as_ref().is_none_or(|source| {
-            // To read it here would keep the caller waiting for the disk.
-            self.tells_cached.load(Ordering::Relaxed) && !self.has_lately(&**source, fault)
-        });
         let is_same = || {
             let bytes = self.mapped(fault.page, fault.count as usize)?;
             compare(fault, xxh3_64(bytes), bytes.first_chunk()?).ok()
         };
-        let found = if is_dropped {
+        // To read it here would keep the caller waiting for the disk.
+        let found = if self.is_dropped(fault.page, fault.count) {
             Comparison::Dropped
         } else if is_same().is_some() {
+            self.note_read(fault);
             return Comparison::Same;
         } else {
             Comparison::Changed
@@ -101,14 +98,29 @@ impl PageSpace {
         found
     }
 
-    /// Whether the operating system has a page or run in memory, or had it since comparisons expired.
-    fn has_lately(&self, source: &dyn PageSource, fault: &PageFault) -> bool {
-        if fault.count > 1 {
-            return source.is_cached(fault.page, fault.count);
+    /// Whether the operating system says that it lacks a page or run, and has not said otherwise since comparisons expired.
+    pub(super) fn is_dropped(&self, page: PageNumber, count: u32) -> bool {
+        let Some(source) = &self.source else {
+            return true;
+        };
+        if !self.tells_cached.load(Ordering::Relaxed) {
+            return false;
         }
-        self.residency.is_cached(fault.page, |block| {
-            source.cached_around(fault.page, block, BLOCK_PAGES)
-        })
+        if count > 1 {
+            return !source.is_cached(page, count);
+        }
+        let look = |block| source.cached_around(page, block, BLOCK_PAGES);
+        !self.residency.is_cached(page, look)
+    }
+
+    /// These pages were read just now. If the source knows that it has them, it is believed when it lacks others.
+    pub(super) fn note_read(&self, fault: &PageFault) {
+        if !self.tells_cached.load(Ordering::Relaxed)
+            && let Some(source) = &self.source
+            && source.is_cached(fault.page, fault.count)
+        {
+            self.tells_cached.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Finds out what is wrong with resident pages that were not as their parents know them. What the operating system has

@@ -174,9 +174,7 @@ impl PageSpace {
         }
         checked?;
         self.residency.set_run(fault.page, fault.count, true);
-        if !self.tells_cached.load(Ordering::Relaxed) && source.is_cached(fault.page, fault.count) {
-            self.tells_cached.store(true, Ordering::Relaxed);
-        }
+        self.note_read(fault);
         Ok(())
     }
 

@@ -15,7 +15,7 @@
 //!   each page that is in use and each interval, however often it is read: the fast path is the same load as without.
 //! - The kernel drops what was not accessed for long. Such a page is compared at its next access, whatever happened to it. It is
 //!   asked before whether it has the page, so that nobody waits for the disk. Its answer is about all pages of a block and counts as long
-//!   as a comparison, until it turns out to drop pages.
+//!   as a comparison, until it turns out to drop pages. A walk that meets a dropped page asks about those ahead, too.
 //! - What is about to be changed is copied first, and the copy is compared: a wrong byte never gets a right checksum.
 //! - A [`Scrub`](crate::btree::Scrub) goes round over what is in memory, so that damage is also found where nobody reads.
 //! - The host looks every few milliseconds whether somebody else has written to the file

@@ -193,7 +193,15 @@ impl<'a> Pages<'a> {
 
     /// Whether [`Pages::page`] would find the page now.
     pub(crate) fn is_present(&self, page: PageNumber) -> bool {
-        self.has_image(page) || self.space.residency.touch(page) != Presence::Absent
+        if self.has_image(page) {
+            return true;
+        }
+        match self.space.residency.touch(page) {
+            Presence::Absent => false,
+            // What was dropped together is asked for together, and not page by page.
+            Presence::Unchecked => !self.space.is_dropped(page, 1),
+            Presence::Checked => true,
+        }
     }
 
     /// The bytes of a page or run for a scrub: compared with their checksum now, and neither counted as used nor as compared.

@@ -1,0 +1,112 @@
+//! Pages that the operating system has dropped by itself.
+//!
+//! Goal: nobody reads one through the mapping, which would stop his thread and all its clients until the disk has answered.
+#![allow(clippy::unwrap_used, unsafe_code)]
+
+use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
+use reeve_engine::disk::{FileDisk, Operation};
+use reeve_engine::pages::{
+    DamageKind, MappedSource, PageNumber, PageSource, Stop, WritePlan, create_page_file, drive,
+};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::ptr::NonNull;
+use std::sync::{Arc, Mutex};
+
+const KEYS: u32 = 2000;
+
+/// The pages that the operating system says it lacks.
+type Dropped = Arc<Mutex<BTreeSet<u32>>>;
+
+#[derive(Debug)]
+struct Dropping(MappedSource, Dropped);
+
+// SAFETY: the memory is that of the source within.
+unsafe impl PageSource for Dropping {
+    fn base(&self) -> NonNull<u8> {
+        self.0.base()
+    }
+
+    fn pages(&self) -> u32 {
+        self.0.pages()
+    }
+
+    fn populate(&self, first: PageNumber, count: u32) -> Result<(), DamageKind> {
+        let pages = first.0..first.0 + count;
+        self.1.lock().unwrap().retain(|page| !pages.contains(page));
+        self.0.populate(first, count)
+    }
+
+    fn is_cached(&self, first: PageNumber, count: u32) -> bool {
+        let dropped = self.1.lock().unwrap();
+        dropped.range(first.0..first.0 + count).next().is_none()
+    }
+
+    fn evict(&self, first: PageNumber, count: u32) {
+        self.0.evict(first, count);
+    }
+
+    fn sees_writes(&self) -> bool {
+        true
+    }
+}
+
+/// A store that has written all its pages itself, and has never had one brought in.
+fn new_store(path: &Path, dropped: &Dropped) -> Store {
+    let mut disk = FileDisk::for_this_host().unwrap();
+    create_page_file(&mut disk, path, [1, 2]).unwrap();
+    let source = MappedSource::open(path, 64 << 20).unwrap();
+    let source = Box::new(Dropping(source, Arc::clone(dropped)));
+    let opened = Store::open(&mut disk, path, source, &StoreOptions::default(), |_| true).unwrap();
+    let (mut store, file) = (opened.store, opened.file);
+    let request = store.space_wanted().unwrap();
+    let allocate = Operation::Allocate {
+        file,
+        offset: request.offset,
+        length: request.length,
+    };
+    drive::perform(&mut disk, allocate).unwrap();
+    store.space_granted(request);
+    for key in (0..KEYS).map(u32::to_be_bytes) {
+        let inserted = store.insert(TreeId::Keys, &key, &[7; 200], None, true);
+        inserted.unwrap();
+    }
+    store.publish();
+    let plan = WritePlan {
+        file,
+        token: 1,
+        sync_bytes: 1 << 20,
+    };
+    let mut job = store.begin_checkpoint((1, 1), plan).unwrap();
+    drive::run_job(&mut disk, &mut job);
+    store.finish_write_out(job).unwrap();
+    store
+}
+
+#[test]
+fn a_walk_asks_for_dropped_pages_together_in_a_store_that_has_never_missed_one() {
+    let (folder, dropped) = (tempfile::tempdir().unwrap(), Dropped::default());
+    let store = new_store(&folder.path().join("pages"), &dropped);
+    let walk = || {
+        let mut cursor = store.cursor(TreeId::Keys).for_long_walks();
+        let mut rows = 0;
+        while cursor.next()?.is_some() {
+            rows += 1;
+        }
+        Ok::<u32, Stop>(rows)
+    };
+    assert_eq!(walk().unwrap(), KEYS);
+
+    dropped.lock().unwrap().extend(0..8192);
+    store.space().expire_checks();
+    let mut asked = Vec::new();
+    while let Err(stop) = walk() {
+        let Stop::NeedPages(faults) = stop else {
+            panic!("{stop}")
+        };
+        asked.push(faults.len());
+        store.space().bring_in(&faults).unwrap();
+    }
+    assert!(asked.iter().sum::<usize>() > 50, "{asked:?}");
+    assert!(asked.len() < 5, "{asked:?}");
+}
