@@ -4,7 +4,7 @@
 const LOG_BYTES: u64 = 32 << 20;
 
 /// And of a large one: applying it again takes a start about two seconds.
-const LOG_LIMIT: u64 = 128 << 20;
+const LOG_LIMIT: u64 = 160 << 20;
 
 /// Pages written in advance at once, at most.
 const SETTLED_BYTES: u64 = 24 << 20;
@@ -14,7 +14,7 @@ const SETTLED_BYTES: u64 = 24 << 20;
 pub struct CheckpointOptions {
     /// A checkpoint begins when so many bytes of pages have changed,
     pub dirty_bytes: u64,
-    /// or when so many bytes were written to the log since the last one began, or, if that is more, an eighth of what a store holds
+    /// or when so many bytes were written to the log since the last one began, or, if that is more, a sixth of what a store holds
     /// beyond a small one: the larger it is, the more a checkpoint writes,
     pub log_bytes: u64,
     /// but never more than this, as a start applies them again,

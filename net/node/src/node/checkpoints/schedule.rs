@@ -6,13 +6,13 @@ use reeve_engine::disk::Disk;
 use reeve_engine::wal::Space;
 
 /// The part of the bytes in a store after which in the log there is a further checkpoint.
-const LOG_PART: u64 = 8;
+const LOG_PART: u64 = 6;
 
 /// Bytes that this leaves out of account: what a checkpoint of a small store writes is little beside its log.
 const SMALL_STORE: u64 = 256 << 20;
 
 /// With more keys nearly every entry that a start applies needs pages of its own: it is left about half as many.
-const MANY_KEYS: u64 = 5_000_000;
+const MANY_KEYS: u64 = 4_000_000;
 
 /// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
 /// it makes superfluous become the next ones.
@@ -71,7 +71,7 @@ impl<D: Disk> Node<D> {
         let options = &self.options.checkpoints;
         let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
         let limit = match self.has_many_keys() {
-            true => options.log_limit / 16 * 9,
+            true => options.log_limit / 20 * 9,
             false => options.log_limit,
         };
         part.max(options.log_bytes).min(limit)
