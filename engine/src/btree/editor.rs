@@ -96,7 +96,7 @@ impl Editor<'_> {
 
     /// A page that may be changed in place.
     pub(crate) fn edit(&mut self, page: PageNumber) -> NodeEdit<'_> {
-        NodeEdit::new(self.workspace.edit(page))
+        NodeEdit::new(self.workspace.edit_tracked(page))
     }
 
     /// The stem of a leaf with the keys from the first of these to the second.

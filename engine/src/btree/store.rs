@@ -237,7 +237,7 @@ impl Store {
         self.workspace.dirty_bytes()
     }
 
-    /// Bytes of memory in page images: the dirty pages, and others that readers or pins may still see.
+    /// Bytes of memory in page images: the dirty pages, and others that readers or pins may still see; without those kept for reuse.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
         self.workspace.image_bytes()

@@ -5,11 +5,9 @@
 //! What it will need of any page is loaded together, so that it waits once.
 
 use super::identity::PageBytes;
+use super::lines::LINE_BYTES;
 
-/// Bytes that processors load together.
-const LINE_BYTES: usize = 64;
-
-/// So many of these are loaded of each page: the header, and the slots of some sixty cells.
+/// So many lines are loaded of each page: the header, and the slots of some sixty cells.
 const LINES: usize = 8;
 
 /// Begins to load the header, the slots and the stem of a tree page. Nothing waits for that.

@@ -60,7 +60,7 @@ macro_rules! field {
         }
 
         #[inline]
-        pub(crate) fn $set(page: &mut PageBytes, value: $type) {
+        pub(crate) fn $set(page: &mut [u8], value: $type) {
             const BYTES: usize = size_of::<$type>();
             page[$at..$at + BYTES].copy_from_slice(&value.to_le_bytes());
         }

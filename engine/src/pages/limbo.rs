@@ -6,6 +6,7 @@
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use super::pins::Pins;
+use super::twins::Ancestor;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A page or run that was freed.
@@ -17,6 +18,8 @@ pub(crate) struct Freed {
     pub(crate) born: u64,
     /// The first stamp whose root no longer has it.
     pub(crate) freed: u64,
+    /// What it is to the page that has taken its place.
+    pub(crate) ancestor: Option<Ancestor>,
 }
 
 /// What waits.
@@ -143,6 +146,7 @@ mod tests {
         let (mut limbo, mut pins) = (Limbo::default(), Pins::default());
         let (long, short) = (pins.add(5, 0), pins.add(7, 0));
         let page = |page| Freed {
+            ancestor: None,
             page: PageNumber(page),
             count: 1,
             born: 1,

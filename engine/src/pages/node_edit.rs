@@ -5,19 +5,20 @@ use super::cell::{
 };
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes, Reference};
+use super::lines::TrackedPage;
 use super::node::{Node, Slot, head_of};
 use super::stem::MovedCell;
 
 /// A tree page that is being changed. Its contents are consistent before and after each call.
 #[derive(Debug)]
 pub(crate) struct NodeEdit<'a> {
-    page: &'a mut PageBytes,
+    page: TrackedPage<'a>,
 }
 
 impl<'a> NodeEdit<'a> {
     /// Begins to change `page`.
-    pub(crate) fn new(page: &'a mut PageBytes) -> NodeEdit<'a> {
-        NodeEdit { page }
+    pub(crate) fn new(page: impl Into<TrackedPage<'a>>) -> NodeEdit<'a> {
+        NodeEdit { page: page.into() }
     }
 
     /// Makes a page of zeros (number and birth apart) an empty page of a tree.
@@ -28,28 +29,29 @@ impl<'a> NodeEdit<'a> {
         );
         header::set_kind(page, level);
         header::set_tree(page, tree);
-        let mut edit = NodeEdit { page };
+        let mut edit = NodeEdit::new(page);
         edit.clear();
         edit
     }
 
     /// Where the cells end.
     fn cells_end(&self) -> usize {
-        PAGE_BYTES - usize::from(header::stem(self.page))
+        PAGE_BYTES - usize::from(header::stem(&self.page))
     }
 
     /// The stem stays.
     fn clear(&mut self) {
-        header::set_cells(self.page, 0);
-        header::set_cells_start(self.page, self.cells_end() as u16);
-        header::set_garbage(self.page, 0);
-        header::set_prefix(self.page, 0);
-        header::set_live(self.page, 0);
+        header::set_cells(self.page.header(), 0);
+        let end = self.cells_end();
+        header::set_cells_start(self.page.header(), end as u16);
+        header::set_garbage(self.page.header(), 0);
+        header::set_prefix(self.page.header(), 0);
+        header::set_live(self.page.header(), 0);
     }
 
     /// The page, for reading.
     pub(crate) fn node(&self) -> Node<'_> {
-        let Some(node) = Node::new(self.page) else {
+        let Some(node) = Node::new(&self.page) else {
             unreachable!("a page being changed is a valid tree page")
         };
         node
@@ -68,26 +70,28 @@ impl<'a> NodeEdit<'a> {
 
     fn set_slot(&mut self, index: usize, slot: Slot) {
         let at = Self::slot_at(index);
-        self.page[at..at + SLOT_BYTES].copy_from_slice(&slot.bytes());
+        self.page
+            .bytes(at..at + SLOT_BYTES)
+            .copy_from_slice(&slot.bytes());
     }
 
     fn count(&self) -> usize {
-        usize::from(header::cells(self.page))
+        usize::from(header::cells(&self.page))
     }
 
     fn add_live(&mut self, before: bool, after: bool) {
-        let live = header::live(self.page) - u16::from(before) + u16::from(after);
-        header::set_live(self.page, live);
+        let live = header::live(&self.page) - u16::from(before) + u16::from(after);
+        header::set_live(self.page.header(), live);
     }
 
     /// Room for a cell of `length` bytes and its slot, between slots and cells; tidies up if needed.
     fn make_gap(&mut self, length: usize) {
         let needed = Self::slot_at(self.count() + 1) + length;
-        if needed > usize::from(header::cells_start(self.page)) {
+        if needed > usize::from(header::cells_start(&self.page)) {
             self.compact();
         }
         assert!(
-            needed <= usize::from(header::cells_start(self.page)),
+            needed <= usize::from(header::cells_start(&self.page)),
             "the caller has checked that the cell fits"
         );
     }
@@ -100,23 +104,27 @@ impl<'a> NodeEdit<'a> {
             let slot = self.slot(index);
             let (from, length) = (slot.offset(), slot.length());
             start -= length;
-            self.page[start..start + length].copy_from_slice(&old[from..from + length]);
+            self.page
+                .bytes(start..start + length)
+                .copy_from_slice(&old[from..from + length]);
             self.set_slot(
                 index,
                 Slot::new(slot.head(), start as u16, length as u16, slot.is_live()),
             );
         }
         let gap = Self::slot_at(self.count())..start;
-        self.page[gap].fill(0);
-        header::set_cells_start(self.page, start as u16);
-        header::set_garbage(self.page, 0);
+        self.page.bytes(gap).fill(0);
+        header::set_cells_start(self.page.header(), start as u16);
+        header::set_garbage(self.page.header(), 0);
     }
 
     /// Puts the bytes of a cell below the others; answers where.
     fn place(&mut self, cell: &[u8]) -> u16 {
-        let start = usize::from(header::cells_start(self.page)) - cell.len();
-        self.page[start..start + cell.len()].copy_from_slice(cell);
-        header::set_cells_start(self.page, start as u16);
+        let start = usize::from(header::cells_start(&self.page)) - cell.len();
+        self.page
+            .bytes(start..start + cell.len())
+            .copy_from_slice(cell);
+        header::set_cells_start(self.page.header(), start as u16);
         start as u16
     }
 
@@ -130,9 +138,9 @@ impl<'a> NodeEdit<'a> {
         self.make_gap(cell.len());
         let offset = self.place(cell);
         let (from, to) = (Self::slot_at(index), Self::slot_at(count));
-        self.page.copy_within(from..to, from + SLOT_BYTES);
-        header::set_cells(self.page, count as u16 + 1);
-        let head = head_of(key, usize::from(header::prefix(self.page)));
+        self.page.shift(from..to, from + SLOT_BYTES);
+        header::set_cells(self.page.header(), count as u16 + 1);
+        let head = head_of(key, usize::from(header::prefix(&self.page)));
         self.set_slot(index, Slot::new(head, offset, cell.len() as u16, live));
         self.add_live(false, live);
         if !self.shares_prefix(key) || (count + 1).is_power_of_two() {
@@ -172,7 +180,7 @@ impl<'a> NodeEdit<'a> {
                 .count();
             prefix = same.min(PREFIX_LIMIT - node.stem().len());
         }
-        header::set_prefix(self.page, prefix as u8);
+        header::set_prefix(self.page.header(), prefix as u8);
         for index in 0..count {
             let slot = self.slot(index);
             let head = self
@@ -184,42 +192,50 @@ impl<'a> NodeEdit<'a> {
         }
     }
 
+    /// The bytes of a cell belong to none any more.
+    fn give_up_cell(&mut self, slot: Slot) {
+        let start = usize::from(header::cells_start(&self.page));
+        if slot.offset() == start {
+            header::set_cells_start(self.page.header(), (start + slot.length()) as u16);
+        } else {
+            let garbage = header::garbage(&self.page) + slot.length() as u16;
+            header::set_garbage(self.page.header(), garbage);
+        }
+    }
+
     /// Removes a cell.
     pub(crate) fn remove(&mut self, index: usize) {
         let (count, slot) = (self.count(), self.slot(index));
-        let start = usize::from(header::cells_start(self.page));
-        if slot.offset() == start {
-            header::set_cells_start(self.page, (start + slot.length()) as u16);
-        } else {
-            let garbage = header::garbage(self.page) + slot.length() as u16;
-            header::set_garbage(self.page, garbage);
-        }
+        self.give_up_cell(slot);
         let (from, to) = (Self::slot_at(index + 1), Self::slot_at(count));
-        self.page.copy_within(from..to, from - SLOT_BYTES);
-        header::set_cells(self.page, count as u16 - 1);
+        self.page.shift(from..to, from - SLOT_BYTES);
+        header::set_cells(self.page.header(), count as u16 - 1);
         self.add_live(slot.is_live(), false);
         if count == 1 {
             self.clear();
         } else if count - 1 <= self.node().first_key() {
             // The one cell left of an inner page has no key that counts: nothing begins with the prefix any more.
-            header::set_prefix(self.page, 0);
+            header::set_prefix(self.page.header(), 0);
         }
     }
 
-    /// Replaces a cell by one with the same key.
+    /// Replaces a cell by one with the same key. The other slots stay as they are, unless the page has to be tidied up.
     pub(crate) fn replace(&mut self, index: usize, key: &[u8], cell: &[u8], live: bool) {
         let slot = self.slot(index);
-        if slot.length() != cell.len() {
+        let gap = usize::from(header::cells_start(&self.page)) - Self::slot_at(self.count());
+        let offset = if slot.length() == cell.len() {
+            let place = slot.offset()..slot.offset() + cell.len();
+            self.page.bytes(place).copy_from_slice(cell);
+            slot.offset() as u16
+        } else if cell.len() <= gap {
+            self.give_up_cell(slot);
+            self.place(cell)
+        } else {
             self.remove(index);
-            self.insert(index, key, cell, live);
-            return;
-        }
-        let offset = slot.offset();
-        self.page[offset..offset + cell.len()].copy_from_slice(cell);
-        self.set_slot(
-            index,
-            Slot::new(slot.head(), offset as u16, cell.len() as u16, live),
-        );
+            return self.insert(index, key, cell, live);
+        };
+        let length = cell.len() as u16;
+        self.set_slot(index, Slot::new(slot.head(), offset, length, live));
         self.add_live(slot.is_live(), live);
     }
 
@@ -227,7 +243,9 @@ impl<'a> NodeEdit<'a> {
     pub(crate) fn set_child(&mut self, index: usize, child: &Reference) {
         assert!(self.node().level() > 0, "leaves have no children");
         let at = self.slot(index).offset() + 1;
-        self.page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(child));
+        self.page
+            .bytes(at..at + REFERENCE_BYTES)
+            .copy_from_slice(&encode_reference(child));
     }
 
     /// The reference to a child.
@@ -241,8 +259,10 @@ impl<'a> NodeEdit<'a> {
 
     /// Replaces the stem and all cells; `cells` are in order, and their keys begin with `stem`.
     pub(crate) fn rebuild<'c>(&mut self, stem: &[u8], cells: impl Iterator<Item = MovedCell<'c>>) {
-        header::set_stem(self.page, stem.len() as u8);
-        self.page[PAGE_BYTES - stem.len()..].copy_from_slice(stem);
+        header::set_stem(self.page.header(), stem.len() as u8);
+        self.page
+            .bytes(PAGE_BYTES - stem.len()..PAGE_BYTES)
+            .copy_from_slice(stem);
         self.clear();
         let (mut start, mut live_cells) = (self.cells_end(), 0);
         for (index, cell) in cells.enumerate() {
@@ -252,15 +272,15 @@ impl<'a> NodeEdit<'a> {
                 "the caller has measured them"
             );
             start -= length;
-            cell.write_behind(stem.len(), &mut self.page[start..start + length]);
+            cell.write_behind(stem.len(), self.page.bytes(start..start + length));
             self.set_slot(index, Slot::new(0, start as u16, length as u16, cell.live));
-            header::set_cells(self.page, index as u16 + 1);
+            header::set_cells(self.page.header(), index as u16 + 1);
             live_cells += u16::from(cell.live);
         }
-        header::set_cells_start(self.page, start as u16);
-        header::set_live(self.page, live_cells);
-        let gap = Self::slot_at(self.count())..usize::from(header::cells_start(self.page));
-        self.page[gap].fill(0);
+        header::set_cells_start(self.page.header(), start as u16);
+        header::set_live(self.page.header(), live_cells);
+        let gap = Self::slot_at(self.count())..usize::from(header::cells_start(&self.page));
+        self.page.bytes(gap).fill(0);
         self.refresh_heads();
     }
 }

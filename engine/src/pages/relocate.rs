@@ -88,7 +88,7 @@ impl Workspace {
             };
             let (number, stamp) = (header::number_raw(first), header::born(first));
             target.copy_from_slice(bytes);
-            if let Some(first) = target.first_chunk_mut() {
+            if let Some(first) = target.first_chunk_mut::<PAGE_BYTES>() {
                 header::set_number_raw(first, number);
                 header::set_born(first, stamp);
                 header::set_generation_raw(first, Generation::NONE.0);

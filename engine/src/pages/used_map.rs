@@ -47,10 +47,10 @@ fn free_place(current: Option<&Option<Place>>, previous: Option<&Option<Place>>)
 
 fn new_page(number: PageNumber, kind: u8, generation: Generation, index: u32) -> Box<PageBytes> {
     let mut page = Box::new([0; PAGE_BYTES]);
-    header::set_number_raw(&mut page, number.0);
-    header::set_kind(&mut page, kind);
-    header::set_generation_raw(&mut page, generation.0);
-    header::set_run_length(&mut page, index);
+    header::set_number_raw(&mut *page, number.0);
+    header::set_kind(&mut *page, kind);
+    header::set_generation_raw(&mut *page, generation.0);
+    header::set_run_length(&mut *page, index);
     page
 }
 

@@ -9,10 +9,12 @@ use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::image::{Image, ImagePool};
 use super::limbo::{Freed, Limbo};
+use super::lines::{Lines, TrackedPage};
 use super::pins::Pins;
 use super::residency::Presence;
 use super::space::{PageSpace, Pages, lock};
 use super::staging::Staged;
+use super::twins::{Ancestor, Twins};
 use super::write_out::OnDisk;
 use super::written::WrittenPages;
 use crate::planted::{PlantedBug, is_planted};
@@ -45,6 +47,7 @@ pub(crate) struct Workspace {
     pub(super) allocator: Allocator,
     limbo: Limbo,
     pub(super) pool: ImagePool,
+    twins: Twins,
     /// Pages of the file that the present operation may change.
     pub(super) staged: Staged,
     /// Pages with an image that no write-out has written, in the working trees.
@@ -85,6 +88,7 @@ impl Workspace {
             allocator,
             limbo: Limbo::default(),
             pool: ImagePool::new(POOL_IMAGES),
+            twins: Twins::new(),
             staged: Staged::new(),
             dirty: Bitmap::default(),
             settled: Bitmap::default(),
@@ -277,23 +281,35 @@ impl Workspace {
     /// The page `page` or its copy, which may be changed: copied under a new number unless it was born at
     /// the present stamp. It has an image or was staged.
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
-        let mut image = match self.space.table.get(page, self.seat.hold()) {
-            Some(found) if found.born() == self.stamp => return page,
-            // SAFETY: this is the writer, and it changes nothing while the copy is made.
-            Some(found) => self.pool.copy_of(unsafe { found.page() }),
-            None => match self.take_staged(page).filter(|_| !self.misses_swept(page)) {
-                Some(image) => image,
-                None => unreachable!("page {page} was staged before the operation began to change"),
-            },
-        };
-        let born = header::born(image.page());
+        let found = self.space.table.get(page, self.seat.hold());
+        if found.is_some_and(|found| found.born() == self.stamp) {
+            return page;
+        }
         let copy = self.take();
+        let (mut image, ancestor) = self.image_for(page, copy);
+        let born = header::born(image.page());
         header::set_number_raw(image.page_mut(), copy.0);
         header::set_generation_raw(image.page_mut(), Generation::NONE.0);
         header::set_born(image.page_mut(), self.stamp);
         self.install(copy, image);
-        self.free(page, 1, born);
+        self.retire(page, 1, born, ancestor);
         copy
+    }
+
+    /// The bytes of `page`, for the one that takes its place.
+    fn image_for(&mut self, page: PageNumber, copy: PageNumber) -> (Image, Option<Ancestor>) {
+        let Some(found) = self.space.table.get(page, self.seat.hold()) else {
+            let Some(image) = self.take_staged(page).filter(|_| !self.misses_swept(page)) else {
+                unreachable!("page {page} was staged before the operation began to change")
+            };
+            return (image, None);
+        };
+        // SAFETY: this is the writer, and it changes nothing while the copy is made.
+        let bytes = unsafe { found.page() };
+        match header::is_settled(bytes) {
+            true => (self.pool.copy_of(bytes), None),
+            false => self.twins.copy((page, bytes), copy, &mut self.pool),
+        }
     }
 
     /// The planted bug.
@@ -302,9 +318,24 @@ impl Workspace {
             && self.space.residency.touch(page) == Presence::Absent
     }
 
-    /// The bytes of a page born at the present stamp.
-    #[inline]
+    /// The bytes of a page born at the present stamp, any of which may be changed.
     pub(crate) fn edit(&mut self, page: PageNumber) -> &mut PageBytes {
+        let (bytes, changed) = self.bytes_and_changes(page);
+        if let Some(changed) = changed {
+            *changed = Lines::ALL;
+        }
+        bytes
+    }
+
+    /// The same for small changes, which make the next copy cheap.
+    #[inline]
+    pub(crate) fn edit_tracked(&mut self, page: PageNumber) -> TrackedPage<'_> {
+        let (bytes, changed) = self.bytes_and_changes(page);
+        TrackedPage::new(bytes, changed)
+    }
+
+    #[inline]
+    fn bytes_and_changes(&mut self, page: PageNumber) -> (&mut PageBytes, Option<&mut Lines>) {
         let guard = self.seat.hold();
         let born = self.space.table.get(page, guard).map(|found| found.born());
         assert!(
@@ -317,7 +348,7 @@ impl Workspace {
         let Some(bytes) = bytes else {
             unreachable!("it was just found")
         };
-        bytes
+        (bytes, self.twins.changes_of(page))
     }
 
     /// The earliest stamp at which `page` can have been born, as far as is known without reading it.
@@ -334,6 +365,11 @@ impl Workspace {
 
     /// The working trees no longer have the run of `count` pages at `page`, born not before `born`.
     pub(crate) fn free(&mut self, page: PageNumber, count: u32, born: u64) {
+        self.twins.end(page, &mut self.pool);
+        self.retire(page, count, born, None);
+    }
+
+    fn retire(&mut self, page: PageNumber, count: u32, born: u64, ancestor: Option<Ancestor>) {
         self.has_changed = true;
         self.allocator.retire(page, count);
         for number in page.0..page.0 + count {
@@ -345,6 +381,7 @@ impl Workspace {
             count,
             born,
             freed: self.stamp,
+            ancestor,
         };
         if born <= self.published {
             self.freed.push(freed);
@@ -364,7 +401,10 @@ impl Workspace {
         match image {
             Some(image) => {
                 self.images -= u64::from(image.pages());
-                self.pool.give_back(image);
+                match freed.ancestor {
+                    Some(ancestor) => self.twins.keep(image, ancestor, &mut self.pool),
+                    None => self.pool.give_back(image),
+                }
             }
             None => self.space.residency.clear_run(freed.page, freed.count),
         }
@@ -446,6 +486,7 @@ impl Workspace {
 
     /// Takes an image out of the table; readers may still have it.
     pub(super) fn take_image(&mut self, page: PageNumber) -> Option<Image> {
+        self.twins.end(page, &mut self.pool);
         // SAFETY: this is the only writer; the image goes to `retire_images`.
         unsafe { self.space.table.take(page, self.seat.hold()) }
     }
