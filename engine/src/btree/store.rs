@@ -84,11 +84,8 @@ impl Store {
         mut usable: impl FnMut(&CheckpointSummary) -> bool,
     ) -> Result<OpenedStore, OpenError> {
         let reserve = options.reserve_bytes / PAGE_BYTES as u64;
-        let opened = open_page_file(disk, path, source, reserve, &mut usable)?;
-        opened
-            .workspace
-            .space()
-            .set_cache_bytes(options.cache_bytes);
+        let mut opened = open_page_file(disk, path, source, reserve, &mut usable)?;
+        opened.workspace.set_cache_bytes(options.cache_bytes);
         let mut root = Root {
             stamp: opened.meta.stamp,
             has_stems: opened.meta.has_stems,
@@ -112,8 +109,8 @@ impl Store {
         options: &StoreOptions,
     ) -> Store {
         let reserve = options.reserve_bytes / PAGE_BYTES as u64;
-        let (workspace, meta) = empty.into_workspace(source, reserve);
-        workspace.space().set_cache_bytes(options.cache_bytes);
+        let (mut workspace, meta) = empty.into_workspace(source, reserve);
+        workspace.set_cache_bytes(options.cache_bytes);
         let root = Root {
             stamp: meta.stamp,
             ..Root::default()

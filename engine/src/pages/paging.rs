@@ -48,9 +48,14 @@ impl PageSpace {
         let Some(last) = self.source.as_ref().and_then(|source| source.last_write()) else {
             return;
         };
-        if !self.is_written.load(Ordering::Acquire)
-            && lock(&self.paging).last_write.replace(last) != Some(last)
-        {
+        if self.is_written.load(Ordering::Acquire) {
+            return;
+        }
+        let mut paging = lock(&self.paging);
+        if paging.last_write.replace(last) != Some(last) {
+            // Whoever is checking a copy of a page has to look at it again.
+            self.evictions.fetch_add(1, Ordering::AcqRel);
+            drop(paging);
             self.expire_checks();
         }
     }

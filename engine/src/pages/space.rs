@@ -31,7 +31,7 @@ pub struct PageSpace {
     /// How often pages may have become others, or have gone: write-outs begun so far, and cuts of the file. Changed while
     /// `paging` is locked.
     pub(super) write_outs: AtomicU64,
-    /// How often memory was given back. Changed while `paging` is locked.
+    /// How often memory was given back, or may have changed. Changed while `paging` is locked.
     pub(super) evictions: AtomicU64,
     /// The source can tell what the operating system has in memory.
     pub(super) tells_cached: AtomicBool,

@@ -4,12 +4,16 @@
 //! one, the page's *twin*, lacks only the lines that were changed since: so the next copy takes some hundred bytes instead of 8 KiB.
 //! The images that follow from each other, each under a number of its own, are a *lineage*.
 
-use super::identity::{PageBytes, PageNumber};
+use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::image::{Image, ImagePool};
 use super::lines::Lines;
 
 /// Lineages at most, each with one twin (32 MiB). They end when their pages are written.
 const LINEAGES: usize = if cfg!(test) { 16 } else { 4096 };
+
+/// Where memory is short, twins take this part of what clean pages may; but there are always enough for the ways down.
+const CACHE_PART: u64 = 16;
+const LEAST_LINEAGES: usize = 16;
 
 /// Page numbers share so many places of the index. A lineage ends when another one takes its place.
 const PLACES: usize = LINEAGES * 16;
@@ -57,6 +61,7 @@ impl Lineage {
 #[derive(Debug)]
 pub(super) struct Twins {
     lineages: Vec<Lineage>,
+    most: usize,
     /// Those that have ended.
     unused: Vec<u16>,
     /// The lineage that a page may be the newest image of.
@@ -64,8 +69,11 @@ pub(super) struct Twins {
 }
 
 impl Twins {
-    pub(super) fn new() -> Twins {
+    /// For a store that may have so many bytes of clean pages in memory.
+    pub(super) fn new(cache_bytes: u64) -> Twins {
+        let pages = usize::try_from(cache_bytes / CACHE_PART / PAGE_BYTES as u64);
         Twins {
+            most: pages.map_or(LINEAGES, |pages| pages.clamp(LEAST_LINEAGES, LINEAGES)),
             lineages: Vec::new(),
             unused: Vec::new(),
             index: vec![0; PLACES].into(),
@@ -130,7 +138,7 @@ impl Twins {
         if let Some(number) = self.unused.pop() {
             return Some(usize::from(number));
         }
-        (self.lineages.len() < LINEAGES).then(|| {
+        (self.lineages.len() < self.most).then(|| {
             self.lineages.push(Lineage {
                 page: PageNumber::NONE,
                 version: 0,
@@ -172,7 +180,6 @@ impl Twins {
 
 #[cfg(test)]
 mod tests {
-    use super::super::identity::PAGE_BYTES;
     use super::super::lines::TrackedPage;
     use super::*;
     use reeve_random::SplitMix64;
@@ -182,7 +189,7 @@ mod tests {
     fn a_copy_has_the_bytes_of_its_page_whatever_it_is_made_of() {
         let mut random = SplitMix64::new(7);
         let mut below = |limit: usize| random.draw() as usize % limit;
-        let (mut twins, mut pool) = (Twins::new(), ImagePool::new(4));
+        let (mut twins, mut pool) = (Twins::new(u64::MAX), ImagePool::new(4));
         let numbers = (1..=LINEAGES as u32 + 4).map(PageNumber);
         let mut pages: Vec<_> = numbers.map(|page| (page, Image::zeroed(1))).collect();
         let (mut still_read, mut of_twins) = (Vec::new(), 0);

@@ -88,7 +88,7 @@ impl Workspace {
             allocator,
             limbo: Limbo::default(),
             pool: ImagePool::new(POOL_IMAGES),
-            twins: Twins::new(),
+            twins: Twins::new(u64::MAX),
             staged: Staged::new(),
             dirty: Bitmap::default(),
             settled: Bitmap::default(),
@@ -105,6 +105,13 @@ impl Workspace {
             has_changed: false,
             on_disk: OnDisk::default(),
         }
+    }
+
+    /// Bytes of clean pages to keep in memory at most, about. To be told before anything is changed.
+    pub(crate) fn set_cache_bytes(&mut self, bytes: u64) {
+        assert!(self.images == 0, "no lineage has begun");
+        self.space.set_cache_bytes(bytes);
+        self.twins = Twins::new(bytes);
     }
 
     pub(crate) fn space(&self) -> &Arc<PageSpace> {

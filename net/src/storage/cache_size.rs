@@ -29,7 +29,7 @@ const CHANGED_BYTES: std::ops::RangeInclusive<u64> = 32 << 20..=1 << 30;
 const RECOVERED_PART: u64 = 16;
 
 /// The bounds of that part. All that there ever is to apply again fits into the upper one.
-const RECOVERED_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=256 << 20;
+const RECOVERED_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=320 << 20;
 
 /// Bytes of entries of the log that a member takes into memory when it starts.
 pub(crate) fn recovered_bytes() -> u64 {

@@ -77,6 +77,11 @@ impl LogRoom {
         }
     }
 
+    /// Whether commands are not durable that may need all of the next segment. Smaller ones never add up to so much.
+    fn awaits_large(&self) -> bool {
+        self.open.iter().any(|open| *open > 2 * BURST_BYTES)
+    }
+
     /// Whether those who wait should ask again.
     pub(super) fn take_news(&mut self) -> bool {
         self.awaited.take_if(|has_got_on| *has_got_on).is_some()
@@ -111,7 +116,7 @@ impl<D: Disk> Node<D> {
             _ if self.log_room.open[origin as usize] > BURST_BYTES => false,
             _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
-            _ if bytes <= BURST_BYTES => true,
+            _ if bytes <= BURST_BYTES => !self.log_room.awaits_large(),
             // It may need all of the next segment.
             Space::Ready => before < room.left || self.log_room.open == Shares::default(),
             Space::Preparing | Space::Full => false,
