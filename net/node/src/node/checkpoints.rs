@@ -349,7 +349,9 @@ impl<D: Disk> Node<D> {
         if !is_installing && self.checkpoints.job.is_none() {
             if self.is_checkpoint_due(now_ms) {
                 self.begin_write_out();
-            } else if self.store.settled_bytes() >= self.options.checkpoints.settled_bytes {
+            } else if self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
+                && !(self.is_checkpoint_cheap() && self.begin_write_out())
+            {
                 self.checkpoints.job = self.store.begin_advance(self.write_plan());
                 self.checkpoints.waits_for_disk = false;
             }

@@ -14,6 +14,9 @@ const SMALL_STORE: u64 = 256 << 20;
 /// With more keys nearly every entry that a start applies needs pages of its own: it is left about half as many.
 const MANY_KEYS: u64 = 4_000_000;
 
+/// A cheap checkpoint writes so many eighths more than is written anyway, at most.
+const CHEAP_EIGHTHS: u64 = 3;
+
 /// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
 /// it makes superfluous become the next ones.
 const LOG_PARTS_WHEN_FULL: u64 = 16;
@@ -44,6 +47,13 @@ impl<D: Disk> Node<D> {
                 && self.would_checkpoint_help())
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
+    }
+
+    /// Whether a checkpoint writes little more than the pages that are to be written in advance, as while keys are loaded in
+    /// their order. It takes the place of that then, and the log stays short.
+    pub(super) fn is_checkpoint_cheap(&self) -> bool {
+        let settled = self.store.settled_bytes();
+        self.store.dirty_bytes() <= settled + settled / 8 * CHEAP_EIGHTHS
     }
 
     /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
