@@ -335,12 +335,13 @@ fn reads_stay_valid_while_an_entry_waits_for_pages() {
     assert!(waits > 0, "all pages were in memory");
 }
 
-/// Entries that a start applies again after a thousand puts of values of this size, long before a checkpoint is due.
+/// Entries that a start applies again after a thousand puts of values of this size, before a checkpoint is due.
 fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
     let medium = fresh();
     let mut options = options();
     options.checkpoints = CheckpointOptions {
         settled_bytes: 256 << 10,
+        log_bytes: 6 << 20,
         ..CheckpointOptions::default()
     };
     let mut member = Member::start_with(&medium, options);
@@ -360,7 +361,7 @@ fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
 #[test]
 fn a_checkpoint_takes_the_place_of_writing_in_advance_if_it_costs_little_more() {
     let in_order = replayed_after_puts(|number| number.to_be_bytes().to_vec(), 2000);
-    assert!(in_order < 200, "{in_order}");
+    assert!(in_order < 300, "{in_order}");
     let scattered = replayed_after_puts(|number| key(number).repeat(20), 2000);
-    assert!(scattered > 400, "{scattered}");
+    assert!(scattered >= 1000, "{scattered}");
 }

@@ -50,10 +50,11 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether a checkpoint writes little more than the pages that are to be written in advance, as while keys are loaded in
-    /// their order. It takes the place of that then, and the log stays short.
+    /// their order. It takes the place of that then, unless there is little log to let go of.
     pub(super) fn is_checkpoint_cheap(&self) -> bool {
         let settled = self.store.settled_bytes();
         self.store.dirty_bytes() <= settled + settled / 8 * CHEAP_EIGHTHS
+            && self.checkpoints.log_bytes(&self.wal) >= self.options.checkpoints.log_bytes / 2
     }
 
     /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
