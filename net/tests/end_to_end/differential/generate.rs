@@ -345,7 +345,8 @@ impl Generator {
             revision
         };
         // etcd keeps the hashes at its last compactions, taken before them, until it restarts.
-        if self.compactions.contains(&hashed) {
+        // After one at revision 0 it takes that for the newest.
+        if self.compactions.contains(&hashed) || self.compactions.contains(&revision) {
             return Call::Leases;
         }
         Call::HashKv(HashKvRequest { revision })
