@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::{Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 
@@ -49,8 +50,11 @@ impl UringDisk {
 
 /// Whether the file is at least so long. A write that makes it longer needs a flush: before Linux 6.7 ext4 put the new length
 /// on the disk only after it had made the write durable.
-pub(super) fn reaches(file: &File, end: u64) -> bool {
-    file.metadata().is_ok_and(|it| end <= it.len())
+pub(super) fn reaches(mut file: &File, end: u64) -> bool {
+    // Not `metadata`: since Linux 6.13 a write after a look at the file's times gets a time of its own, and so has the inode
+    // written with it. Nothing uses the file's position.
+    file.seek(SeekFrom::End(0))
+        .is_ok_and(|length| end <= length)
 }
 
 /// Whether this file lies on a file system that does it. ext4 and XFS flush the disk's cache behind such a write, and commit
