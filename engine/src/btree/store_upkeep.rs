@@ -63,6 +63,12 @@ impl Store {
         self.workspace.settled_bytes()
     }
 
+    /// Bytes of the other changed pages that are not being written: they wait for a checkpoint.
+    #[must_use]
+    pub fn unsettled_bytes(&self) -> u64 {
+        self.workspace.unsettled_bytes()
+    }
+
     /// Takes back up to `images` of the page images that a [`Finished`](crate::pages::Progress::Finished) job has written. True
     /// when all are taken back; then [`Store::finish_write_out`] has little to do. There may be tens of thousands of them, and
     /// clients wait meanwhile.

@@ -142,6 +142,11 @@ impl Workspace {
         self.settled.count() * PAGE_BYTES as u64
     }
 
+    /// Bytes of the others that are not being written: only a checkpoint writes them.
+    pub(crate) fn unsettled_bytes(&self) -> u64 {
+        self.dirty.count().saturating_sub(self.settled.count()) * PAGE_BYTES as u64
+    }
+
     /// Bytes of all images, those that only wait for readers included.
     pub(crate) fn image_bytes(&self) -> u64 {
         self.images * PAGE_BYTES as u64

@@ -441,6 +441,7 @@ impl<D: Disk> Node<D> {
             self.checkpoints.inherited_bytes -= self.inherited_bytes();
             self.checkpoints.is_repeated = is_repeated;
             self.defragmentation.checkpoint_begun();
+            self.housekeeping.checkpoint_begun();
         }
         self.checkpoints.waits_for_disk = false;
         self.checkpoints.job = job;

@@ -11,6 +11,9 @@ use reeve_engine::pages::{PageFault, Stop};
 /// Rows that a compaction looks at in one turn.
 const COMPACTION_SLICE: u32 = 256;
 
+/// A thorough sweep copies this part of a store between two checkpoints.
+const SWEPT_PART: u64 = 64;
+
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     compaction: Option<CompactTask>,
@@ -22,6 +25,8 @@ pub(crate) struct Housekeeping {
     is_awaited: bool,
     /// There was no room for the last step.
     lacks_room: bool,
+    /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
+    swept_bytes: u64,
     /// Space is dearer than the work that it takes.
     pub(crate) saves_space: bool,
     /// The keys are being given their places.
@@ -48,6 +53,7 @@ impl Housekeeping {
             has_left_some,
             is_awaited: false,
             lacks_room: false,
+            swept_bytes: 0,
             saves_space: false,
             separation: None,
             separation_look_ms: 0,
@@ -70,6 +76,11 @@ impl Housekeeping {
     /// Whether nothing is to be given back now.
     pub(crate) fn is_idle(&self) -> bool {
         self.compaction.is_none()
+    }
+
+    /// A checkpoint begins.
+    pub(crate) fn checkpoint_begun(&mut self) {
+        self.swept_bytes = 0;
     }
 
     /// The pages that it needed are there.
@@ -109,6 +120,18 @@ impl<D: Disk> Node<D> {
         self.housekeeping.saves_space = saves_space;
     }
 
+    /// Whether a thorough sweep waits for a checkpoint to begin. It copies a leaf for a single dead row, and the old one comes back
+    /// two checkpoints later: in one go it would make the file longer by all of the history.
+    pub(crate) fn has_swept_enough(&self) -> bool {
+        let swept = self.housekeeping.swept_bytes;
+        // A full disk has checkpoints by its own rules, and what frees space must not wait for one that cannot be written.
+        if swept < self.options.checkpoints.log_bytes || self.awaits_written_pages() {
+            return false;
+        }
+        // Each checkpoint also writes what puts have changed of the index; that should not be most of it.
+        swept >= (self.store.used_bytes() / SWEPT_PART).max(self.store.unsettled_bytes())
+    }
+
     /// Does a slice of the work that can wait, unless an entry is under way.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
@@ -122,7 +145,7 @@ impl<D: Disk> Node<D> {
         if self.housekeeping.compaction.is_none() && has_more {
             self.housekeeping.compaction = Some(CompactTask::new());
         }
-        if !self.can_do_upkeep() {
+        if !self.can_do_upkeep() || (!self.housekeeping.is_idle() && self.has_swept_enough()) {
             return Ok(());
         }
         let Some(task) = &mut self.housekeeping.compaction else {
@@ -130,7 +153,7 @@ impl<D: Disk> Node<D> {
             return Ok(());
         };
         self.housekeeping.lacks_room = false;
-        let begun = turn.measured.begin();
+        let (begun, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
         let step = task.step(
             &mut self.store,
             compacted,
@@ -139,6 +162,9 @@ impl<D: Disk> Node<D> {
         );
         if let Some(begun) = begun {
             turn.measured.note_compacted(begun, task.take_let_go());
+        }
+        if thoroughness == Thoroughness::Everything {
+            self.housekeeping.swept_bytes += self.store.dirty_bytes().saturating_sub(dirty_bytes);
         }
         match step {
             Ok(Step::Yield) => turn.work_left = true,

@@ -1,6 +1,6 @@
 //! What a compaction leaves behind for a better moment, and when that has come.
 
-use super::{Member, fresh};
+use super::{Member, fresh, options};
 use reeve_engine::command::{Body, Compact, Put};
 use reeve_engine::mvcc::CompactTask;
 
@@ -83,4 +83,20 @@ fn all_goes_before_a_defragmentation_moves_what_is_left() {
     member.settle();
     assert!(!has_left_some(&member));
     assert!(member.node.status().used_bytes < before);
+}
+
+#[test]
+fn the_file_does_not_grow_by_all_the_history_that_is_swept() {
+    const KEYS: u32 = 20_000;
+    let mut options = options();
+    options.checkpoints.log_bytes = 256 << 10;
+    let mut member = Member::start_with(&fresh(), options);
+    member.settle();
+    put(&mut member, 0..KEYS);
+    put(&mut member, (0..KEYS).step_by(20));
+    let before = member.node.status();
+    compact(&mut member, true);
+    assert!(!has_left_some(&member));
+    let grown = member.node.status().file_bytes - before.file_bytes;
+    assert!(grown < before.used_bytes / 4, "by {grown} from {before:?}");
 }

@@ -11,7 +11,7 @@ const LOG_PART: u64 = 6;
 /// Bytes that this leaves out of account: what a checkpoint of a small store writes is little beside its log.
 const SMALL_STORE: u64 = 256 << 20;
 
-/// With more keys nearly every entry that a start applies needs pages of its own: it is left about half as many.
+/// With more keys nearly every entry that a start applies needs pages of its own: it is left about a third as many.
 const MANY_KEYS: u64 = 4_000_000;
 
 /// A cheap checkpoint writes so many eighths more than is written anyway, at most.
@@ -47,6 +47,7 @@ impl<D: Disk> Node<D> {
                 && self.would_checkpoint_help())
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
+            || self.has_swept_enough()
     }
 
     /// Whether a checkpoint writes little more than the pages that are to be written in advance, as while keys are loaded in
@@ -82,7 +83,7 @@ impl<D: Disk> Node<D> {
         let options = &self.options.checkpoints;
         let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
         let limit = match self.has_many_keys() {
-            true => options.log_limit / 20 * 9,
+            true => options.log_limit / 10 * 3,
             false => options.log_limit,
         };
         part.max(options.log_bytes).min(limit)
