@@ -79,6 +79,8 @@ pub(crate) struct Checkpoints {
     /// Bytes that the log had more than the page file at the start, until a checkpoint with all of them begins. Otherwise a member
     /// that is killed again and again would have ever more to apply.
     inherited_bytes: u64,
+    /// Since when a checkpoint is due that cannot begin, as more is applied than this member's log has durable.
+    ahead_since_ms: Option<u64>,
     /// The last entry of the log, and since when it is the last.
     quiet_since: (u64, u64),
     /// Whether that was long ago when it was last looked at.
@@ -99,6 +101,7 @@ impl Checkpoints {
             is_repeated: false,
             blocks_at_last: 0,
             inherited_bytes,
+            ahead_since_ms: None,
             quiet_since: (0, 0),
             was_quiet: false,
         }
@@ -347,7 +350,9 @@ impl<D: Disk> Node<D> {
             self.checkpoints.write_room = WriteRoom::Enough;
         }
         if !is_installing && self.checkpoints.job.is_none() {
-            if self.is_checkpoint_due(now_ms) {
+            let is_due = self.is_checkpoint_due(now_ms);
+            self.note_lead_over_log(is_due, now_ms, turn);
+            if is_due {
                 self.begin_write_out();
             } else if self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
                 && !(self.is_checkpoint_cheap() && self.begin_write_out())

@@ -23,6 +23,10 @@ pub(crate) struct Housekeeping {
     has_left_some: bool,
     /// Somebody waits until nothing is left: a client, or a defragmentation.
     is_awaited: bool,
+    /// The compacted revision that the work for them goes up to. With each later compaction it would begin anew.
+    awaited_revision: Option<i64>,
+    /// Somebody has begun to wait after that was settled.
+    is_awaited_again: bool,
     /// There was no room for the last step.
     lacks_room: bool,
     /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
@@ -52,6 +56,8 @@ impl Housekeeping {
             },
             has_left_some,
             is_awaited: false,
+            awaited_revision: None,
+            is_awaited_again: false,
             lacks_room: false,
             swept_bytes: 0,
             saves_space: false,
@@ -66,6 +72,22 @@ impl Housekeeping {
     /// Somebody waits until all space is given back of the compactions that were applied.
     pub(crate) fn await_all(&mut self) {
         self.is_awaited = true;
+        self.is_awaited_again = self.awaited_revision.is_some();
+    }
+
+    /// Up to which revision space is given back now, when the store is compacted at `compacted`.
+    fn target(&mut self, compacted: i64) -> i64 {
+        match self.is_awaited {
+            true => *self.awaited_revision.get_or_insert(compacted),
+            false => compacted,
+        }
+    }
+
+    fn finish(&mut self, target: i64, has_left_some: bool) {
+        self.compaction = None;
+        (self.compacted, self.has_left_some) = (target, has_left_some);
+        self.is_awaited = std::mem::take(&mut self.is_awaited_again);
+        self.awaited_revision = None;
     }
 
     /// Whether somebody does, and it can go on.
@@ -148,15 +170,17 @@ impl<D: Disk> Node<D> {
         if !self.can_do_upkeep() || (!self.housekeeping.is_idle() && self.has_swept_enough()) {
             return Ok(());
         }
+        let target = self.housekeeping.target(compacted);
         let Some(task) = &mut self.housekeeping.compaction else {
             self.housekeeping.is_awaited = false;
+            self.housekeeping.awaited_revision = None;
             return Ok(());
         };
         self.housekeeping.lacks_room = false;
         let (begun, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
         let step = task.step(
             &mut self.store,
-            compacted,
+            target,
             thoroughness,
             &mut Budget::new(COMPACTION_SLICE),
         );
@@ -169,10 +193,8 @@ impl<D: Disk> Node<D> {
         match step {
             Ok(Step::Yield) => turn.work_left = true,
             Ok(Step::Done(has_left_some)) => {
-                self.housekeeping.compaction = None;
-                self.housekeeping.compacted = compacted;
-                self.housekeeping.has_left_some = has_left_some;
-                self.housekeeping.is_awaited = false;
+                self.housekeeping.finish(target, has_left_some);
+                turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
             Ok(Step::Refused(_)) => unreachable!("nobody is asked"),
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),

@@ -324,6 +324,7 @@ impl<D: Disk> Node<D> {
         if !self.waits_for_pages
             && (self.is_behind_with_pages()
                 || self.is_regaining_pages()
+                || self.awaits_own_log(now_ms)
                 || self.awaits_free_pages())
         {
             // What is finished is answered; the rest follows when pages have been written.

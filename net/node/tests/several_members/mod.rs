@@ -53,6 +53,8 @@ struct Cluster {
     keep_entries: u64,
     /// Entries after which a checkpoint begins at a quiet moment.
     checkpoint_entries: u64,
+    /// Bytes of the log after which there is one at any moment.
+    checkpoint_log_bytes: u64,
     segment_bytes: u64,
     now_ms: u64,
     sequence: u64,
@@ -102,6 +104,7 @@ fn options(cluster: &Cluster, id: MemberId, nonce: u64) -> NodeOptions {
         incarnation: nonce,
         checkpoints: CheckpointOptions {
             entries: cluster.checkpoint_entries,
+            log_bytes: cluster.checkpoint_log_bytes,
             quiet_ms: 200,
             keep_entries: cluster.keep_entries,
             ..CheckpointOptions::default()
@@ -191,6 +194,7 @@ impl Cluster {
             dead: BTreeSet::new(),
             keep_entries,
             checkpoint_entries: 1,
+            checkpoint_log_bytes: CheckpointOptions::default().log_bytes,
             segment_bytes,
             now_ms: 0,
             sequence: 0,

@@ -1,4 +1,4 @@
-//! Leaders whose disks have become slow.
+//! Members whose disks have become slow.
 
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
@@ -70,5 +70,26 @@ fn a_disk_that_is_slow_for_a_moment_is_no_reason_to_hand_over() {
     for milliseconds in [600, 0, 600, 0] {
         slow_down(&cluster.media[&leader], milliseconds);
         assert_eq!(until_another_leads(&mut cluster, leader, 2_000), None);
+    }
+}
+
+#[test]
+fn a_member_whose_log_is_always_behind_the_others_cuts_it_all_the_same() {
+    for leads in [false, true] {
+        let mut cluster = Cluster::with_segments(3, 0, 0, 4 << 20);
+        cluster.checkpoint_log_bytes = 32 << 10;
+        for id in 1..=3 {
+            cluster.restart(id);
+        }
+        cluster.wait_until(|cluster| cluster.leader().is_some());
+        let leader = cluster.leader().unwrap();
+        let slow = if leads { leader } else { cluster.follower() };
+        slow_down(&cluster.media[&slow], 150);
+        assert_eq!(until_another_leads(&mut cluster, leader, 30_000), None);
+        let consensus = cluster.node(slow).consensus();
+        let (first, committed) = (consensus.start_point().index, consensus.commit_index());
+        assert!(committed >= 300, "{committed}");
+        assert!(first > committed / 2, "from {first} to {committed}");
+        assert!(consensus.applied_index() + 10 > committed);
     }
 }

@@ -3,17 +3,22 @@
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, Compact, Put};
 use reeve_engine::mvcc::CompactTask;
+use reeve_node::{CheckpointOptions, NodeOptions};
 
 const KEYS: u32 = 1500;
 
+fn propose_put(member: &mut Member, number: u32) {
+    let key = format!("key {number:06}");
+    member.propose(&Body::Put(Put {
+        key: key.as_bytes(),
+        value: &[7; 200],
+        ..Put::default()
+    }));
+}
+
 fn put(member: &mut Member, numbers: impl Iterator<Item = u32>) {
     for number in numbers {
-        let key = format!("key {number:06}");
-        member.propose(&Body::Put(Put {
-            key: key.as_bytes(),
-            value: &[7; 200],
-            ..Put::default()
-        }));
+        propose_put(member, number);
         if number.is_multiple_of(50) {
             member.settle();
         }
@@ -37,7 +42,10 @@ fn has_left_some(member: &Member) -> bool {
 
 /// A member that has kept some of them.
 fn with_some_left() -> Member {
-    let mut member = Member::start(&fresh());
+    leave_some(Member::start(&fresh()))
+}
+
+fn leave_some(mut member: Member) -> Member {
     member.settle();
     put(&mut member, 0..KEYS);
     put(&mut member, (0..KEYS).step_by(5));
@@ -99,4 +107,47 @@ fn the_file_does_not_grow_by_all_the_history_that_is_swept() {
     assert!(!has_left_some(&member));
     let grown = member.node.status().file_bytes - before.file_bytes;
     assert!(grown < before.used_bytes / 4, "by {grown} from {before:?}");
+}
+
+#[test]
+fn a_client_that_waits_is_not_kept_waiting_by_later_compactions() {
+    let options = NodeOptions {
+        // With room for changed pages, or the puts would leave the sweep none.
+        checkpoints: CheckpointOptions::default(),
+        ..options()
+    };
+    let mut member = leave_some(Member::start_with(&fresh(), options));
+    put(&mut member, 0..KEYS);
+    let awaited = member.node.state().revision;
+    let mut physical = true;
+    for _ in 0..60 {
+        let revision = member.node.state().revision;
+        member.propose(&Body::Compact(Compact { revision, physical }));
+        physical = false;
+        // More than a turn looks at.
+        for number in 0..400 {
+            propose_put(&mut member, number);
+        }
+        member.take_turn();
+        if member.node.compaction_finished() >= awaited {
+            return member.settle();
+        }
+    }
+    panic!("it is still waiting");
+}
+
+#[test]
+fn all_goes_for_a_second_client_that_begins_to_wait_meanwhile() {
+    let mut member = with_some_left();
+    put(&mut member, (1..KEYS).step_by(5));
+    let revision = member.node.state().revision;
+    put(&mut member, (2..KEYS).step_by(5));
+    let physical = true;
+    member.propose(&Body::Compact(Compact { revision, physical }));
+    while member.node.state().compacted < revision {
+        member.take_turn();
+    }
+    assert!(member.node.compaction_finished() < revision);
+    compact(&mut member, true);
+    assert!(!has_left_some(&member));
 }

@@ -153,29 +153,32 @@ impl Member {
 
     /// Turns until nothing more happens by itself.
     fn settle(&mut self) {
-        loop {
-            self.node.turn(self.now_ms, &mut self.turn).unwrap();
-            if self.looks_ahead {
-                let faults = std::mem::take(&mut self.turn.early_faults);
-                self.space.bring_in(&faults).unwrap();
-            }
-            let faults = std::mem::take(&mut self.turn.background_faults);
-            if !faults.is_empty() {
-                self.background_faults += 1;
-                self.space.bring_in(&faults).unwrap();
-                self.node.background_pages_arrived();
-                continue;
-            }
-            let faults = std::mem::take(&mut self.turn.faults);
-            if !faults.is_empty() {
-                self.faults += 1;
-                self.missing += faults.len() as u64;
-                self.space.bring_in(&faults).unwrap();
-                self.node.pages_arrived();
-            } else if !self.turn.work_left && self.node.disk().outstanding() == 0 {
-                break;
-            }
+        while self.take_turn() {}
+    }
+
+    /// One turn, and the pages that it asks for. Whether more will happen by itself.
+    fn take_turn(&mut self) -> bool {
+        self.node.turn(self.now_ms, &mut self.turn).unwrap();
+        if self.looks_ahead {
+            let faults = std::mem::take(&mut self.turn.early_faults);
+            self.space.bring_in(&faults).unwrap();
         }
+        let faults = std::mem::take(&mut self.turn.background_faults);
+        if !faults.is_empty() {
+            self.background_faults += 1;
+            self.space.bring_in(&faults).unwrap();
+            self.node.background_pages_arrived();
+            return true;
+        }
+        let faults = std::mem::take(&mut self.turn.faults);
+        if !faults.is_empty() {
+            self.faults += 1;
+            self.missing += faults.len() as u64;
+            self.space.bring_in(&faults).unwrap();
+            self.node.pages_arrived();
+            return true;
+        }
+        self.turn.work_left || self.node.disk().outstanding() > 0
     }
 
     fn propose(&mut self, body: &Body<'_>) -> u64 {

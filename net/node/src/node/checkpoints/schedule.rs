@@ -1,6 +1,6 @@
 //! When a checkpoint begins, and when it should be complete.
 
-use crate::node::Node;
+use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::disk::Disk;
 use reeve_engine::wal::Space;
@@ -20,6 +20,9 @@ const CHEAP_EIGHTHS: u64 = 3;
 /// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
 /// it makes superfluous become the next ones.
 const LOG_PARTS_WHEN_FULL: u64 = 16;
+
+/// Milliseconds for which a checkpoint waits for a moment at which the log has all that is applied.
+const AHEAD_MS: u64 = 1000;
 
 impl<D: Disk> Node<D> {
     pub(super) fn is_checkpoint_due(&mut self, now_ms: u64) -> bool {
@@ -48,6 +51,28 @@ impl<D: Disk> Node<D> {
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
             || self.has_swept_enough()
+    }
+
+    /// Takes note whether a checkpoint is held up by entries that others have made durable sooner than this member.
+    pub(super) fn note_lead_over_log(&mut self, is_due: bool, now_ms: u64, turn: &mut Turn) {
+        let applied = self.pipeline.applier().state().applied_index;
+        let since = &mut self.checkpoints.ahead_since_ms;
+        if is_due && applied > self.wal.durable_index() {
+            since.get_or_insert(now_ms);
+        } else {
+            // Applying may have waited.
+            turn.work_left |= since.take().is_some();
+        }
+    }
+
+    /// Whether applying waits until the log has caught up. While clients go on writing, a disk that is slower than the others'
+    /// never does by itself: there would be no checkpoint, and the log would grow without end.
+    pub(in crate::node) fn awaits_own_log(&self, now_ms: u64) -> bool {
+        let since = self.checkpoints.ahead_since_ms;
+        since.is_some_and(|since| now_ms >= since + AHEAD_MS)
+            && self.checkpoints.job.is_none()
+            && !self.pipeline.is_inside_entry()
+            && self.wal.space() != Space::Full
     }
 
     /// Whether a checkpoint writes little more than the pages that are to be written in advance, as while keys are loaded in
