@@ -23,8 +23,10 @@ use xxhash_rust::xxh3::xxh3_64;
 const WRITE_BYTES: usize = 256 << 10;
 /// Writes in flight at most.
 const WRITES_IN_FLIGHT: usize = 4;
+/// And of a job in a hurry. Where free pages lie scattered a write has few of them, and its host's turns bound how many there are.
+const WRITES_IN_A_HURRY: usize = 24;
 /// Free buffers that a job keeps.
-const POOL_BYTES: usize = WRITES_IN_FLIGHT * WRITE_BYTES;
+const POOL_BYTES: usize = WRITES_IN_A_HURRY * WRITE_BYTES;
 
 /// Images that are looked up in one step: a fraction of a millisecond.
 const IMAGES_PER_STEP: usize = 1024;
@@ -80,6 +82,7 @@ pub struct CheckpointJob {
     /// The next image or fixed page.
     next: usize,
     in_flight: usize,
+    most_in_flight: usize,
     /// A sync is under way; nothing else is.
     is_syncing: bool,
     unsynced: u64,
@@ -128,6 +131,7 @@ impl CheckpointJob {
             phase: Phase::Gathering,
             next: 0,
             in_flight: 0,
+            most_in_flight: WRITES_IN_FLIGHT,
             is_syncing: false,
             unsynced: 0,
             allowance: 0,
@@ -166,6 +170,11 @@ impl CheckpointJob {
         self.sync_bytes = bytes.max(1);
     }
 
+    /// From now on it gives the disk more writes at once, at the expense of whoever else uses it.
+    pub fn hurry(&mut self) {
+        self.most_in_flight = WRITES_IN_A_HURRY;
+    }
+
     /// Goes on: submits writes of about `bytes` more bytes, and what has to follow them.
     pub fn step(&mut self, disk: &mut impl Disk, bytes: u64) -> Progress {
         self.allowance = bytes;
@@ -181,7 +190,7 @@ impl CheckpointJob {
                 Phase::Pages | Phase::FixedPages if self.is_phase_over() => self.next_phase(),
                 Phase::Pages | Phase::FixedPages => {
                     let needs_sync = self.unsynced >= self.sync_bytes;
-                    if self.is_syncing || self.in_flight >= WRITES_IN_FLIGHT {
+                    if self.is_syncing || self.in_flight >= self.most_in_flight {
                         return Progress::Waiting;
                     }
                     if !needs_sync && self.allowance == 0 {

@@ -408,16 +408,16 @@ impl<D: Disk> Node<D> {
     /// What one turn writes when it need not wait: the more is left, the less others are spared.
     pub(super) fn largest_slice(&self) -> Slice {
         let options = &self.options.checkpoints;
+        let is_urgent = self.is_checkpoint_urgent();
         let bytes = match self.store.dirty_bytes() {
-            _ if self.has_pages_enough() => options.slice_bytes * 8,
-            dirty if dirty >= options.dirty_bytes || self.is_checkpoint_urgent() => {
-                options.slice_bytes * 4
-            }
+            _ if is_urgent || self.has_pages_enough() => options.slice_bytes * 8,
+            dirty if dirty >= options.dirty_bytes => options.slice_bytes * 4,
             _ => options.slice_bytes,
         };
         Slice {
             bytes,
             sync_bytes: options.sync_bytes,
+            is_urgent,
         }
     }
 
@@ -475,6 +475,9 @@ impl<D: Disk> Node<D> {
         }
         let before = job.written_bytes();
         job.sync_after(slice.sync_bytes);
+        if slice.is_urgent {
+            job.hurry();
+        }
         let progress = job.step(&mut self.disk, slice.bytes);
         self.pace.spend(job.written_bytes().saturating_sub(before));
         match progress {

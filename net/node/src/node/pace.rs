@@ -42,6 +42,8 @@ pub(super) struct Slice {
     pub(super) bytes: u64,
     /// Bytes after which they are flushed.
     pub(super) sync_bytes: u64,
+    /// Whether a start would take too long if the checkpoint did not end soon.
+    pub(super) is_urgent: bool,
 }
 
 impl WritePace {
@@ -92,6 +94,7 @@ impl<D: Disk> Node<D> {
             true => Slice {
                 bytes: credit,
                 sync_bytes: options.sync_bytes.min(SYNC_BYTES),
+                is_urgent: false,
             },
             false => self.largest_slice(),
         }
