@@ -31,6 +31,15 @@ pub(super) struct Side {
     _port: PeerPort,
 }
 
+impl Side {
+    /// Ends it like its process, although the reactor goes on.
+    fn end(self) {
+        // Else it would take a link that is on its way for that of a stranger, and live on for it.
+        self.links.set_has_leader(true);
+        self.links.set_peers(Vec::new());
+    }
+}
+
 pub(super) fn local(member: u64) -> Local {
     Local {
         cluster: CLUSTER,
@@ -408,8 +417,7 @@ fn a_member_that_is_not_known_is_answered_where_it_is_found_now() {
             .links
             .set_peers(vec![here.address.clone(), first.address.clone()]);
         until(|| first.activity.active_since(1).is_some()).await;
-        first.links.set_peers(Vec::new());
-        drop(first);
+        first.end();
         // It is started again elsewhere, before it is forgotten.
         let again = side(Local {
             process: 5,
@@ -542,8 +550,7 @@ fn a_second_process_of_a_member_is_refused_while_the_first_lives() {
         second.links.set_peers(vec![here.address.clone()]);
         reactor::sleep(Duration::from_millis(500)).await;
         assert_eq!(second.activity.active_since(1), None);
-        first.links.set_peers(Vec::new());
-        drop(first);
+        first.end();
         until(|| second.activity.active_since(1).is_some()).await;
     });
 }

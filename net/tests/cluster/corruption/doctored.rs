@@ -201,7 +201,8 @@ fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
     let data = cluster.members[differing].data_dir().to_path_buf();
     let pages = data.join("member/reeve.pages");
     write_alone(&pages);
-    let refusal = cluster.members[differing].launch().refused();
+    cluster.spawn_again(differing);
+    let refusal = cluster.members[differing].refusal();
     assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
     let told = format!("{own:x} found data inconsistency with peers");
     for told in [&told[..], "checkInitialHashKV failed", "reeve rebuild"] {

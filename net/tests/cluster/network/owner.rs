@@ -9,9 +9,11 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The index of the process that owns the local end of a connection from `port`, if it is one of them.
 pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option<usize> {
+    // The table of all sockets is slow to read where tests have left thousands: the other connections must not wait for that.
+    let inode = tokio::task::spawn_blocking(move || inode(port)).await;
+    // Without one it is gone already, and so is the need to know.
+    let inode = inode.ok()??;
     for _ in 0..ATTEMPTS {
-        // It is gone already, and so is the need to know.
-        let inode = inode(port)?;
         let owns = |process: &Option<u32>| process.is_some_and(|process| owns(process, &inode));
         if let Some(index) = processes().iter().position(owns) {
             return Some(index);
