@@ -9,7 +9,8 @@ use crate::btree_support::rig::Rig;
 use crate::btree_support::*;
 use crate::effort;
 use reeve_engine::btree::{Pinned, Reader, Store, TreeId, View};
-use reeve_engine::pages::{CheckpointJob, drive};
+use reeve_engine::disk::Disk;
+use reeve_engine::pages::{CheckpointJob, Progress, drive};
 
 /// A pin and what its view has to show.
 struct Memory {
@@ -372,4 +373,36 @@ fn a_file_says_for_ever_that_it_may_have_stems() {
     assert_eq!(change(&mut rig), [2, 2]);
     let mut again = Rig::open(&rig.medium.copy(), CACHE_BYTES, |_| true).unwrap();
     assert_eq!(change(&mut again), [2, 2]);
+}
+
+#[test]
+fn a_checkpoint_in_a_hurry_gives_the_disk_more_writes_at_once() {
+    // More than 24 of the longest writes.
+    const KEYS: u64 = 10_000;
+    let mut rig = Rig::new(CACHE_BYTES);
+    let value = Value {
+        inline: Vec::new(),
+        blob: Some(vec![7; 1000]),
+        live: true,
+    };
+    for number in 0..KEYS {
+        rig.insert(&number.to_be_bytes(), &value).unwrap();
+    }
+    rig.store.publish();
+    let plan = rig.plan();
+    let mut job = rig.store.begin_checkpoint((1, 1), plan).unwrap();
+    // Or a flush would be due after four of them.
+    job.sync_after(u64::MAX);
+    while job.step(&mut rig.disk, u64::MAX) == Progress::Paced {}
+    assert_eq!(rig.disk.outstanding(), 4);
+
+    job.hurry();
+    assert_eq!(job.step(&mut rig.disk, u64::MAX), Progress::Waiting);
+    assert_eq!(rig.disk.outstanding(), 24);
+
+    drive::run_job(&mut rig.disk, &mut job);
+    rig.store.finish_write_out(job).unwrap();
+    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    assert_eq!(rig.opened_at, 1);
+    assert_eq!(rig.store.verify().unwrap().records, KEYS);
 }

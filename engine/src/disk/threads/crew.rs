@@ -11,7 +11,8 @@ use super::task::{End, Task};
 use crate::disk::DiskError;
 
 /// So many threads at most, which begin when they are needed. One of them is always left for writes that clients wait for. The
-/// others do the four writes that a checkpoint has under way, and beside them what the log needs next.
+/// others do the writes that a checkpoint has under way, and what the log needs next: beside four of them, but behind those of
+/// a checkpoint in a hurry.
 const THREADS: usize = 8;
 
 /// A task with the caller's token, and in the end with what has come of it.
