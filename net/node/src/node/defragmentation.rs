@@ -6,6 +6,7 @@
 //! checkpoint describes it.
 
 use crate::NodeError;
+use crate::node::housekeeping::AwaitedSweep;
 use crate::node::{Node, Turn};
 use reeve_engine::btree::DefragmentTask;
 use reeve_engine::disk::Disk;
@@ -23,7 +24,7 @@ enum Stage {
     #[default]
     Idle,
     /// A pass begins when compacted history has gone.
-    Waiting,
+    Waiting(AwaitedSweep),
     Moving(DefragmentTask),
     /// So many checkpoints of the new order have to follow.
     Settling {
@@ -96,13 +97,7 @@ impl<D: Disk> Node<D> {
     fn begin_pass(&mut self) {
         self.defragmentation.passes_left -= 1;
         self.store.prefer_low_pages(true);
-        self.housekeeping.await_all();
-        self.defragmentation.stage = Stage::Waiting;
-    }
-
-    /// Whether space of compacted history is still to be given back.
-    fn is_compacting(&self) -> bool {
-        self.housekeeping.is_under_way_for_somebody()
+        self.defragmentation.stage = Stage::Waiting(self.housekeeping.await_all());
     }
 
     /// Does the next slice, if one is due.
@@ -112,7 +107,9 @@ impl<D: Disk> Node<D> {
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
         match self.defragmentation.stage {
-            Stage::Waiting if self.can_do_upkeep() && !self.is_compacting() => {
+            Stage::Waiting(sweep)
+                if self.can_do_upkeep() && !self.housekeeping.is_under_way(sweep) =>
+            {
                 let in_runs = self.defragmentation.in_runs;
                 let task = match in_runs {
                     0 => DefragmentTask::new(&self.store),

@@ -27,6 +27,8 @@ pub(crate) struct Housekeeping {
     awaited_revision: Option<i64>,
     /// Somebody has begun to wait after that was settled.
     is_awaited_again: bool,
+    /// Sweeps that somebody has waited for, and that are over.
+    awaited_sweeps: u64,
     /// There was no room for the last step.
     lacks_room: bool,
     /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
@@ -58,6 +60,7 @@ impl Housekeeping {
             is_awaited: false,
             awaited_revision: None,
             is_awaited_again: false,
+            awaited_sweeps: 0,
             lacks_room: false,
             swept_bytes: 0,
             saves_space: false,
@@ -68,11 +71,16 @@ impl Housekeeping {
     }
 }
 
+/// The sweep that somebody waits for, by its number. Those that others ask for later are not its concern.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AwaitedSweep(u64);
+
 impl Housekeeping {
     /// Somebody waits until all space is given back of the compactions that were applied.
-    pub(crate) fn await_all(&mut self) {
+    pub(crate) fn await_all(&mut self) -> AwaitedSweep {
         self.is_awaited = true;
         self.is_awaited_again = self.awaited_revision.is_some();
+        AwaitedSweep(self.awaited_sweeps + u64::from(self.is_awaited_again))
     }
 
     /// Up to which revision space is given back now, when the store is compacted at `compacted`.
@@ -86,13 +94,14 @@ impl Housekeeping {
     fn finish(&mut self, target: i64, has_left_some: bool) {
         self.compaction = None;
         (self.compacted, self.has_left_some) = (target, has_left_some);
+        self.awaited_sweeps += u64::from(self.is_awaited);
         self.is_awaited = std::mem::take(&mut self.is_awaited_again);
         self.awaited_revision = None;
     }
 
-    /// Whether somebody does, and it can go on.
-    pub(crate) fn is_under_way_for_somebody(&self) -> bool {
-        self.is_awaited && !self.lacks_room
+    /// Whether it is not over, and can go on.
+    pub(crate) fn is_under_way(&self, sweep: AwaitedSweep) -> bool {
+        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_room
     }
 
     /// Whether nothing is to be given back now.

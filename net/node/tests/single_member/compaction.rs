@@ -151,3 +151,33 @@ fn all_goes_for_a_second_client_that_begins_to_wait_meanwhile() {
     compact(&mut member, true);
     assert!(!has_left_some(&member));
 }
+
+#[test]
+fn a_defragmentation_is_not_kept_waiting_by_clients_that_wait_for_later_compactions() {
+    let options = NodeOptions {
+        checkpoints: CheckpointOptions::default(),
+        ..options()
+    };
+    let mut member = leave_some(Member::start_with(&fresh(), options));
+    let physical = true;
+    for round in 0..400 {
+        // So many that no sweep is over in a turn. To wait for room would be a pause in which one is.
+        for number in 0..200 {
+            let key = format!("key {number:06}");
+            let _ = member.propose_once(&Body::Put(Put {
+                key: key.as_bytes(),
+                ..Put::default()
+            }));
+        }
+        member.take_turn();
+        let revision = member.node.state().revision;
+        let _ = member.propose_once(&Body::Compact(Compact { revision, physical }));
+        member.now_ms += 10;
+        if round == 10 {
+            member.node.defragment();
+        } else if round > 10 && !member.node.is_defragmenting() {
+            return member.settle();
+        }
+    }
+    panic!("it is still waiting");
+}
