@@ -62,9 +62,16 @@ pub(super) fn ranges(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     Ok(())
 }
 
-fn rss_mb(server: &Server) -> f64 {
+/// Resident memory, and the part of it that no file backs: the rest is the kernel's page cache, as far as it is mapped.
+fn resident(server: &Server, when: &str) -> [Figure; 2] {
     let samples = server.pids().into_iter().filter_map(ProcessSample::read);
-    samples.map(|sample| sample.rss_bytes).sum::<u64>() as f64 / 1e6
+    let (all, anonymous) = samples.fold((0, 0), |(all, anonymous), sample| {
+        (all + sample.rss_bytes, anonymous + sample.anonymous_bytes)
+    });
+    [
+        figure(&format!("RSS MB, {when}"), all as f64 / 1e6),
+        figure(&format!("anonymous MB, {when}"), anonymous as f64 / 1e6),
+    ]
 }
 
 /// Row 7.
@@ -73,7 +80,7 @@ pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     let cgroup = Cgroup::new(kind.name(), None).ok();
     let mut server = lab.server_with(kind, Setup::default(), cgroup.as_ref())?;
     load_keys(lab, &server)?;
-    figures.push(figure("RSS MB, loaded", rss_mb(&server)));
+    figures.extend(resident(&server, "loaded"));
     let push_total = |name: &str, figures: &mut Vec<Figure>| {
         if let Some(used) = cgroup.as_ref().and_then(|group| group.used().ok()) {
             figures.push(figure(name, used as f64 / 1e6));
@@ -82,7 +89,7 @@ pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     push_total("cgroup MB, loaded", figures);
     lab.generator
         .run(&server, "range bench/ --prefix --total 1 --timeout 120s")?;
-    figures.push(figure("RSS MB, after a full range", rss_mb(&server)));
+    figures.extend(resident(&server, "after a full range"));
     push_total("cgroup MB, after a full range", figures);
     figures.push(figure("MB on disk", server.disk_bytes() as f64 / 1e6));
     for (name, kill_hard) in [("clean stop", false), ("kill -9", true)] {
