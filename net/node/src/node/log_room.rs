@@ -116,10 +116,12 @@ impl<D: Disk> Node<D> {
             _ if self.log_room.open[origin as usize] > BURST_BYTES => false,
             _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
+            // The disk may yet refuse it.
+            Space::Preparing => false,
             _ if bytes <= BURST_BYTES => !self.log_room.awaits_large(),
             // It may need all of the next segment.
             Space::Ready => before < room.left || self.log_room.open == Shares::default(),
-            Space::Preparing | Space::Full => false,
+            Space::Full => false,
         };
         if fits {
             return Ok(());

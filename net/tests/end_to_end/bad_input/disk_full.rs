@@ -24,10 +24,11 @@ fn value(number: u64) -> Vec<u8> {
     format!("{number:08}").repeat(VALUE / 8).into_bytes()
 }
 
-/// Writes until the server refuses; the revisions of what it has acknowledged, by the numbers of the keys.
+/// Writes until the server refuses all; the revisions of what it has acknowledged, by the numbers of the keys. After the first
+/// refusal there may be room for some more: log and page file can ask for the last of it at once, and both be refused.
 async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
     let mut revisions = BTreeMap::new();
-    for first in (0..2 * LEFT).step_by(AT_ONCE as usize) {
+    for first in (0..3 * LEFT).step_by(AT_ONCE as usize) {
         let mut writers = JoinSet::new();
         for number in first..first + AT_ONCE {
             let endpoint = endpoint.to_owned();
@@ -37,7 +38,7 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
                 (number, outcome)
             });
         }
-        let mut is_full = false;
+        let before = revisions.len();
         for (number, outcome) in writers.join_all().await {
             match outcome {
                 Ok(revision) => {
@@ -47,15 +48,17 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
                     assert_eq!(status.code(), tonic::Code::ResourceExhausted, "{status:?}");
                     let text = "etcdserver: mvcc: database space exceeded";
                     assert_eq!(status.message(), text);
-                    is_full = true;
                 }
             }
         }
-        if is_full {
+        if revisions.len() == before {
             return revisions;
         }
     }
-    panic!("{} MiB were written where {LEFT} were left", 2 * LEFT);
+    panic!(
+        "{} MiB were written where {LEFT} were left",
+        revisions.len()
+    );
 }
 
 async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
