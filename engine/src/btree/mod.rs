@@ -10,6 +10,9 @@ mod descent;
 mod editor;
 #[cfg(test)]
 mod epoch_test;
+mod fill_up;
+#[cfg(test)]
+mod fill_up_test;
 mod insert;
 mod inspect;
 mod reader;

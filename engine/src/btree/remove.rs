@@ -4,7 +4,7 @@ use super::descent::{Way, leaf, open_staged, staged_leaf, way};
 use super::editor::Editor;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
-use crate::pages::cell::{CAPACITY, CellBlob, CellKey, InnerCell, SLOT_BYTES};
+use crate::pages::cell::{CAPACITY, CellBlob, CellKey, InnerCell, REFERENCE_BYTES, SLOT_BYTES};
 use crate::pages::node::Node;
 use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, Reference, TreeId, header};
@@ -48,7 +48,7 @@ impl Editor<'_> {
         } else {
             None
         };
-        // Copies of the way, and of a neighbour at each level.
+        // Copies of the way, of a neighbour at each level below the root, and of a further leaf.
         self.workspace.check_room(2 * (way.top as u64 + 1), true)?;
 
         self.make_writable(&mut way);
@@ -58,6 +58,9 @@ impl Editor<'_> {
         self.add_live(&way, 0, -i64::from(was_live));
         self.free_run(key_run);
         self.free_run(blob_run);
+        if TreeId::grows_at_its_end(self.tree) {
+            self.fill_up(&way);
+        }
         self.tidy(&way, 0);
         Ok(true)
     }
@@ -180,7 +183,8 @@ impl Editor<'_> {
             unreachable!("the cells of a valid page are valid")
         };
         // The separator may come down.
-        let room = self.merging().merged - SLOT_BYTES - separator.here.len();
+        let key_bytes = separator.here.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
+        let room = self.merging().merged - SLOT_BYTES - key_bytes;
         let Some((left_page, right_page)) = self.pair(&left_child, &right_child, level as u8, room)
         else {
             return false;

@@ -147,7 +147,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
 }
 
 /// Makes of their stem in `into` the shortest key that is above `low` and not above `high`.
-fn separate(
+pub(super) fn separate(
     pages: &Pages<'_>,
     low: &CellKey<'_>,
     high: &CellKey<'_>,
@@ -223,7 +223,7 @@ impl Editor<'_> {
     }
 
     /// A reference to a page just made or changed.
-    fn fresh(&mut self, page: PageNumber) -> Reference {
+    pub(super) fn fresh(&mut self, page: PageNumber) -> Reference {
         let live = self.edit(page).node().live();
         let Some(amount) = live else {
             unreachable!("counts of a valid page")

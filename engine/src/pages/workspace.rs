@@ -137,7 +137,12 @@ impl Workspace {
         (self.dirty.count() + self.writing) * PAGE_BYTES as u64
     }
 
-    /// Bytes of those that will hardly change again, and are not being written.
+    /// Whether an image begins at this page that the next write-out has to write.
+    pub(crate) fn is_dirty(&self, page: PageNumber) -> bool {
+        self.dirty.contains(page.0) && self.pages().has_image(page)
+    }
+
+    /// Bytes of dirty pages that will hardly change again, and are not being written.
     pub(crate) fn settled_bytes(&self) -> u64 {
         self.settled.count() * PAGE_BYTES as u64
     }

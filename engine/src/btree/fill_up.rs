@@ -1,0 +1,110 @@
+//! Filling up the leaves that a sweep has passed.
+//!
+//! Nothing is put between the records of history, so room in its leaves is lost; and two leaves merge only if one holds both. A
+//! sweep removes records in order: when it is at a leaf, it is done with the two before. If these are to be written anyway, the
+//! first takes from the second what it has room for.
+
+use super::descent::{Way, open_staged};
+use super::editor::Editor;
+use super::split::separate;
+use crate::pages::cell::{CAPACITY, CellKey, InnerCell};
+use crate::pages::node::Node;
+use crate::pages::{PageBytes, Reference};
+
+/// Records that move to the leaf before theirs.
+#[derive(Debug)]
+struct Move {
+    /// The two leaves as they were.
+    pages: [PageBytes; 2],
+    count: usize,
+    /// The key between the two afterwards.
+    separator: Vec<u8>,
+}
+
+impl Editor<'_> {
+    /// Fills up the last leaf but one before that of `way`, which is writable, from the last one. Copies these two at most.
+    pub(super) fn fill_up(&mut self, way: &Way) {
+        let above = way.steps[1];
+        if way.top == 0 || above.index < 2 {
+            return;
+        }
+        let right = above.index - 1;
+        let parent = self.edit(above.page);
+        let children = [parent.child(right - 1), parent.child(right)];
+        let Some(old) = parent.node().inner_cell(right) else {
+            unreachable!("the cells of a valid page are valid")
+        };
+        let room = old.key.here.len() + parent.node().free_bytes();
+        if old.key.run.is_some() {
+            return;
+        }
+        let planned = self.plan_move(&children);
+        let Some(planned) = planned.filter(|it| it.separator.len() <= room) else {
+            return;
+        };
+        let [left_child, child] = self.carry_out(&planned, &children);
+        let key = CellKey {
+            here: &planned.separator,
+            run: None,
+        };
+        let mut cell = Vec::new();
+        InnerCell { child, key }.encode(&mut cell);
+        let mut parent = self.edit(above.page);
+        parent.set_child(right - 1, &left_child);
+        parent.remove(right);
+        parent.insert(right, key.here, &cell, false);
+    }
+
+    fn plan_move(&self, children: &[Reference; 2]) -> Option<Move> {
+        if !children.iter().all(|it| self.workspace.is_dirty(it.page)) {
+            return None;
+        }
+        let left = open_staged(self.workspace, &children[0], self.tree, 0).ok()?;
+        let right = open_staged(self.workspace, &children[1], self.tree, 0).ok()?;
+        let count = self.fitting_records(&left, &right);
+        let (low, high) = (right.key(count.checked_sub(1)?)?, right.key(count)?);
+        if low.run.is_some() || high.run.is_some() {
+            return None;
+        }
+        let mut separator = right.stem().to_vec();
+        separate(&self.workspace.pages(), &low, &high, &mut separator).ok()?;
+        Some(Move {
+            pages: [*left.page(), *right.page()],
+            count,
+            separator,
+        })
+    }
+
+    /// For how many of the first records of `right` there is room in `left`; never for all.
+    fn fitting_records(&self, left: &Node<'_>, right: &Node<'_>) -> usize {
+        let first = left.moved_cell(0).key();
+        let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
+        let mut whole = left.whole_bytes();
+        let fits = |at: &usize| {
+            let cell = right.moved_cell(*at);
+            whole += cell.bytes_behind(0);
+            let stem = self.stem_for(first, cell.key());
+            // In a damaged file the two may not be in order.
+            inner.iter().all(|cell| stem.begins(cell.key()))
+                && stem.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
+        };
+        (0..right.count() - 1).take_while(fits).count()
+    }
+
+    /// Answers the references to the two leaves.
+    fn carry_out(&mut self, planned: &Move, children: &[Reference; 2]) -> [Reference; 2] {
+        let [Some(left), Some(right)] = planned.pages.each_ref().map(Node::new) else {
+            unreachable!("they were opened")
+        };
+        let cell = |at: usize| match at.checked_sub(left.count()) {
+            None => left.moved_cell(at),
+            Some(at) => right.moved_cell(at),
+        };
+        let (middle, end) = (left.count() + planned.count, left.count() + right.count());
+        [(children[0], 0..middle), (children[1], middle..end)].map(|(child, cells)| {
+            let page = self.workspace.writable(child.page);
+            self.rebuild_leaf(page, cells, cell);
+            self.fresh(page)
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! History from which records are removed in order: its leaves are full afterwards, and all else is as it was.
+
+use super::{Store, StoreOptions, TreeId, View};
+use crate::pages::cell::CAPACITY;
+use reeve_random::SplitMix64;
+use std::collections::BTreeMap;
+
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
+
+fn filled(model: &Model, has_stems: bool) -> Store {
+    let mut store = Store::in_memory(StoreOptions::default());
+    if has_stems {
+        let inserted = store.insert(TreeId::Facts, b"any", b"", None, true);
+        inserted.unwrap();
+    }
+    for (key, (blob, live)) in model {
+        let inserted = store.insert(TreeId::Revisions, key, b"", Some(blob), *live);
+        inserted.unwrap();
+    }
+    store.publish();
+    store
+}
+
+/// Removes so many hundredths of the records.
+fn sweep(store: &mut Store, model: &mut Model, hundredths: u64, random: &mut SplitMix64) {
+    model.retain(|key, _| {
+        if random.draw().is_multiple_of(50) {
+            store.publish();
+        }
+        random.draw() % 100 >= hundredths || !store.remove(TreeId::Revisions, key).unwrap()
+    });
+}
+
+fn check(view: &impl View, model: &Model) {
+    let mut cursor = view.cursor(TreeId::Revisions);
+    let mut lives = 0;
+    for (key, (blob, live)) in model {
+        assert_eq!(&*cursor.next().unwrap().unwrap().key().unwrap(), &key[..]);
+        let found = view.get(TreeId::Revisions, key).unwrap().unwrap();
+        assert_eq!(found.blob().unwrap(), Some(&blob[..]));
+        let before = view.count_live(TreeId::Revisions, &[], Some(key));
+        assert_eq!(before.unwrap(), lives);
+        lives += u64::from(*live);
+    }
+    assert!(cursor.next().unwrap().is_none());
+}
+
+#[test]
+fn leaves_are_full_after_a_sweep_whatever_part_it_removes() {
+    let mut random = SplitMix64::new(1);
+    for (hundredths, has_stems) in [(10, false), (30, true), (45, false), (60, true)] {
+        let key = |main: u64| [main.to_be_bytes(), [0; 8]].concat();
+        let rows = (0..20_000).map(|main| (key(main), (vec![7; 330], false)));
+        let mut model: Model = rows.collect();
+        let mut store = filled(&model, has_stems);
+        sweep(&mut store, &mut model, hundredths, &mut random);
+        check(&store, &model);
+        let census = store.verify().unwrap();
+        let full = census.leaf_bytes * 100 / (census.leaves * CAPACITY as u64);
+        assert!(full >= 92, "{full} % full without {hundredths} %");
+    }
+}
+
+#[test]
+fn records_of_any_shape_stay_what_they_were_and_so_does_an_earlier_root() {
+    for seed in 0..12 {
+        let random = &mut SplitMix64::new(seed);
+        let mut model = Model::new();
+        for number in 0..2500_u64 {
+            // Neighbours share much or little, and some keys and values have pages of their own.
+            let shared = [0, 3, 70, 900, 1100][(number / 40 * (seed + 1) % 5) as usize];
+            let key = [
+                &(number / 40).to_be_bytes()[..],
+                &vec![b'k'; shared],
+                &number.to_be_bytes(),
+            ];
+            let most = [20, 400, 400, 3000, 9000][(random.draw() % 5) as usize];
+            let blob = vec![number as u8; (random.draw() % most) as usize];
+            model.insert(key.concat(), (blob, random.draw().is_multiple_of(2)));
+        }
+        let mut store = filled(&model, seed % 2 == 0);
+        let (reader, before) = (store.reader(), model.clone());
+        let view = reader.view();
+        for hundredths in [20, 50, 10, 90] {
+            sweep(&mut store, &mut model, hundredths, random);
+            store.verify().unwrap();
+            check(&store, &model);
+        }
+        check(&view, &before);
+    }
+}
