@@ -4,7 +4,7 @@ use super::root::TreeRoot;
 use super::search::{child_index, malformed};
 use crate::pages::node::Node;
 use crate::pages::{
-    Damage, Outcome, PageBytes, PageNumber, Pages, Reference, Workspace, header, load_slots,
+    Damage, Outcome, PageBytes, PageNumber, Pages, Reference, TreeId, Workspace, header, load_slots,
 };
 
 /// The most levels that a tree can have.
@@ -98,18 +98,29 @@ pub(crate) fn way(
         ..Way::default()
     };
     let mut reference = root.reference;
+    let appends = TreeId::grows_at_its_end(tree);
     for level in (0..=root.level).rev() {
         workspace.stage(&reference)?;
         let node = open_staged(workspace, &reference, tree, level)?;
         let step = &mut way.steps[usize::from(level)];
         step.page = reference.page;
         if level > 0 {
-            step.index = child_index(&node, key, &workspace.pages())?;
+            step.index = match appends && is_behind_last_key(&node, key) {
+                true => node.count() - 1,
+                false => child_index(&node, key, &workspace.pages())?,
+            };
             way.is_rightmost &= step.index + 1 == node.count();
             reference = child(&node, step.index)?;
         }
     }
     Ok(way)
+}
+
+/// Whether `key` is seen at once to belong to the last child of an inner page.
+#[inline]
+fn is_behind_last_key(node: &Node<'_>, key: &[u8]) -> bool {
+    let last = node.inner_cell(node.count() - 1);
+    last.is_some_and(|last| last.key.run.is_none() && key >= last.key.here)
 }
 
 /// As [`open`], for a page that was staged or has an image.

@@ -88,7 +88,6 @@ impl Replaced {
 /// All that an insertion needs to know before it changes anything.
 #[derive(Debug)]
 struct Plan {
-    way: Way,
     index: usize,
     replaced: Option<Replaced>,
     /// Cells that stay in the leaf if it must be built anew: all, if another stem is enough. Otherwise it is split, and the
@@ -109,8 +108,9 @@ impl Editor<'_> {
                 .check_room_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record);
         }
-        let plan = self.plan(record)?;
-        self.apply(record, plan);
+        let mut way = way(self.workspace, self.root, self.tree, record.key)?;
+        let plan = self.plan(&way, record)?;
+        self.apply(&mut way, record, plan);
         Ok(())
     }
 
@@ -138,9 +138,9 @@ impl Editor<'_> {
         let mut way = Way::default();
         way.steps[0] = Step { page, index: 0 };
         self.apply(
+            &mut way,
             record,
             Plan {
-                way,
                 index: 0,
                 replaced: None,
                 left: None,
@@ -149,10 +149,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, record: &NewRecord<'_>) -> Outcome<Plan> {
-        let way = way(self.workspace, self.root, self.tree, record.key)?;
+    fn plan(&mut self, way: &Way, record: &NewRecord<'_>) -> Outcome<Plan> {
         let pages = self.workspace.pages();
-        let leaf = staged_leaf(self.workspace, &way, self.tree)?;
+        let leaf = staged_leaf(self.workspace, way, self.tree)?;
         let found = find(&leaf, record.key, &pages)?;
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
@@ -190,7 +189,6 @@ impl Editor<'_> {
         self.workspace
             .check_room_with_runs(needed, runs, self.from_reserve)?;
         Ok(Plan {
-            way,
             index,
             replaced,
             left,
@@ -203,14 +201,13 @@ impl Editor<'_> {
         stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
-    fn apply(&mut self, record: &NewRecord<'_>, plan: Plan) {
+    fn apply(&mut self, way: &mut Way, record: &NewRecord<'_>, plan: Plan) {
         let Plan {
-            mut way,
             index,
             replaced,
             left,
         } = plan;
-        self.make_writable(&mut way);
+        self.make_writable(way);
         let mut cell = std::mem::take(&mut self.scratch.cell);
         let page = way.steps[0].page;
         let stem = match left {
@@ -223,7 +220,7 @@ impl Editor<'_> {
         match left {
             Some(left) => {
                 let place = (index, replaced.is_some());
-                self.redistribute(&way, place, MovedCell::whole(&cell, record.live), left);
+                self.redistribute(way, place, MovedCell::whole(&cell, record.live), left);
             }
             None => {
                 let (mut leaf, key) = (self.edit(page), &record.key_here()[stem..]);
@@ -232,7 +229,7 @@ impl Editor<'_> {
                     None => leaf.insert(index, key, &cell, record.live),
                 }
                 let before = replaced.is_some_and(|replaced| replaced.live);
-                self.add_live(&way, 0, i64::from(record.live) - i64::from(before));
+                self.add_live(way, 0, i64::from(record.live) - i64::from(before));
             }
         }
         self.scratch.cell = cell;

@@ -7,7 +7,7 @@
 //!
 //! The schema is `command.fbs` in this folder. Its reader and writer are written by hand in
 //! `schema`, over the verifier and the builder of the `flatbuffers` crate, because commands come
-//! back from disks and peers: a buffer is verified before the first field is read, a bit or a
+//! back from disks and peers: no field is read before its place is checked, a bit or a
 //! union member that this version does not know stops with an error that names it, and the number
 //! of tables is bounded by the length of the buffer, so that a small hostile command cannot expand
 //! into a large structure.
@@ -21,6 +21,7 @@ mod interval;
 mod name;
 mod parse;
 mod permission;
+mod quick_put;
 mod schema;
 pub mod size;
 

@@ -55,6 +55,13 @@ impl<'a> Command<'a> {
     /// # Errors
     /// Every kind of [`CommandError`]; damage, or a later version's work. Never panics.
     pub fn parse(buffer: &'a [u8]) -> Result<Self, CommandError> {
+        match super::quick_put::read(buffer) {
+            Some(put) => Ok(put),
+            None => Self::verify_and_read(buffer),
+        }
+    }
+
+    pub(super) fn verify_and_read(buffer: &'a [u8]) -> Result<Self, CommandError> {
         let Some(root) = schema::verified_root(buffer)? else {
             return Err(CommandError::NotACommand {
                 length: buffer.len(),

@@ -7,7 +7,7 @@ use super::group::GroupBuilder;
 use super::log::Log;
 use super::record::{HardState, Head, Record, SEAL_BYTES, encode_seal};
 use super::{AppendError, Position};
-use crate::disk::BufferPool;
+use crate::disk::{BLOCK_BYTES, BufferPool};
 
 /// What is durable once a group is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -63,6 +63,8 @@ pub(super) struct Gathering {
     /// A group of several records does not grow beyond so many payload bytes.
     limit: usize,
     waiting_bytes: usize,
+    /// Blocks of the last group: the next one will be about as long.
+    last_blocks: usize,
 }
 
 impl Gathering {
@@ -75,6 +77,7 @@ impl Gathering {
             queue: VecDeque::new(),
             limit,
             waiting_bytes: 0,
+            last_blocks: 0,
         }
     }
 
@@ -116,7 +119,9 @@ impl Gathering {
         {
             self.close(log, false);
         }
-        let builder = self.builder.get_or_insert_with(|| GroupBuilder::new(pool));
+        let builder = self
+            .builder
+            .get_or_insert_with(|| GroupBuilder::with_blocks(self.last_blocks, pool));
         builder.reserve(bytes, pool);
         record.encode(resets, builder);
         let kept = match &record {
@@ -154,6 +159,7 @@ impl Gathering {
             return;
         };
         self.waiting_bytes += builder.length();
+        self.last_blocks = builder.blocks().min(self.limit / BLOCK_BYTES);
         self.queue.push_back(Gathered {
             builder,
             number: self.number,

@@ -24,7 +24,12 @@ pub(super) struct GroupBuilder {
 
 impl GroupBuilder {
     pub(super) fn new(pool: &mut BufferPool) -> Self {
-        let mut buffer = pool.take(FIRST_CAPACITY);
+        Self::with_blocks(0, pool)
+    }
+
+    /// One that need not grow before it has so many blocks.
+    pub(super) fn with_blocks(blocks: usize, pool: &mut BufferPool) -> Self {
+        let mut buffer = pool.take(FIRST_CAPACITY.max(blocks * BLOCK_BYTES));
         buffer.set_length(buffer.capacity());
         Self {
             buffer,
@@ -39,6 +44,11 @@ impl GroupBuilder {
 
     pub(super) fn blocks(&self) -> usize {
         blocks_for(self.length)
+    }
+
+    /// Bytes of the last block that hold nothing.
+    pub(super) fn padding(&self) -> usize {
+        self.blocks() * BLOCK_PAYLOAD_BYTES - self.length
     }
 
     /// Makes room for `more` payload bytes.
@@ -104,7 +114,7 @@ impl GroupBuilder {
         let length = (self.length - GROUP_HEADER_BYTES) as u32;
         put_u32(&mut self.buffer, BLOCK_HEADER_BYTES + 8, length);
         put_u32(&mut self.buffer, BLOCK_HEADER_BYTES + 12, 0);
-        let padding = count * BLOCK_PAYLOAD_BYTES - self.length;
+        let padding = self.padding();
         self.buffer.set_length(count * BLOCK_BYTES);
         let end = self.buffer.len();
         self.buffer[end - padding..].fill(0);

@@ -435,7 +435,9 @@ impl Sequencer {
         }
         for (mailbox, answers) in self.reactors.iter().zip(&mut self.outgoing) {
             if !answers.is_empty() {
-                let batch = ToReactor::Answers(std::mem::take(answers));
+                // The next batch will be about as long.
+                let next = Vec::with_capacity(answers.len().next_power_of_two());
+                let batch = ToReactor::Answers(std::mem::replace(answers, next));
                 // A reactor that has not taken thousands of batches stands still: they wait here, in order.
                 if let Err(crate::reactor::Full(ToReactor::Answers(batch))) =
                     mailbox.send(Priority::System, batch)

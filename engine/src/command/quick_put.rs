@@ -1,0 +1,166 @@
+//! Reading a put without the verifier, which takes a twentieth of the sequencer's time for it.
+//!
+//! Each place is checked here as the verifier would, when it is read. Whatever is in any way amiss is left to the verifier, which
+//! says what it is.
+
+use super::schema::{IDENTIFIER, command, put};
+use super::{Body, Command, Header, Put, RequestId};
+
+/// The verifier allows a table for so many bytes, and a put has two.
+const LEAST_BYTES: usize = 16;
+
+#[derive(Clone, Copy)]
+struct Table<'a> {
+    buffer: &'a [u8],
+    start: usize,
+    /// Its vtable: where each field lies.
+    places: &'a [u8],
+}
+
+/// The bytes of a number, which lies at a multiple of its size.
+fn number<const N: usize>(buffer: &[u8], at: usize) -> Option<[u8; N]> {
+    let bytes = buffer.get(at..)?.first_chunk()?;
+    at.is_multiple_of(N).then_some(*bytes)
+}
+
+fn follow(buffer: &[u8], at: usize) -> Option<usize> {
+    at.checked_add(u32::from_le_bytes(number(buffer, at)?) as usize)
+}
+
+impl<'a> Table<'a> {
+    /// The one that the offset at `at` leads to.
+    fn open(buffer: &'a [u8], at: usize) -> Option<Self> {
+        let start = follow(buffer, at)?;
+        let back = i32::from_le_bytes(number(buffer, start)?).checked_neg()?;
+        let first = start.checked_add_signed(back as isize)?;
+        let length = usize::from(u16::from_le_bytes(number(buffer, first)?));
+        let places = buffer.get(first..first + length)?;
+        length.is_multiple_of(2).then_some(Table {
+            buffer,
+            start,
+            places,
+        })
+    }
+
+    /// `None` if the field is absent.
+    fn place(self, slot: u16) -> Option<usize> {
+        let place = u16::from_le_bytes(number(self.places, usize::from(slot))?);
+        (place != 0).then_some(self.start + usize::from(place))
+    }
+
+    fn number<const N: usize>(self, slot: u16) -> Option<[u8; N]> {
+        let place = self.place(slot);
+        place.map_or(Some([0; N]), |at| number(self.buffer, at))
+    }
+
+    fn unsigned(self, slot: u16) -> Option<u64> {
+        self.number(slot).map(u64::from_le_bytes)
+    }
+
+    fn bytes(self, slot: u16) -> Option<&'a [u8]> {
+        let Some(place) = self.place(slot) else {
+            return Some(&[]);
+        };
+        let start = follow(self.buffer, place)?;
+        let length = u32::from_le_bytes(number(self.buffer, start)?);
+        self.buffer.get(start + 4..)?.get(..length as usize)
+    }
+}
+
+/// The command, if it is a put that nothing is wrong with.
+#[inline]
+pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
+    if buffer.len() < LEAST_BYTES || buffer[4..8] != *IDENTIFIER.as_bytes() {
+        return None;
+    }
+    let root = Table::open(buffer, 0)?;
+    if root.number(command::BODY_TYPE)? != [command::PUT]
+        || root.unsigned(command::MUST_UNDERSTAND)? != 0
+    {
+        return None;
+    }
+    let body = Table::open(buffer, root.place(command::BODY)?)?;
+    let [flags] = body.number(put::FLAGS)?;
+    if flags & !(put::PREV_KV | put::IGNORE_VALUE | put::IGNORE_LEASE) != 0
+        || body.place(put::KEY).is_none()
+    {
+        return None;
+    }
+    let header = Header {
+        request: RequestId {
+            member: root.unsigned(command::MEMBER)?,
+            sequence: root.unsigned(command::SEQUENCE)?,
+        },
+        user: root.bytes(command::USER)?,
+        auth_revision: root.unsigned(command::AUTH_REVISION)?,
+    };
+    let body = Body::Put(Put {
+        key: body.bytes(put::KEY)?,
+        value: body.bytes(put::VALUE)?,
+        lease: i64::from_le_bytes(body.number(put::LEASE)?),
+        prev_kv: flags & put::PREV_KV != 0,
+        ignore_value: flags & put::IGNORE_VALUE != 0,
+        ignore_lease: flags & put::IGNORE_LEASE != 0,
+    });
+    Some(Command { header, body })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Encoder;
+    use reeve_random::SplitMix64;
+
+    /// Puts with and without each field.
+    fn puts() -> impl Iterator<Item = Vec<u8>> {
+        (0..128_u64).map(|fields| {
+            let has = |bit: u32| fields >> bit & 1 == 1;
+            let text = |bit: u32| &b"some text"[..usize::from(has(bit)) * (bit as usize + 3)];
+            let header = Header {
+                request: RequestId {
+                    member: fields % 3,
+                    sequence: fields % 5,
+                },
+                user: text(0),
+                auth_revision: fields % 7,
+            };
+            let put = Put {
+                key: text(1),
+                value: text(2),
+                lease: -i64::from(has(3)),
+                prev_kv: has(4),
+                ignore_value: has(5),
+                ignore_lease: has(6),
+            };
+            let command = Encoder::new().encode(&header, &Body::Put(put));
+            command.unwrap().to_vec()
+        })
+    }
+
+    fn compare(buffer: &[u8]) {
+        let verified = Command::verify_and_read(buffer).ok();
+        let put = verified.filter(|it| matches!(it.body, Body::Put(_)));
+        assert_eq!(read(buffer), put, "{buffer:?}");
+    }
+
+    #[test]
+    fn it_reads_just_the_puts_that_the_verifier_lets_pass_and_reads_the_same() {
+        let mut random = SplitMix64::new(1);
+        for (number, command) in puts().enumerate() {
+            assert!(read(&command).is_some());
+            (0..=command.len()).for_each(|length| compare(&command[..length]));
+            for at in 0..command.len() {
+                let mut damaged = command.clone();
+                for byte in (number as u8 % 4..=u8::MAX).step_by(4) {
+                    damaged[at] = byte;
+                    compare(&damaged);
+                }
+                // Small numbers lead to other places in the buffer.
+                for _ in 0..8 {
+                    damaged[random.draw() as usize % command.len()] = random.draw() as u8 % 64;
+                    compare(&damaged);
+                }
+            }
+        }
+    }
+}
