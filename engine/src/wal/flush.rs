@@ -98,6 +98,7 @@ impl Wal {
         } = group;
         let current = self.segments.current();
         let (segment, file, offset) = (current.id, current.file, current.end);
+        self.statistics.padding_bytes += builder.padding() as u64;
         let (buffer, checksum) = builder.finish(segment, number, self.previous, self.seed);
         self.previous = checksum;
         self.written = after;

@@ -60,6 +60,7 @@ mod group;
 mod inspect;
 mod last_group;
 mod log;
+mod options;
 mod prepare;
 mod read;
 mod record;
@@ -83,21 +84,14 @@ use crate::disk::{BufferPool, Completion, Disk, Operation};
 pub use error::{AppendError, Damage, Notice, WalError};
 pub use format::largest_entry;
 pub use inspect::{Finding, Inspected, SegmentInspector};
+pub use options::{
+    DEFAULT_SEGMENT_BYTES, MAXIMUM_SEGMENT_BYTES, MINIMUM_SEGMENT_BYTES, WalOptions,
+};
 pub use read::ReadError;
 pub use record::{Entry, HardState, Record, SnapshotPoint};
 pub use recovery::Recovered;
 pub use replay::Replay;
 
-/// The default length of a segment: the shortest that holds the largest entry which any release sends. A log always takes some
-/// segments more than it holds, which is much beside a small store.
-pub const DEFAULT_SEGMENT_BYTES: u64 = 33 << 20;
-
-const _: () = assert!(largest_entry(DEFAULT_SEGMENT_BYTES) == largest_entry(MAXIMUM_SEGMENT_BYTES));
-
-/// The shortest segment: its identity and three blocks.
-pub const MINIMUM_SEGMENT_BYTES: u64 = 4 * crate::disk::BLOCK_BYTES as u64;
-/// The longest segment.
-pub const MAXIMUM_SEGMENT_BYTES: u64 = 1 << 30;
 /// A group of several records does not grow beyond this.
 const GROUP_BYTES: usize = 1 << 20;
 
@@ -119,40 +113,6 @@ pub struct Identity {
     pub cluster_id: u64,
     /// The member of it.
     pub member_id: u64,
-}
-
-/// How a log is opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WalOptions {
-    /// Whose log it is.
-    pub identity: Identity,
-    /// Length of the segments to be made: a multiple of 4096 from [`MINIMUM_SEGMENT_BYTES`] to
-    /// [`MAXIMUM_SEGMENT_BYTES`]. Existing segments keep theirs. It bounds entries: [`largest_entry`].
-    pub segment_bytes: u64,
-    /// Entries kept in memory, in bytes. Entries that are not durable yet are kept beyond it.
-    pub cache_bytes: usize,
-    /// The same from the opening to the first flush, if that is more: then a start need not read them twice.
-    pub recovered_bytes: usize,
-    /// Entries below this one are not kept in memory at the opening.
-    pub recovered_from: u64,
-    /// The highest byte of the tokens with which the log submits its operations, so that a disk can be
-    /// shared: [`Wal::owns`].
-    pub owner: u8,
-}
-
-impl WalOptions {
-    /// Defaults: segments of 33 MiB, 64 MiB of entries in memory, owner 1.
-    #[must_use]
-    pub const fn new(identity: Identity) -> Self {
-        Self {
-            identity,
-            segment_bytes: DEFAULT_SEGMENT_BYTES,
-            cache_bytes: 64 << 20,
-            recovered_bytes: 0,
-            recovered_from: 0,
-            owner: 1,
-        }
-    }
 }
 
 /// What a completion has brought about.
@@ -220,6 +180,8 @@ pub struct Statistics {
     pub flushes: u64,
     /// Blocks of 4096 bytes written in groups.
     pub blocks: u64,
+    /// Bytes of these that only fill the last block of a group.
+    pub padding_bytes: u64,
     /// Segments made, recycled and removed.
     pub made: u64,
     /// Segments recycled.
@@ -624,6 +586,9 @@ impl Wal {
 
     /// Work in the background: the next segment, and those no longer needed.
     fn maintain(&mut self, disk: &mut dyn Disk) {
+        if self.is_refused() {
+            self.preparation.give_up_stocking(disk);
+        }
         self.preparation.resume(self.pace(), disk);
         if !self.preparation.is_idle() {
             return;
@@ -647,6 +612,9 @@ impl Wal {
             self.preparation.give_up_spare(disk);
         } else {
             self.preparation.provide(next_id, disk);
+            if !self.is_pending() {
+                self.preparation.stock_up(self.segments.len(), disk);
+            }
         }
     }
 }

@@ -8,6 +8,8 @@
 //!   here on it is gone for good. A few are kept for
 //! - *recycling*: overwrite the identity of a spare file, give it its name, flush the directory. The
 //!   blocks of its earlier life stay: each names the segment it was written for.
+//! - *Stocking* a spare file: as making a segment, but for the name, and only while nothing is flushed. A new log
+//!   gets the files that it will soon need before its first load, which would have to share the disk with their zeros.
 //! - *Removing* one: close, remove, flush the directory.
 //!
 //! A full disk ends none of this: what can be undone is undone, and the rest waits until it is tried again.
@@ -18,9 +20,9 @@
 use std::mem;
 use std::path::{Path, PathBuf};
 
-use super::Identity;
 use super::format::SegmentIdentity;
 use super::segments::{SPARE_NAME, Segment, segment_path, spare_path};
+use super::{Identity, WalOptions};
 use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation,
     Outcome,
@@ -58,6 +60,7 @@ pub(super) struct Spare {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Make,
+    Stock,
     Retire,
     Recycle,
     Remove,
@@ -85,7 +88,7 @@ enum Step {
 struct Job {
     purpose: Purpose,
     step: Step,
-    /// The segment being made or retired.
+    /// The segment being made or retired, or the number of the spare file being stocked.
     id: u64,
     /// The name it has now.
     path: PathBuf,
@@ -123,6 +126,8 @@ pub(super) struct Preparation {
     job: Option<Job>,
     ready: Option<Prepared>,
     spares: Vec<Spare>,
+    /// So many files are made ahead of need, all counted; none any more once the disk was full.
+    stock: usize,
     /// The disk was too full for a new segment.
     full: bool,
     zeros: Option<AlignedBuffer>,
@@ -132,20 +137,16 @@ pub(super) struct Preparation {
 }
 
 impl Preparation {
-    pub(super) fn new(
-        directory: &Path,
-        identity: Identity,
-        segment_bytes: u64,
-        token: u64,
-    ) -> Self {
+    pub(super) fn new(directory: &Path, options: &WalOptions, token: u64) -> Self {
         Self {
             directory: directory.to_path_buf(),
-            identity,
-            segment_bytes,
+            identity: options.identity,
+            segment_bytes: options.segment_bytes,
             token,
             job: None,
             ready: None,
             spares: Vec::new(),
+            stock: options.stock,
             full: false,
             zeros: None,
             made: 0,
@@ -191,8 +192,19 @@ impl Preparation {
 
     /// Removes a spare file, if there is one.
     pub(super) fn give_up_spare(&mut self, disk: &mut dyn Disk) {
+        self.stock = 0;
         if let Some(Spare { path, file }) = self.spares.pop() {
             self.begin(Purpose::Remove, Step::Close, 0, path, Some(file), disk);
+        }
+    }
+
+    /// Removes the spare file that is being stocked, if it waits for the flush in flight.
+    pub(super) fn give_up_stocking(&mut self, disk: &mut dyn Disk) {
+        let waits = |job: &&mut Job| job.purpose == Purpose::Stock && !job.started;
+        if let Some(job) = self.job.as_mut().filter(waits) {
+            (job.purpose, job.step) = (Purpose::Remove, Step::Close);
+            self.stock = 0;
+            self.start_step(disk);
         }
     }
 
@@ -254,6 +266,22 @@ impl Preparation {
         }
     }
 
+    /// Begins to make a spare file, if there are too few beside so many segments in use, and nothing else is to be done.
+    pub(super) fn stock_up(&mut self, segments: usize, disk: &mut dyn Disk) {
+        let wanted = self.stock.saturating_sub(segments + 1).min(KEPT_SPARES);
+        if self.job.is_some() || self.ready.is_none() || self.spares.len() >= wanted {
+            return;
+        }
+        // No segment gets such a number, so none that is retired wants the name.
+        let mut id = u64::MAX;
+        let name = |id| spare_path(&self.directory, id);
+        while self.spares.iter().any(|spare| spare.path == name(id)) {
+            id -= 1;
+        }
+        let path = self.directory.join(SPARE_NAME);
+        self.begin(Purpose::Stock, Step::Open, id, path, None, disk);
+    }
+
     fn begin(
         &mut self,
         purpose: Purpose,
@@ -284,6 +312,7 @@ impl Preparation {
     pub(super) fn resume(&mut self, pace: Pace, disk: &mut dyn Disk) {
         let Some(job) = &self.job else { return };
         let is_time = match job.step {
+            Step::Zero { .. } if self.ready.is_some() => !pace.flushing,
             // Fill at least twice as fast as the log fills the current segment; beyond that, only while
             // nobody waits for a flush.
             Step::Zero { from } => !pace.flushing || from < pace.filled.saturating_mul(2),
@@ -416,6 +445,7 @@ impl Preparation {
                     Step::Identify
                 }
             }
+            Step::Identify if job.purpose == Purpose::Stock => Step::MoveAway,
             Step::Identify => Step::Name,
             Step::Name => {
                 job.path = segment_path(&self.directory, job.id);
@@ -456,7 +486,8 @@ impl Preparation {
                 });
                 Some(News::Ready)
             }
-            (Purpose::Retire, Some(file)) => {
+            (Purpose::Retire | Purpose::Stock, Some(file)) => {
+                self.made += u64::from(purpose == Purpose::Stock);
                 self.spares.push(Spare { path, file });
                 None
             }
@@ -473,14 +504,18 @@ impl Preparation {
 
     /// The disk is full: cleans up what the job has begun, or waits.
     fn no_space(&mut self, mut job: Job, disk: &mut dyn Disk) -> Option<News> {
+        self.stock = 0;
         (job.purpose, job.step) = match (job.purpose, job.step) {
+            (Purpose::Stock, Step::Open) => return None,
             (Purpose::Make, Step::Open) => {
                 self.full = true;
                 return Some(News::Full);
             }
             // The segment has its old name, or both: it can at least be removed.
             (Purpose::Retire, Step::MoveAway) => (Purpose::Remove, Step::Close),
-            (Purpose::Make | Purpose::Recycle, _) => (Purpose::Discard, Step::Close),
+            (Purpose::Make | Purpose::Stock | Purpose::Recycle, _) => {
+                (Purpose::Discard, Step::Close)
+            }
             // Segments go in their order, so the next one cannot be put away before this one.
             (Purpose::Retire | Purpose::Remove | Purpose::Discard, _) => {
                 job.refused = true;

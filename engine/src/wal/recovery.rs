@@ -264,12 +264,8 @@ fn recover(
 
     // From here on the disk is changed.
     let mut notices = Vec::new();
-    let mut preparation = Preparation::new(
-        directory,
-        options.identity,
-        options.segment_bytes,
-        token_of(options.owner, TOKEN_PREPARE, 0),
-    );
+    let token = token_of(options.owner, TOKEN_PREPARE, 0);
+    let mut preparation = Preparation::new(directory, options, token);
     for path in spares {
         if !adopt_spare(blocking, path, options.segment_bytes, &mut preparation)? {
             blocking.run(Operation::Remove { path: path.clone() })?;

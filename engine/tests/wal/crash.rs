@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use reeve_engine::disk::simulated::{FailNth, Fate, Fault, Request, SECTOR_BYTES, Verdict};
 use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedMedium};
-use reeve_engine::wal::{Event, Notice, Record, Space, WalError};
+use reeve_engine::wal::{Event, Notice, Record, Space, WalError, WalOptions};
 
 use super::harness::*;
 use crate::effort::seeds;
@@ -99,6 +99,13 @@ fn check_image(rig: &Rig, image: &SimulatedMedium) -> u64 {
     last
 }
 
+fn with_stock(stock: usize) -> WalOptions {
+    WalOptions {
+        stock,
+        ..options(SMALL_SEGMENT)
+    }
+}
+
 /// Crash images looked at, per call.
 const IMAGES: usize = 1000;
 
@@ -108,7 +115,7 @@ fn every_crash_leaves_all_that_was_acknowledged() {
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
         let mut chance = Chance::new(seed);
-        let mut rig = Rig::new(SMALL_SEGMENT);
+        let mut rig = Rig::on(medium(), with_stock(seed as usize % 2 * 6));
         rig.medium.set_host(jitter(seed));
         let mut seen = (0, 0);
         while rig.medium.operations() < 700 {
@@ -439,11 +446,11 @@ fn recovery_may_crash_at_any_point() {
 
 /// Runs a script during which one operation fails, and checks what is left. False if the script has
 /// fewer operations than that.
-fn fail_one(number: u64, fault: Fault) -> bool {
+fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     let medium = medium();
     medium.set_host(FailNth { number, fault });
     let mut disk = medium.attach();
-    let opened = reeve_engine::wal::Wal::open(&mut disk, &directory(), options(SMALL_SEGMENT));
+    let opened = reeve_engine::wal::Wal::open(&mut disk, &directory(), with_stock(stock));
     let state = State::new();
     let Ok(recovered) = opened else {
         drop(disk);
@@ -465,13 +472,14 @@ fn fail_one(number: u64, fault: Fault) -> bool {
         appended: BTreeMap::new(),
     };
     let mut chance = Chance::new(5);
-    let mut outcome = Ok(());
+    // A stock is made while nothing else is to be done.
+    let mut outcome = go_on(&mut rig, 8 * stock as u64, &mut |_| {});
     for _ in 0..90 {
-        act_if_alive(&mut rig, &mut chance);
-        outcome = go_on(&mut rig, 4, &mut |_| {});
         if outcome.is_err() {
             break;
         }
+        act_if_alive(&mut rig, &mut chance);
+        outcome = go_on(&mut rig, 4, &mut |_| {});
     }
     if outcome.is_ok() {
         outcome = go_on(&mut rig, 10_000, &mut |_| {});
@@ -520,9 +528,13 @@ fn act_if_alive(rig: &mut Rig, chance: &mut Chance) {
 #[test]
 fn every_operation_may_fail() {
     for fault in [Fault::Error(libc::EIO), Fault::NoSpace, Fault::PowerLoss] {
-        let count = (0..).take_while(|number| fail_one(*number, fault)).count();
-        println!("{fault:?}: {count} operations failed in turn");
-        assert!(count > 200, "{count}");
+        for stock in [0, 5] {
+            let count = (0..)
+                .take_while(|number| fail_one(*number, fault, stock))
+                .count();
+            println!("{fault:?}: {count} operations failed in turn");
+            assert!(count > 200, "{count}");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A disk that fills up.
 
-use reeve_engine::wal::{Event, Space, WalError};
+use reeve_engine::wal::{Event, Space, WalError, WalOptions};
 
 use super::harness::*;
 
@@ -221,4 +221,62 @@ fn a_copy_without_its_zeros_gets_room_again() {
     let mut wal = recovered.unwrap().wal;
     assert_eq!(copy.used(), whole.used());
     compare(&mut wal, &mut disk, &state).unwrap();
+}
+
+fn with_stock() -> WalOptions {
+    WalOptions {
+        stock: 5,
+        ..options(SEGMENT)
+    }
+}
+
+#[test]
+fn a_log_with_a_stock_makes_no_file_during_its_first_load() {
+    let mut rig = Rig::on(medium(), with_stock());
+    // It is killed again and again while it stocks up.
+    for turns in 0..30 {
+        (0..turns).for_each(|_| rig.turn().unwrap());
+        rig = rig.restarted(with_stock());
+    }
+    rig.settle().unwrap();
+    assert_eq!(rig.medium.files().len(), 5);
+    let made = rig.wal.statistics().made;
+    while rig.wal.statistics().segments < 4 {
+        rig.extend(1, 3000);
+        rig.settle().unwrap();
+    }
+    assert_eq!(rig.wal.statistics().made, made);
+    assert_eq!(rig.medium.files().len(), 5);
+    rig.restarted(with_stock());
+}
+
+#[test]
+fn a_disk_without_room_for_the_stock_is_not_full_and_is_not_asked_again() {
+    let medium = medium();
+    medium.set_capacity(SEGMENT * 7 / 2);
+    let mut rig = Rig::on(medium, with_stock());
+    rig.settle().unwrap();
+    assert_eq!(rig.wal.space(), Space::Ready);
+    assert_eq!(rig.medium.files().len(), 3);
+    rig.medium.set_capacity(u64::MAX);
+    rig.wal.retry_space();
+    rig.extend(1, 3000);
+    rig.settle().unwrap();
+    assert_eq!(rig.medium.files().len(), 3);
+}
+
+#[test]
+fn no_group_waits_for_the_room_that_a_stock_takes() {
+    for turns in 0..30 {
+        let medium = medium();
+        medium.copy_on_write();
+        let mut rig = Rig::on(medium, with_stock());
+        (0..turns).for_each(|_| rig.turn().unwrap());
+        rig.medium.set_capacity(rig.medium.used());
+        rig.extend(1, 3000);
+        rig.settle().unwrap();
+        let files = rig.medium.files();
+        let has_spare = files.iter().any(|it| it.extension().unwrap() == "spare");
+        assert!(!(rig.wal.is_pending() && has_spare), "{turns}: {files:?}");
+    }
 }

@@ -6,6 +6,7 @@ mod data_directory;
 mod durable;
 pub(crate) mod fence;
 mod lock;
+mod log_size;
 mod open;
 mod remedy;
 
@@ -17,6 +18,7 @@ pub(crate) use cache_size::{changed_page_bytes, recovered_bytes};
 pub(crate) use data_directory::{holds_log, make_directory};
 pub(crate) use durable::{sync_parent, write_durably};
 pub(crate) use lock::{Locks, Use};
+pub(crate) use log_size::padding_bytes;
 pub(crate) use open::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, REBUILD, Storage, open_storage,
 };

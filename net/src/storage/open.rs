@@ -135,6 +135,7 @@ pub(crate) fn open_storage(
         false => 0,
     };
     let options = WalOptions {
+        stock: super::log_size::stock(log_directory),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
         recovered_bytes: usize::try_from(recovered_bytes()).unwrap_or(usize::MAX),

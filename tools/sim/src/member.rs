@@ -268,6 +268,10 @@ impl Member {
         };
         let wal = WalOptions {
             segment_bytes: options.segment_bytes,
+            stock: match options.planted_name {
+                None => [0, 4][(options.seed / 18 % 2) as usize],
+                Some(_) => 0,
+            },
             cache_bytes: options.log_cache_bytes,
             ..WalOptions::new(identity)
         };
@@ -344,6 +348,10 @@ impl Member {
             checkpoints: CheckpointOptions {
                 pace: match options.planted_name {
                     None => [0, 20, 2000][(options.seed / 3 % 3) as usize],
+                    Some(_) => 0,
+                },
+                padding_bytes: match options.planted_name {
+                    None => [0, 256 << 10][(options.seed / 9 % 2) as usize],
                     Some(_) => 0,
                 },
                 ..options.checkpoints

@@ -194,6 +194,7 @@ impl Options {
                 dirty_bytes: r.pick(&[64, 256, 1024]) << 10,
                 log_bytes: r.pick(&[128, 1024]) << 10,
                 log_limit: 512 << 10,
+                padding_bytes: 0,
                 settled_bytes: 32 << 10,
                 entries: r.pick(&[1, 20, 1000]),
                 quiet_ms: r.pick(&[20, 500]),

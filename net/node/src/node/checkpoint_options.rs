@@ -19,6 +19,8 @@ pub struct CheckpointOptions {
     pub log_bytes: u64,
     /// but never more than this, as a start applies them again,
     pub log_limit: u64,
+    /// where so many bytes do not count that only fill blocks, as most of a lone client's do,
+    pub padding_bytes: u64,
     /// or, at a quiet moment, after so many entries.
     pub entries: u64,
     /// A moment is quiet when nothing was appended for so many milliseconds.
@@ -47,6 +49,7 @@ impl CheckpointOptions {
             dirty_bytes,
             log_bytes: (dirty_bytes * 2).min(LOG_BYTES),
             log_limit: (dirty_bytes * 8).min(LOG_LIMIT),
+            padding_bytes: 0,
             entries: 10_000,
             quiet_ms: 1000,
             settled_bytes: (dirty_bytes / 4).min(SETTLED_BYTES),

@@ -10,9 +10,9 @@ use super::pace::Slice;
 use crate::NodeError;
 use crate::node::{Node, Turn};
 use reeve_engine::btree::Store;
-use reeve_engine::disk::{BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, Operation};
+use reeve_engine::disk::{Completion, Disk, DiskError, FileHandle, Operation};
 use reeve_engine::pages::{CheckpointJob, Progress, SpaceRequest, WritePlan};
-use reeve_engine::wal::{Record, SnapshotPoint, Space, Wal};
+use reeve_engine::wal::{Record, SnapshotPoint, Space, Statistics, Wal};
 
 /// The highest byte of the tokens of operations on the page file; the log has 1.
 const OWNER: u64 = 2;
@@ -74,8 +74,8 @@ pub(crate) struct Checkpoints {
     log_retry_ms: u64,
     /// The last checkpoint to begin holds what the one before holds: no further one brings pages back.
     is_repeated: bool,
-    /// Blocks that the log had written when the last checkpoint began.
-    blocks_at_last: u64,
+    /// What the log had written when the last checkpoint began.
+    log_at_last: Statistics,
     /// Bytes that the log had more than the page file at the start, until a checkpoint with all of them begins. Otherwise a member
     /// that is killed again and again would have ever more to apply.
     inherited_bytes: u64,
@@ -99,7 +99,7 @@ impl Checkpoints {
             has_answered: false,
             log_retry_ms: 0,
             is_repeated: false,
-            blocks_at_last: 0,
+            log_at_last: Statistics::default(),
             inherited_bytes,
             ahead_since_ms: None,
             quiet_since: (0, 0),
@@ -165,10 +165,6 @@ impl Checkpoints {
     /// Whether the file is to become shorter, and nothing is under way for that.
     pub(crate) fn awaits_cut(&self) -> bool {
         matches!(self.room, Room::Longer(..))
-    }
-
-    fn log_bytes(&self, wal: &Wal) -> u64 {
-        (wal.statistics().blocks - self.blocks_at_last) * BLOCK_BYTES as u64
     }
 
     /// Some file systems keep what a request took before it was refused. It goes back: the log needs room, too.
@@ -442,7 +438,7 @@ impl<D: Disk> Node<D> {
             None
         };
         if is_whole && job.is_some() {
-            self.checkpoints.blocks_at_last = self.wal.statistics().blocks;
+            self.checkpoints.log_at_last = self.wal.statistics();
             self.checkpoints.inherited_bytes -= self.inherited_bytes();
             self.checkpoints.is_repeated = is_repeated;
             self.defragmentation.checkpoint_begun();

@@ -2,6 +2,8 @@
 
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
+use reeve_engine::disk::Action;
+use reeve_engine::disk::simulated::{Delay, Fault, Faultless, Request, Verdict};
 use reeve_node::{NodeOptions, ProposalRefusal};
 
 fn put(value: &[u8]) -> Body<'_> {
@@ -94,4 +96,63 @@ fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
             member.put(b"key", &[7; 100 << 10]);
         }
     }
+}
+
+#[test]
+fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
+    let medium = fresh();
+    let mut options = roomy();
+    (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
+    let mut member = Member::start_with(&medium, options);
+    member.settle();
+    medium.set_host(|request: &Request<'_>| {
+        match request.action == Action::Allocate && request.path.starts_with("/wal") {
+            true => Verdict {
+                delay: Delay::Held,
+                fault: Some(Fault::NoSpace),
+            },
+            false => Verdict::PROMPT,
+        }
+    });
+    let value = vec![7; 100 << 10];
+    let refusal = loop {
+        let sequence = match member.propose_once(&put(&value)) {
+            Ok(sequence) => sequence,
+            Err(refusal) => break refusal,
+        };
+        // It does not settle while the disk keeps silent.
+        (0..200).for_each(|_| _ = member.take_turn());
+        assert!(member.answer_to(sequence).is_some(), "it waits for room");
+    };
+    assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
+    member.turn.room_settled = false;
+    medium.set_capacity(medium.used());
+    medium.set_host(Faultless);
+    medium.release();
+    member.settle();
+    assert!(member.turn.room_settled);
+    assert_eq!(
+        member.propose_once(&put(&value)),
+        Err(ProposalRefusal::NoSpace)
+    );
+}
+
+#[test]
+fn a_lone_client_has_fewer_checkpoints_as_far_as_padding_is_let_pass() {
+    let replayed = |padding_bytes, puts, value: &[u8]| {
+        let medium = fresh();
+        let mut options = roomy();
+        options.checkpoints.padding_bytes = padding_bytes;
+        let mut member = Member::start_with(&medium, options);
+        member.settle();
+        (0..puts).for_each(|_| _ = member.put(b"key", value));
+        drop(member);
+        Member::start_with(&medium, roomy()).replayed
+    };
+    // Each takes a block, and 256 blocks are a checkpoint's worth.
+    assert!(replayed(0, 700, b"small") < 256);
+    assert!(replayed(2 << 20, 700, b"small") >= 700);
+    assert!(replayed(2 << 20, 1000, b"small") < 256);
+    // What a start has to apply counts in full.
+    assert!(replayed(2 << 20, 15, &[7; 100 << 10]) < 10);
 }

@@ -8,9 +8,9 @@ use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, StorageError, changed_page_bytes,
-    describe_log, describe_node, open_storage, recovered_bytes,
+    describe_log, describe_node, open_storage, padding_bytes, recovered_bytes,
 };
-use reeve_engine::wal::Identity;
+use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
     CheckpointOptions, Node, NodeError, NodeOptions, Planted, SnapshotOptions, Started,
 };
@@ -63,7 +63,11 @@ impl Member {
             Ok(()) => {}
         }
         for notice in &storage.log.notices {
-            crate::warn!(notice.to_string());
+            match notice {
+                // Any stop may leave one.
+                Notice::RemovedSpare { .. } => crate::info!(notice.to_string()),
+                _ => crate::warn!(notice.to_string()),
+            }
         }
         if let Some(error) = &storage.store.passed_over {
             crate::warn!(
@@ -119,6 +123,8 @@ impl Member {
     pub(super) fn node_options(&self) -> NodeOptions {
         let config = &self.config;
         let ticks = config.election_timeout / config.heartbeat_interval.max(1);
+        let checkpoints =
+            CheckpointOptions::for_dirty_bytes(changed_page_bytes(config.checkpoint_bytes));
         NodeOptions {
             member_id: self.identity.member,
             founders: self.bootstrap.founders.clone(),
@@ -140,7 +146,8 @@ impl Member {
                 entries: config.snapshot_count,
                 keep_entries: config.snapshot_catchup_entries,
                 pace: PAGES_PACE,
-                ..CheckpointOptions::for_dirty_bytes(changed_page_bytes(config.checkpoint_bytes))
+                padding_bytes: padding_bytes(&self.write_ahead_log, checkpoints.log_bytes),
+                ..checkpoints
             },
             large_store_keys: LARGE_STORE_KEYS,
             snapshots: SnapshotOptions::for_ticks_of(config.heartbeat_interval),

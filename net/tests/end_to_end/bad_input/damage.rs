@@ -72,6 +72,10 @@ fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
             ![0; 512].starts_with(&bytes[*start..bytes.len().min(start + 512)])
         })
         .collect();
+    // A file that the log had just begun to make.
+    if used.is_empty() {
+        return vec![0];
+    }
     let place = |random: &mut Random| {
         let start = *random.pick(&used);
         let length = bytes.len().min(start + 512) - start;

@@ -2,7 +2,7 @@
 
 use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
-use reeve_engine::disk::Disk;
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::wal::Space;
 
 /// The part of the bytes in a store after which in the log there is a further checkpoint.
@@ -38,11 +38,10 @@ impl<D: Disk> Node<D> {
             // From here on a damaged end of the log is not taken for the torn end of a crash.
             self.wal.seal();
         }
-        let log_bytes = self.checkpoints.log_bytes(&self.wal);
         self.store.dirty_bytes() >= options.dirty_bytes
-            || log_bytes + self.inherited_bytes() >= self.log_between_checkpoints()
+            || self.counted_log_bytes() + self.inherited_bytes() >= self.log_between_checkpoints()
             || (self.wal.space() == Space::Full
-                && log_bytes >= options.log_bytes / LOG_PARTS_WHEN_FULL)
+                && self.written_log_bytes() >= options.log_bytes / LOG_PARTS_WHEN_FULL)
             || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
             // The log is cut behind the older checkpoint: on a full disk that should not be an old one.
             || (is_quiet && self.is_disk_full && self.would_checkpoint_help())
@@ -51,6 +50,18 @@ impl<D: Disk> Node<D> {
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
             || self.has_swept_enough()
+    }
+
+    /// Bytes that the log has written since the last checkpoint began.
+    fn written_log_bytes(&self) -> u64 {
+        (self.wal.statistics().blocks - self.checkpoints.log_at_last.blocks) * BLOCK_BYTES as u64
+    }
+
+    /// Those of them that bring the next one nearer. Padding takes room on the disk, but a start has nothing to apply for it.
+    fn counted_log_bytes(&self) -> u64 {
+        let before = self.checkpoints.log_at_last.padding_bytes;
+        let padding = self.wal.statistics().padding_bytes - before;
+        self.written_log_bytes() - padding.min(self.options.checkpoints.padding_bytes)
     }
 
     /// Takes note whether a checkpoint is held up by entries that others have made durable sooner than this member.
@@ -80,7 +91,7 @@ impl<D: Disk> Node<D> {
     pub(super) fn is_checkpoint_cheap(&self) -> bool {
         let settled = self.store.settled_bytes();
         self.store.dirty_bytes() <= settled + settled / 8 * CHEAP_EIGHTHS
-            && self.checkpoints.log_bytes(&self.wal) >= self.options.checkpoints.log_bytes / 2
+            && self.counted_log_bytes() >= self.options.checkpoints.log_bytes / 2
     }
 
     /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
@@ -125,6 +136,6 @@ impl<D: Disk> Node<D> {
             true => 2,
             false => 1,
         };
-        self.checkpoints.log_bytes(&self.wal) >= self.log_between_checkpoints() / parts
+        self.counted_log_bytes() >= self.log_between_checkpoints() / parts
     }
 }
