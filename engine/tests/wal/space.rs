@@ -1,5 +1,6 @@
 //! A disk that fills up.
 
+use reeve_engine::disk::simulated::{Fault, Request, Verdict};
 use reeve_engine::wal::{Event, Space, WalError, WalOptions};
 
 use super::harness::*;
@@ -266,17 +267,21 @@ fn a_disk_without_room_for_the_stock_is_not_full_and_is_not_asked_again() {
 }
 
 #[test]
-fn no_group_waits_for_the_room_that_a_stock_takes() {
+fn a_group_that_finds_no_room_gets_that_of_the_stock() {
     for turns in 0..30 {
-        let medium = medium();
-        medium.copy_on_write();
-        let mut rig = Rig::on(medium, with_stock());
+        let mut rig = Rig::on(medium(), with_stock());
         (0..turns).for_each(|_| rig.turn().unwrap());
-        rig.medium.set_capacity(rig.medium.used());
+        rig.medium.set_host(
+            |request: &Request<'_>| match request.durable && request.offset > 0 {
+                true => Verdict::fault(Fault::NoSpace),
+                false => Verdict::PROMPT,
+            },
+        );
         rig.extend(1, 3000);
         rig.settle().unwrap();
+        assert!(rig.wal.is_pending());
         let files = rig.medium.files();
         let has_spare = files.iter().any(|it| it.extension().unwrap() == "spare");
-        assert!(!(rig.wal.is_pending() && has_spare), "{turns}: {files:?}");
+        assert!(!has_spare, "{turns}: {files:?}");
     }
 }
