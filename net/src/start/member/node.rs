@@ -34,6 +34,15 @@ const LARGE_STORE_KEYS: u64 = 1 << 18;
 /// How often the leader compares the states of the members, unless it is told otherwise.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Logs what was found when the log was opened.
+fn tell(notice: &Notice) {
+    match notice {
+        // Any stop may leave one.
+        Notice::RemovedSpare { .. } => crate::info!(notice.to_string()),
+        _ => crate::warn!(notice.to_string()),
+    }
+}
+
 impl Member {
     /// Reads the log and the page file, and puts a node together. Blocks; nothing is served yet.
     pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), String> {
@@ -62,13 +71,7 @@ impl Member {
             Err(error) => crate::warn!("cannot note that there is a log", "error" => Shown(error)),
             Ok(()) => {}
         }
-        for notice in &storage.log.notices {
-            match notice {
-                // Any stop may leave one.
-                Notice::RemovedSpare { .. } => crate::info!(notice.to_string()),
-                _ => crate::warn!(notice.to_string()),
-            }
-        }
+        storage.log.notices.iter().for_each(tell);
         if let Some(error) = &storage.store.passed_over {
             crate::warn!(
                 "one meta page of the page file cannot be read, as after a crash; going on from the other",
