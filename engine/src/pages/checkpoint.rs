@@ -269,11 +269,12 @@ impl CheckpointJob {
         let first = self.frozen.pages()[self.next];
         let least = usize::from(first.pages) * PAGE_BYTES;
         let mut buffer = self.buffers.take(least.max(WRITE_BYTES));
+        let most = self.sync_bytes.min(WRITE_BYTES as u64) as usize;
         let mut end = first.page;
         while let Some(frozen) = self.frozen.pages().get(self.next).copied() {
             let bytes = usize::from(frozen.pages) * PAGE_BYTES;
             let at = buffer.len();
-            if frozen.page != end || (at > 0 && at + bytes > WRITE_BYTES) {
+            if frozen.page != end || (at > 0 && at + bytes > most) {
                 break;
             }
             buffer.set_length(at + bytes);

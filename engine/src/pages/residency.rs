@@ -250,7 +250,8 @@ impl Residency {
         self.words[word].load(Ordering::Acquire) & mask != 0
     }
 
-    /// Bytes of blocks that have a resident page: an upper bound of what the mapping holds of memory.
+    /// Bytes of blocks that have a resident page: the mapping may hold more, of freed pages, and of neighbours that the kernel
+    /// keeps in one piece with these and maps with them.
     pub(crate) fn bytes(&self) -> u64 {
         self.blocks.load(Ordering::Relaxed) * BLOCK_BYTES
     }

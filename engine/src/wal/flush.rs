@@ -49,6 +49,12 @@ impl Wal {
         Ok(())
     }
 
+    /// Bytes of the last group that was given to the disk; 0 before the first.
+    #[must_use]
+    pub fn last_group_bytes(&self) -> u64 {
+        self.preparation.zeros.last_group()
+    }
+
     fn start_flush(&mut self, disk: &mut dyn Disk) {
         if self.in_flight.is_some() {
             self.write_again(disk);
@@ -105,6 +111,7 @@ impl Wal {
         self.segments
             .note_group(number, min_index, max_index, buffer.len() as u64);
         self.statistics.blocks += (buffer.len() / BLOCK_BYTES) as u64;
+        self.preparation.zeros.note_group(buffer.len() as u64);
         self.in_flight = Some(InFlight {
             number,
             mark,

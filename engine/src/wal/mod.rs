@@ -69,6 +69,7 @@ mod repair;
 mod replay;
 mod scan;
 mod segments;
+mod zeros;
 
 use bytes::Bytes;
 
@@ -580,6 +581,7 @@ impl Wal {
     fn pace(&self) -> Pace {
         Pace {
             flushing: self.in_flight.is_some(),
+            refused: self.is_refused(),
             filled: self.segments.current().end,
         }
     }

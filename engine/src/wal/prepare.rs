@@ -22,18 +22,12 @@ use std::path::{Path, PathBuf};
 
 use super::format::SegmentIdentity;
 use super::segments::{SPARE_NAME, Segment, segment_path, spare_path};
+use super::zeros::Zeros;
 use super::{Identity, WalOptions};
 use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation,
     Outcome,
 };
-
-/// Zeros are written in pieces of this size. While one client writes, each piece goes out between two of its flushes and delays the
-/// second one: few pieces delay few.
-const ZERO_BYTES: usize = 1 << 20;
-
-// Such a client takes a block for each flush, so that fewer than one of 200 is delayed while the log makes new segments.
-const _: () = assert!(ZERO_BYTES >= 200 * BLOCK_BYTES);
 
 /// Spare files kept to be recycled. A checkpoint lets go of several segments at once.
 const KEPT_SPARES: usize = 6;
@@ -105,6 +99,8 @@ struct Job {
 pub(super) struct Pace {
     /// A flush is in flight, whose latency counts.
     pub(super) flushing: bool,
+    /// The disk has no room for it.
+    pub(super) refused: bool,
     /// Bytes written to the current segment.
     pub(super) filled: u64,
 }
@@ -130,7 +126,7 @@ pub(super) struct Preparation {
     stock: usize,
     /// The disk was too full for a new segment.
     full: bool,
-    zeros: Option<AlignedBuffer>,
+    pub(super) zeros: Zeros,
     pub(super) made: u64,
     pub(super) recycled: u64,
     pub(super) removed: u64,
@@ -148,7 +144,7 @@ impl Preparation {
             spares: Vec::new(),
             stock: options.stock,
             full: false,
-            zeros: None,
+            zeros: Zeros::default(),
             made: 0,
             recycled: 0,
             removed: 0,
@@ -313,6 +309,8 @@ impl Preparation {
         let Some(job) = &self.job else { return };
         let is_time = match job.step {
             Step::Zero { .. } if self.ready.is_some() => !pace.flushing,
+            // No segment is put away before this job has ended, and the group may wait for that room.
+            Step::Zero { .. } if pace.refused => true,
             // Fill at least twice as fast as the log fills the current segment; beyond that, only while
             // nobody waits for a flush.
             Step::Zero { from } => !pace.flushing || from < pace.filled.saturating_mul(2),
@@ -353,17 +351,11 @@ impl Preparation {
                 offset: 0,
                 length: self.segment_bytes,
             },
-            (Step::Zero { from }, Some(file)) => {
-                let zeros = self.zeros.take();
-                let mut buffer = zeros.unwrap_or_else(|| AlignedBuffer::zeroed(ZERO_BYTES));
-                let left = (self.segment_bytes - from).min(ZERO_BYTES as u64);
-                buffer.set_length(left as usize);
-                Operation::Write {
-                    file,
-                    offset: from,
-                    buffer,
-                }
-            }
+            (Step::Zero { from }, Some(file)) => Operation::Write {
+                file,
+                offset: from,
+                buffer: self.zeros.take_piece(self.segment_bytes - from),
+            },
             (Step::Identify, Some(file)) => {
                 let mut buffer = AlignedBuffer::zeroed(BLOCK_BYTES);
                 let identity = SegmentIdentity {
@@ -415,7 +407,7 @@ impl Preparation {
             Err(error) => return Err(error),
         }
         if let Step::Zero { .. } = step {
-            self.zeros = completion.buffer;
+            self.zeros.keep(completion.buffer);
         }
         let Some(next) = self.next_step(&mut job) else {
             return Ok(self.finish(job));
@@ -438,7 +430,7 @@ impl Preparation {
             Step::Open => Step::Allocate,
             Step::Allocate => Step::Zero { from: 0 },
             Step::Zero { from } => {
-                let from = from + ZERO_BYTES as u64;
+                let from = from + self.zeros.last_piece();
                 if from < self.segment_bytes {
                     Step::Zero { from }
                 } else {
@@ -458,7 +450,7 @@ impl Preparation {
     }
 
     fn finish(&mut self, job: Job) -> Option<News> {
-        self.zeros = None;
+        self.zeros.keep(None);
         let Job {
             purpose,
             id,

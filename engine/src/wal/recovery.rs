@@ -444,6 +444,7 @@ fn first_segment(
             }
             let pace = Pace {
                 flushing: false,
+                refused: false,
                 filled: 0,
             };
             preparation.on_completion(completion, pace, blocking.disk)?;

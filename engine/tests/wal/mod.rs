@@ -9,3 +9,4 @@ mod harness;
 mod model;
 mod real_disk;
 mod space;
+mod zeros;

@@ -33,7 +33,7 @@ pub struct CheckpointOptions {
     pub slice_bytes: u64,
     /// Bytes after which the page file is flushed, so that a flush of the log never waits long for one of the page file.
     pub sync_bytes: u64,
-    /// Bytes written in a millisecond while clients write and there is time for it; 0: as in any other turn.
+    /// Bytes written in a millisecond while clients write and there is time for it, fewer beside one client; 0: as in any other turn.
     pub pace: u64,
     /// Entries below the older checkpoint that stay in the log for members that lag,
     pub keep_entries: u64,

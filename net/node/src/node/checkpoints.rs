@@ -116,6 +116,12 @@ impl Checkpoints {
         old
     }
 
+    /// Bytes that the write-out under way has written, and that it has to write in all.
+    pub(super) fn progress(&self) -> Option<(u64, u64)> {
+        let job = self.job.as_ref()?;
+        Some((job.written_bytes(), job.total_bytes()))
+    }
+
     /// Whether nothing is under way in the file.
     pub(crate) fn is_idle(&self) -> bool {
         self.job.is_none() && !self.is_changing_length()
@@ -355,6 +361,9 @@ impl<D: Disk> Node<D> {
             {
                 self.checkpoints.job = self.store.begin_advance(self.write_plan());
                 self.checkpoints.waits_for_disk = false;
+            }
+            if self.checkpoints.job.is_some() {
+                self.begin_pace();
             }
         }
         let slice = self.slice(now_ms);

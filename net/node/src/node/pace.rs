@@ -3,11 +3,15 @@
 //! A flush of the log waits for all that the disk was given before, and pages are given to it by the hundred megabytes. So as long as
 //! clients write, they go at a steady pace, in small pieces, and what makes many of them waits. Nothing of that holds where
 //! memory, the log or the disk runs full, or when nobody writes.
+//!
+//! One client's put takes a flush and little more, so it notices pieces that a thousand clients do not. It meets far smaller and
+//! fewer ones, as long as the pages are written in time all the same.
 
 use super::checkpoints::CUT_BYTES;
 use crate::node::{Node, Turn};
-use reeve_engine::disk::Disk;
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::pages::PAGE_BYTES;
+use std::iter::zip;
 
 /// Milliseconds after an append for which clients are taken to go on writing.
 const LATELY_MS: u64 = 200;
@@ -17,6 +21,15 @@ const CREDIT_LIMIT: i64 = 1 << 20;
 
 /// Bytes after which the page file is flushed.
 const SYNC_BYTES: u64 = 1 << 20;
+
+/// Groups of the log up to this length are of few clients.
+const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+
+/// Beside few clients the page file is flushed after so many bytes, which take about as long as a flush of the log,
+const GENTLE_SYNC_BYTES: u64 = 64 << 10;
+
+/// and is written at this part of the pace.
+const GENTLE_PART: u64 = 4;
 
 /// A defragmentation waits for a checkpoint when it has changed this part of the pages after which there is one anyway.
 const MOVED_PART: u64 = 4;
@@ -33,6 +46,8 @@ pub(super) struct WritePace {
     next_cut_ms: u64,
     /// When pages were moved the last time.
     moved_ms: u64,
+    /// The amounts of the deadlines when the last write-out began.
+    begun_at: [u64; 3],
 }
 
 /// What may be written in a turn.
@@ -86,18 +101,60 @@ impl<D: Disk> Node<D> {
     pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
         self.pace.look(self.wal.last_index(), now_ms);
         let options = self.options.checkpoints;
-        let credit = self.pace.credit(options.pace, now_ms);
-        // What is being written counts until all of it is, and clients change others meanwhile.
-        let most = options.dirty_bytes + options.dirty_bytes / 2;
-        let is_calm = self.store.dirty_bytes() < most && !self.is_checkpoint_late();
+        let (pace, sync_bytes) = match self.may_write_gently() {
+            true => (options.pace.div_ceil(GENTLE_PART), GENTLE_SYNC_BYTES),
+            false => (options.pace, SYNC_BYTES),
+        };
+        let credit = self.pace.credit(pace, now_ms);
+        let is_calm =
+            self.store.dirty_bytes() < self.most_dirty_bytes() && !self.is_checkpoint_late();
         match is_calm && self.has_time_to_write(now_ms) {
             true => Slice {
                 bytes: credit,
-                sync_bytes: options.sync_bytes.min(SYNC_BYTES),
+                sync_bytes: options.sync_bytes.min(sync_bytes),
                 is_urgent: false,
             },
             false => self.largest_slice(),
         }
+    }
+
+    /// What brings the time nearer at which a write-out gives up the pace, each with the amount at which it does: the log that counts,
+    /// all of the log, whose padding begins to count at some point, and changed pages.
+    fn deadlines(&self) -> [(u64, u64); 3] {
+        let (counted, late) = self.log_until_late();
+        let padded = late.saturating_add(self.options.checkpoints.padding_bytes);
+        [
+            (counted, late),
+            (self.written_log_bytes(), padded),
+            (self.store.dirty_bytes(), self.most_dirty_bytes()),
+        ]
+    }
+
+    /// What is being written counts until all of it is, and clients change others meanwhile.
+    fn most_dirty_bytes(&self) -> u64 {
+        let dirty_bytes = self.options.checkpoints.dirty_bytes;
+        dirty_bytes + dirty_bytes / 2
+    }
+
+    /// Takes note that a write-out has begun.
+    pub(super) fn begin_pace(&mut self) {
+        self.pace.begun_at = self.deadlines().map(|(amount, _)| amount);
+    }
+
+    /// Whether few clients write, nothing waits for the pages, and these are ahead of all their deadlines.
+    fn may_write_gently(&self) -> bool {
+        let Some(progress) = self.checkpoints.progress() else {
+            return false;
+        };
+        let is_ahead_of = |((amount, limit), begun): ((u64, u64), u64)| {
+            let since = (amount.saturating_sub(begun), limit.saturating_sub(begun));
+            is_ahead(progress, since)
+        };
+        self.wal.last_group_bytes() <= FEW_CLIENTS_BYTES
+            && self.housekeeping.is_idle()
+            && !self.is_defragmenting()
+            && !self.incoming.is_installing()
+            && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
     }
 
     /// Whether a defragmentation has moved so much that clients would notice if it went on before that is written.
@@ -137,6 +194,13 @@ impl<D: Disk> Node<D> {
     }
 }
 
+/// Whether so much of some work is done that it ends before half of its time is used; each is a part and the whole. It is given
+/// the first sixteenth to get going.
+fn is_ahead((done, work): (u64, u64), (used, time): (u64, u64)) -> bool {
+    let [done, work, used, time] = [done, work, used, time].map(u128::from);
+    16 * used * work < time * (work + 7 * done)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,6 +220,13 @@ mod tests {
             pace.credit(1000, 1_001_050),
             1_050_000 - CREDIT_LIMIT as u64
         );
+    }
+
+    #[test]
+    fn work_is_ahead_if_it_ends_in_half_of_its_time() {
+        assert!(is_ahead((0, 10), (99, 1600)) && !is_ahead((0, 10), (100, 1600)));
+        assert!(is_ahead((10, 10), (799, 1600)) && !is_ahead((10, 10), (800, 1600)));
+        assert!(!is_ahead((10, 10), (0, 0)), "it has no time");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod full_disk;
 mod large_checkpoint;
 mod large_store;
 mod log_room;
+mod pace;
 mod page_file;
 mod room;
 

@@ -3,6 +3,7 @@
 use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::disk::{BLOCK_BYTES, Disk};
+use reeve_engine::pages::CheckpointJob;
 use reeve_engine::wal::Space;
 
 /// The part of the bytes in a store after which in the log there is a further checkpoint.
@@ -53,7 +54,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Bytes that the log has written since the last checkpoint began.
-    fn written_log_bytes(&self) -> u64 {
+    pub(in crate::node) fn written_log_bytes(&self) -> u64 {
         (self.wal.statistics().blocks - self.checkpoints.log_at_last.blocks) * BLOCK_BYTES as u64
     }
 
@@ -125,17 +126,26 @@ impl<D: Disk> Node<D> {
         part.max(options.log_bytes).min(limit)
     }
 
-    /// Whether what is under way should be complete: a checkpoint when half of the log is there after which the next one begins
-    /// (a quarter with many keys), and anything else when one is due.
+    /// Whether what is under way should be complete.
     pub(in crate::node) fn is_checkpoint_late(&self) -> bool {
-        let Some(job) = &self.checkpoints.job else {
-            return false;
-        };
-        let parts = match job.is_checkpoint() {
+        self.checkpoints.job.is_some() && {
+            let (counted, late) = self.log_until_late();
+            counted >= late
+        }
+    }
+
+    /// Bytes of the log that count, and at how many what is under way should be complete: a checkpoint at half of those after which
+    /// the next one begins (a quarter with many keys), and anything else when one is due.
+    pub(in crate::node) fn log_until_late(&self) -> (u64, u64) {
+        let job = self.checkpoints.job.as_ref();
+        let parts = match job.is_some_and(CheckpointJob::is_checkpoint) {
             true if self.has_many_keys() => 4,
             true => 2,
             false => 1,
         };
-        self.counted_log_bytes() >= self.log_between_checkpoints() / parts
+        (
+            self.counted_log_bytes(),
+            self.log_between_checkpoints() / parts,
+        )
     }
 }

@@ -1,0 +1,123 @@
+//! How a checkpoint shares the disk with one client, each of whose puts waits for what the disk was given before.
+
+use super::{Member, PAGES, fresh, options};
+use reeve_engine::command::{Body, Put};
+use reeve_engine::disk::Action;
+use reeve_engine::disk::simulated::{Request, Verdict};
+use reeve_node::{CheckpointOptions, NodeOptions};
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+
+const PACE: u64 = 64 << 10;
+
+/// Pages that the checkpoint has to write, about.
+const CHANGED: u64 = 8 << 20;
+
+/// A checkpoint, as the disk has seen it.
+#[derive(Debug, Default)]
+struct Seen {
+    unflushed: u64,
+    /// Bytes of each flush of the page file.
+    flushes: Vec<u64>,
+    is_complete: bool,
+    milliseconds: u64,
+}
+
+/// Checkpoints after so many bytes of log and of padding, and nothing in advance.
+fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
+    CheckpointOptions {
+        log_bytes,
+        padding_bytes,
+        settled_bytes: u64::MAX,
+        pace: PACE,
+        ..CheckpointOptions::default()
+    }
+}
+
+/// What is written until the first checkpoint is complete, beside a put of this length each millisecond.
+fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
+    let medium = fresh();
+    let paced = NodeOptions {
+        checkpoints,
+        large_store_keys: u64::MAX,
+        ..options()
+    };
+    let mut member = Member::start_with(&medium, paced);
+    member.settle();
+    let seen = Rc::new(RefCell::new(Seen::default()));
+    let shared = Rc::clone(&seen);
+    medium.set_host(move |request: &Request<'_>| {
+        let mut seen = shared.borrow_mut();
+        match request.action {
+            _ if request.path != Path::new(PAGES) => {}
+            Action::Write if request.durable => seen.is_complete = true,
+            Action::Write => seen.unflushed += request.length,
+            Action::Sync => {
+                let bytes = std::mem::take(&mut seen.unflushed);
+                seen.flushes.push(bytes);
+            }
+            _ => {}
+        }
+        Verdict::PROMPT
+    });
+    // Each of these takes a page.
+    for number in 0..CHANGED / 8192 {
+        member.propose(&Body::Put(Put {
+            key: &number.to_be_bytes(),
+            value: &[7; 5000],
+            ..Put::default()
+        }));
+        if number % 64 == 63 {
+            member.settle();
+        }
+    }
+    while !seen.borrow().is_complete {
+        member.now_ms += 1;
+        member.put(b"meanwhile", &vec![1; value_bytes]);
+        let mut seen = seen.borrow_mut();
+        seen.milliseconds += u64::from(seen.unflushed > 0 || !seen.flushes.is_empty());
+        assert!(member.now_ms < 20_000, "it never ends");
+    }
+    seen.take()
+}
+
+#[test]
+fn one_client_meets_small_pieces_with_time_between_them() {
+    let seen = checkpoint_beside(300, after_log(6 << 20, 160 << 20));
+    assert!(seen.flushes.iter().all(|it| *it <= 128 << 10), "{seen:?}");
+    assert!(seen.milliseconds > 3 * CHANGED / PACE, "{seen:?}");
+}
+
+#[test]
+fn pages_written_in_advance_go_in_small_pieces_too() {
+    let in_advance = CheckpointOptions {
+        // That is reached when a quarter of the log is there.
+        settled_bytes: CHANGED + (256 << 10),
+        ..after_log(32 << 20, 0)
+    };
+    let seen = checkpoint_beside(300, in_advance);
+    assert!(
+        seen.flushes[..100].iter().all(|it| *it <= 128 << 10),
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn a_checkpoint_that_would_be_late_so_ends_in_half_of_its_time() {
+    // Small pieces alone would take more than 500 ms.
+    for padding_bytes in [0, 1 << 20] {
+        let log_bytes = 5 << 20;
+        let seen = checkpoint_beside(300, after_log(log_bytes, padding_bytes));
+        let puts_until_late = (log_bytes / 2 + padding_bytes) / 4096;
+        assert!(seen.milliseconds < puts_until_late / 2 + 10, "{seen:?}");
+        assert!(seen.flushes.iter().all(|it| *it <= 1280 << 10), "{seen:?}");
+    }
+}
+
+#[test]
+fn large_groups_meet_few_flushes() {
+    let seen = checkpoint_beside(12_000, after_log(32 << 20, 0));
+    let bytes: u64 = seen.flushes.iter().sum();
+    assert!(seen.flushes.len() as u64 <= (bytes >> 20) + 1, "{seen:?}");
+}
