@@ -11,11 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Time between two steps of a round.
-const INTERVAL: Duration = Duration::from_millis(100);
-
-/// Pages compared in one step: about a tenth of a millisecond, 10 MB a second.
-const PAGES: usize = 128;
+/// Pages compared in one step, which comes with each [`LOOK`]: 10 MB a second. It takes about a tenth of a millisecond where they are in
+/// no processor's cache, and so long a put may wait that needs this core.
+const PAGES: usize = 25;
 
 /// A round takes at least so long: with little data the thread sleeps most of the time.
 const ROUND: Duration = Duration::from_secs(10);
@@ -112,28 +110,28 @@ fn go_round(shared: &Shared) {
     let mut look = start;
     while !shared.has_ended.load(Ordering::Acquire) {
         let now = Instant::now();
-        let wait = expiry.min(step).min(look).saturating_duration_since(now);
+        let wait = expiry.min(look).saturating_duration_since(now);
         if !wait.is_zero() {
             std::thread::park_timeout(wait);
             continue;
         }
         let mut walk = lock(shared);
-        if now >= look {
-            walk.space.look_for_writes();
-            look = now + LOOK;
-        }
         if now >= expiry {
             walk.space.expire_checks();
             expiry = now + time_to_expiry(&walk.space);
         }
+        if now < look {
+            continue;
+        }
+        walk.space.look_for_writes();
+        look = now + LOOK;
         if now < step {
             continue;
         }
-        step = now + INTERVAL;
         match walk.scrub.step(PAGES) {
             Ok(false) => {}
             Ok(true) => {
-                step = step.max(next_round);
+                step = now.max(next_round);
                 next_round = step + ROUND;
             }
             Err(damage) => {
