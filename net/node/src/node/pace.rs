@@ -4,8 +4,8 @@
 //! clients write, they go at a steady pace, in small pieces, and what makes many of them waits. Nothing of that holds where
 //! memory, the log or the disk runs full, or when nobody writes.
 //!
-//! One client's put takes a flush and little more, so it notices pieces that a thousand clients do not. It meets far smaller and
-//! fewer ones, as long as the pages are written in time all the same.
+//! One client's put takes a flush and little more, so it notices pieces that a thousand clients do not. It meets far smaller
+//! ones, at a slower pace, as long as the pages are written in time all the same.
 
 use super::checkpoints::CUT_BYTES;
 use crate::node::{Node, Turn};
