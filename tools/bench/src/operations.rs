@@ -327,6 +327,12 @@ impl<S: Session> OperationDriver<S> {
         self.overdue.len() + postponed
     }
 
+    /// Whether an open loop has taken all its arrivals. A generator that was held up finds some left after the end.
+    fn has_all_arrived(&self, end: Nanos) -> bool {
+        let arrivals = self.load.arrivals.as_ref();
+        arrivals.is_none_or(|arrivals| arrivals.peek() >= end)
+    }
+
     fn is_over(&self, now: Nanos) -> bool {
         let Some(schedule) = self.schedule() else {
             return true;
@@ -336,7 +342,12 @@ impl<S: Session> OperationDriver<S> {
         }
         let waits = match self.load.total {
             Some(left) => left == 0 && self.under_way == 0,
-            None => now >= schedule.end && self.under_way == 0 && self.unsent() == 0,
+            None => {
+                now >= schedule.end
+                    && self.has_all_arrived(schedule.end)
+                    && self.under_way == 0
+                    && self.unsent() == 0
+            }
         };
         waits
             || now

@@ -2,9 +2,12 @@
 //! that came to nothing. And what it must not leave behind.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use crate::fake::{Fake, Fault, PUT_TAKES};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use reeve_bench::result::{Campaign, Comparison, RunResult};
 
 fn bench(arguments: &[&str]) -> Output {
@@ -63,6 +66,30 @@ fn a_rate_beyond_the_server_is_not_claimed() {
         highest <= 1.5 / PUT_TAKES.as_secs_f64(),
         "the last interval holds what came later: {highest}"
     );
+}
+
+#[test]
+fn what_was_due_while_the_generator_stood_still_until_the_end_is_not_left_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let json = directory.path().join("stopped.json");
+    let server = Fake::start(Fault::None);
+    let mut generator = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
+        .args(["put", "--rate", "50", "--duration", "2s", "--warm-up", "0s"])
+        .args(["--endpoints", &server.endpoint(), "--json"])
+        .arg(&json)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    while server.revision() < 5 && generator.try_wait().unwrap().is_none() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    let id = Pid::from_raw(generator.id().try_into().unwrap());
+    kill(id, Signal::SIGSTOP).unwrap();
+    std::thread::sleep(Duration::from_secs(2));
+    kill(id, Signal::SIGCONT).unwrap();
+    assert!(generator.wait().unwrap().success());
+    let result: RunResult = read(&json);
+    assert_eq!(result.operations[0].count, 100);
 }
 
 #[test]

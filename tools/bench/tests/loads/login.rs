@@ -62,8 +62,7 @@ fn a_void_token_is_renewed_in_the_midst_of_a_run() {
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
     let result = result.unwrap();
     let put = &result.operations[0];
-    // What is due at the very end belongs to no run: the last one, or some more on a busy machine.
-    assert!((1000..=1500).contains(&put.count), "{}", put.count);
+    assert_eq!(put.count, 1500);
     assert_eq!(put.failures, 0, "{:?}", result.errors);
     assert!(result.counters[AGAIN] > 0);
 }

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::fake::{Fake, Fault};
+use crate::fake::{Fake, Fault, PUT_TAKES};
 use reeve_bench::result::RunResult;
 
 fn bench(arguments: &[&str]) -> Output {
@@ -139,22 +140,28 @@ fn reads_are_loaded_and_find_their_keys() {
 fn an_open_loop_counts_from_the_due_time() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("open.json");
-    let server = Fake::start(Fault::None);
+    let server = Fake::start(Fault::Slow);
     let output = bench(&[
         "put",
         "--endpoints",
         &server.endpoint(),
         "--rate",
-        "300",
+        "400",
         "--duration",
-        "2s",
+        "1s",
+        "--warm-up",
+        "0s",
         "--json",
         json.to_str().unwrap(),
     ]);
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
     let result = read_result(&json);
-    let count = result.operations[0].count;
-    assert!((595..=605).contains(&count), "{count} puts in 2 s at 300/s");
+    let put = &result.operations[0];
+    assert_eq!(put.count, 400);
+    // The one in the middle is due after half a second, and not answered before all earlier ones.
+    let waits = 200 * PUT_TAKES - Duration::from_millis(510);
+    let median = put.latency_us.p50;
+    assert!(median >= waits.as_secs_f64() * 1e6, "{median} us");
     assert!(result.lateness_us.is_some());
 }
 

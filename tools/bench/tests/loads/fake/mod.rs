@@ -92,6 +92,11 @@ impl Fake {
         (store.granted, store.leases.len())
     }
 
+    /// The revision of the latest write.
+    pub(crate) fn revision(&self) -> i64 {
+        self.shared.store.lock().unwrap().revision
+    }
+
     /// The revision of the latest compaction.
     pub(crate) fn compacted(&self) -> i64 {
         self.shared.store.lock().unwrap().compacted

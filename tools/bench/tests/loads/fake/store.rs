@@ -25,7 +25,7 @@ struct Watcher {
 }
 
 pub(super) struct Store {
-    revision: i64,
+    pub(super) revision: i64,
     /// The revision of the latest compaction; the history stays.
     pub(super) compacted: i64,
     keys: BTreeMap<Vec<u8>, Vec<Version>>,
