@@ -116,6 +116,19 @@ fn a_checkpoint_that_would_be_late_so_ends_in_half_of_its_time() {
 }
 
 #[test]
+fn a_checkpoint_beside_which_many_pages_change_ends_before_memory_is_short() {
+    let dirty_bytes = CHANGED + (256 << 10);
+    let by_pages = CheckpointOptions {
+        dirty_bytes,
+        ..after_log(32 << 20, 0)
+    };
+    // Each of these puts takes a page, and half as many again may be changed.
+    let seen = checkpoint_beside(5000, by_pages);
+    let puts_until_short = dirty_bytes / 2 / 8192;
+    assert!(seen.milliseconds < puts_until_short / 2 + 10, "{seen:?}");
+}
+
+#[test]
 fn large_groups_meet_few_flushes() {
     let seen = checkpoint_beside(12_000, after_log(32 << 20, 0));
     let bytes: u64 = seen.flushes.iter().sum();
