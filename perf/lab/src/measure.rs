@@ -25,7 +25,7 @@ const DEFAULT_ROUNDS: usize = 5;
 pub(crate) struct Scale {
     /// Seconds of an ordinary run.
     pub(crate) seconds: u64,
-    /// Seconds of a run that looks for rare stalls.
+    /// Seconds of a run that looks for rare stalls, or at the first minute of a server.
     pub(crate) stall_seconds: u64,
     /// Seconds of a run that counts written bytes.
     pub(crate) write_seconds: u64,

@@ -20,7 +20,7 @@ pub(crate) const ALL: [Row; 15] = [
     Row {
         title: "Durable puts of 256 B: 1,000 clients on 100 connections, and one client",
         most_rounds: MANY,
-        seconds: |scale| 2 * (scale.seconds + START),
+        seconds: |scale| 2 * scale.seconds + scale.stall_seconds + 3 * START,
         measure: rates::puts,
     },
     Row {

@@ -12,6 +12,25 @@ const MANY: &str = "--conns 100 --clients 1000";
 
 /// Row 1.
 pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
+    many_then_one(lab, kind, figures)?;
+    first_minute(lab, kind, figures)
+}
+
+/// One client from the start of a server on, which prepares its files meanwhile.
+fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
+    let server = lab.server(kind)?;
+    let seconds = lab.scale.stall_seconds;
+    let workload = format!("put --warm-up 0s --duration {seconds}s");
+    let result = lab.generator.run(&server, &workload)?;
+    let latency = &operation(&result, "put")?.latency_us;
+    figures.extend([
+        figure("p50 us, one client, first minute", latency.p50),
+        figure("p99 us, one client, first minute", latency.p99),
+    ]);
+    Ok(())
+}
+
+fn many_then_one(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let seconds = lab.scale.seconds;
     let many = lab
