@@ -2,6 +2,7 @@
 //! under way, in a closed or an open loop.
 
 use std::collections::VecDeque;
+use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -75,6 +76,8 @@ pub struct OperationDriver<S> {
     /// Clients whose request is to be made again, and how many such requests there were so far.
     postponed: usize,
     made_again: u64,
+    /// Answers in an open loop that came when none was counted any more.
+    too_late: u64,
     /// What the session had counted when measuring began.
     uncounted: Option<Vec<(String, u64)>>,
     /// Successes and failures of each operation.
@@ -105,6 +108,7 @@ impl<S: Session> OperationDriver<S> {
             under_way: 0,
             postponed: 0,
             made_again: 0,
+            too_late: 0,
             uncounted: None,
             outcomes: vec![(0, 0); load.operations],
             next_scan: 0,
@@ -238,7 +242,13 @@ impl<S: Session> OperationDriver<S> {
                 return Nanos::MAX;
             };
             let Some(due) = arrivals.next_before(stop_at + 1) else {
-                return arrivals.peek();
+                // One that never comes is nothing to wake up for.
+                let next = arrivals.peek();
+                return if next < schedule.end {
+                    next
+                } else {
+                    Nanos::MAX
+                };
             };
             match self.idle.pop() {
                 Some(client) => self.begin(links, client, due, now),
@@ -333,6 +343,17 @@ impl<S: Session> OperationDriver<S> {
         arrivals.is_none_or(|arrivals| arrivals.peek() >= end)
     }
 
+    /// Takes the arrivals that a run which was held up beyond all its time has left; gives how many.
+    fn untaken(&mut self, now: Nanos) -> u64 {
+        let end = self.schedule().map(|schedule| schedule.end);
+        match (&mut self.load.arrivals, end.filter(|end| now >= *end)) {
+            (Some(arrivals), Some(end)) => {
+                iter::from_fn(|| arrivals.next_before(end)).count() as u64
+            }
+            _ => 0,
+        }
+    }
+
     fn is_over(&self, now: Nanos) -> bool {
         let Some(schedule) = self.schedule() else {
             return true;
@@ -402,6 +423,8 @@ impl<S: Session> Driver for OperationDriver<S> {
         if next == Next::Done {
             self.outcomes[operation as usize].0 += 1;
             if let Some(meter) = &mut self.meter {
+                let is_open = self.load.arrivals.is_some();
+                self.too_late += u64::from(is_open && now >= meter.schedule().accept_until);
                 meter.completed(operation as usize, since, now);
             }
         } else {
@@ -477,7 +500,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         }
         counters.retain(|(_, count)| *count > 0);
         let unanswered = self.under_way as u64 * u64::from(self.load.arrivals.is_some());
-        let unsent = self.unsent() as u64 + unanswered;
+        let unsent = self.unsent() as u64 + unanswered + self.too_late + self.untaken(now);
         if unsent > 0 {
             counters.push((
                 "requests that were due but not answered by the end".into(),

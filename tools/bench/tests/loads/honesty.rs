@@ -60,6 +60,8 @@ fn a_rate_beyond_the_server_is_not_claimed() {
         put.count as f64 > possible,
         "late answers count for the latency"
     );
+    let busy = result.generator.busiest;
+    assert!(busy < 0.4, "it spins while it waits for them: {busy}");
     let highest = put.series.iter().map(|point| point.rate);
     let highest = highest.fold(0.0, f64::max);
     assert!(
@@ -68,8 +70,8 @@ fn a_rate_beyond_the_server_is_not_claimed() {
     );
 }
 
-#[test]
-fn what_was_due_while_the_generator_stood_still_until_the_end_is_not_left_out() {
+/// A hundred puts in two seconds, by a generator that is stopped for so long after the first ones.
+fn held_up(time: Duration) -> RunResult {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("stopped.json");
     let server = Fake::start(Fault::None);
@@ -83,13 +85,31 @@ fn what_was_due_while_the_generator_stood_still_until_the_end_is_not_left_out() 
     while server.revision() < 5 && generator.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
+    // Between two puts: the answer to one would have it look for the next.
+    std::thread::sleep(Duration::from_millis(8));
     let id = Pid::from_raw(generator.id().try_into().unwrap());
     kill(id, Signal::SIGSTOP).unwrap();
-    std::thread::sleep(Duration::from_secs(2));
+    std::thread::sleep(time);
     kill(id, Signal::SIGCONT).unwrap();
     assert!(generator.wait().unwrap().success());
-    let result: RunResult = read(&json);
-    assert_eq!(result.operations[0].count, 100);
+    read(&json)
+}
+
+#[test]
+fn what_was_due_while_the_generator_stood_still_until_the_end_is_not_left_out() {
+    assert_eq!(held_up(Duration::from_secs(2)).operations[0].count, 100);
+}
+
+#[test]
+fn what_is_too_late_to_be_waited_for_is_told() {
+    // Answers count for ten seconds after the end, and are read for two more.
+    let runs =
+        [13, 15].map(|seconds| std::thread::spawn(move || held_up(Duration::from_secs(seconds))));
+    for run in runs {
+        let result = run.join().unwrap();
+        let unanswered = result.counters["requests that were due but not answered by the end"];
+        assert_eq!(result.operations[0].count + unanswered, 100);
+    }
 }
 
 #[test]

@@ -147,6 +147,8 @@ fn an_open_loop_counts_from_the_due_time() {
         &server.endpoint(),
         "--rate",
         "400",
+        "--clients",
+        "1",
         "--duration",
         "1s",
         "--warm-up",
