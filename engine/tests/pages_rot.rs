@@ -241,6 +241,29 @@ fn a_page_that_was_cut_off_since_it_was_asked_for_is_no_damage() {
 }
 
 #[test]
+fn a_scrub_keeps_its_rate_over_values_that_are_longer_than_a_step() {
+    const VALUES: u32 = 5;
+    const PAGES: usize = 40;
+    let mut rig = Rig::new(CACHE_BYTES);
+    let blob = vec![b'b'; PAGES * PAGE_BYTES];
+    for number in 0..VALUES {
+        rig.write(|store| store.insert(TreeId::Revisions, &key(number), b"", Some(&blob), true))
+            .unwrap();
+    }
+    rig.store.publish();
+    rig.checkpoint(1);
+    rig.store.verify().unwrap();
+    let mut scrub = Scrub::new(rig.store.reader());
+    let (mut steps, mut rounds) = (0usize, 0);
+    while rounds < 4 {
+        steps += 1;
+        rounds += usize::from(scrub.step(10).unwrap());
+    }
+    let expected = rounds * VALUES as usize * PAGES / 10;
+    assert!(steps.abs_diff(expected) <= expected / 8, "{steps}");
+}
+
+#[test]
 fn a_scrub_of_a_large_file_takes_its_time_with_little_in_memory() {
     let mut rig = Rig::new(CACHE_BYTES);
     for number in 0..20_000 {

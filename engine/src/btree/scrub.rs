@@ -23,6 +23,8 @@ pub struct Scrub {
     tree: usize,
     /// At each level, the cell through which it goes on.
     cells: [usize; DEPTH_LIMIT],
+    /// What it has done beyond its limits: a long value is compared as a whole, and the next steps make up for that.
+    excess: usize,
 }
 
 /// One step of the walk.
@@ -31,6 +33,7 @@ struct Step<'a> {
     cells: &'a mut [usize; DEPTH_LIMIT],
     /// What it may still do: each comparison of a page takes [`ABSENT_PER_PAGE`].
     left: usize,
+    excess: &'a mut usize,
 }
 
 impl Scrub {
@@ -41,16 +44,23 @@ impl Scrub {
             reader,
             tree: 0,
             cells: [0; DEPTH_LIMIT],
+            excess: 0,
         }
     }
 
-    /// Compares about `limit` more pages. True at the end of a round.
+    /// Compares `limit` more pages, on average. True at the end of a round.
     ///
     /// # Errors
     /// A page is not what was written. The member must not go on.
     pub fn step(&mut self, limit: usize) -> Result<bool, Damage> {
+        let allowed = limit.max(1) * ABSENT_PER_PAGE;
+        let left = allowed.saturating_sub(self.excess);
+        self.excess = self.excess.saturating_sub(allowed);
+        if left == 0 {
+            return Ok(false);
+        }
         loop {
-            match self.walk(limit) {
+            match self.walk(left) {
                 Ok(is_round) => return Ok(is_round),
                 Err(Stop::NeedPages(faults)) => self.reader.space().find_damage(&faults)?,
                 Err(Stop::Damage(damage)) => return Err(*damage),
@@ -59,15 +69,15 @@ impl Scrub {
         }
     }
 
-    fn walk(&mut self, limit: usize) -> Outcome<bool> {
+    fn walk(&mut self, mut left: usize) -> Outcome<bool> {
         let view = self.reader.view();
-        let mut left = limit.max(1) * ABSENT_PER_PAGE;
         while let Some(tree) = TreeId::ALL.get(self.tree) {
             let root = view.tree_root(*tree);
             let mut step = Step {
                 pages: view.pages(),
                 cells: &mut self.cells,
                 left,
+                excess: &mut self.excess,
             };
             if !root.is_empty() && !step.page(&root.reference, usize::from(root.level))? {
                 return Ok(false);
@@ -113,6 +123,7 @@ impl Step<'_> {
     }
 
     fn spend(&mut self, amount: usize) {
+        *self.excess += amount.saturating_sub(self.left);
         self.left = self.left.saturating_sub(amount);
     }
 
