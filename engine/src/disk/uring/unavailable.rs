@@ -63,10 +63,7 @@ impl UringUnavailable {
     /// Whether it is this host that has no io_uring for this process, and not a limit that is too low.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
-        matches!(
-            self,
-            Self::Missing | Self::SwitchedOff { .. } | Self::Forbidden | Self::TooOld { .. }
-        )
+        !matches!(self, Self::LockedMemory | Self::NoDescriptor)
     }
 
     /// Names the cause behind the error number that the set-up of a ring gave.

@@ -1,9 +1,10 @@
 //! The files for operators below `deploy/`, carried out: the very command lines of the Procfile and of the compose file start
-//! three members, and the seccomp profile lets a member serve. No container engine is needed: network namespaces stand in
-//! for its network, and the profile is put into force by the kernel as an engine would have it.
+//! three members, that of the image one, and the seccomp profile lets a member serve. No container engine is needed: network
+//! namespaces stand in for its network, and the profile is put into force by the kernel as an engine would have it.
 
 mod compose;
 mod host;
+mod image;
 mod procfile;
 mod profile;
 mod seccomp;

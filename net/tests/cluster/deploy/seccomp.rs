@@ -1,7 +1,8 @@
 //! `deploy/seccomp.json`: with it a member serves on io_uring; without its lines on that, as under the profiles that container
 //! engines have by themselves, with threads for its disk.
 
-use serde_json::Value;
+use rustix::io::Errno;
+use serde_json::{Value, json};
 
 use super::file;
 use super::profile::under;
@@ -16,7 +17,7 @@ fn profile() -> Value {
 
 /// The profile without what those forbid that Docker, containerd and Kubernetes have by themselves: io_uring, and to choose nodes
 /// of memory. All that is left they allow as well, and much else.
-fn of_container_engines() -> Value {
+pub(super) fn of_container_engines() -> Value {
     let mut profile = profile();
     let mut removed = 0;
     for entry in profile["syscalls"].as_array_mut().expect("a list of calls") {
@@ -104,6 +105,30 @@ fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
             .concat()
             .contains("threads for its disk")
     );
+}
+
+/// A sandbox that has a little of io_uring takes our flags for wrong ones.
+#[test]
+fn whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves() {
+    let _turn = turn::shared();
+    if !only_for_reeve("whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves") {
+        return;
+    }
+    for errno in [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP].map(Errno::raw_os_error) {
+        let mut sandbox = of_container_engines();
+        let entries = sandbox["syscalls"].as_array_mut().expect("a list of calls");
+        entries.push(
+            json!({ "names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }),
+        );
+        let mut server = under(&sandbox, || Launch::under_test().io("auto").start());
+        run(async {
+            let mut client = Client::connect(&server.endpoint()).await;
+            client.put(b"key", b"value").await.expect("a put");
+        });
+        server.terminate();
+        let log = server.stderr.finished();
+        assert!(log.contains("threads for its disk"), "{errno}: {log}");
+    }
 }
 
 #[test]

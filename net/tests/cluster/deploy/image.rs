@@ -1,0 +1,43 @@
+//! `deploy/Dockerfile`: what `docker run` without any option starts, on a host of its own and under the engine's own profile.
+
+use std::process::{Command, Stdio};
+
+use super::host::Host;
+use super::profile::under;
+use super::seccomp::of_container_engines;
+use super::{Processes, assert_one_cluster, file};
+use crate::support::{programs, turn};
+
+#[test]
+fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
+    let test = "the_command_of_the_image_serves_and_keeps_its_data_in_the_volume";
+    let _turn = turn::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let Some(host) = Host::alone(test) else {
+        return;
+    };
+    let text = file("Dockerfile");
+    let instruction = |name: &str| {
+        let found = text.lines().find_map(|line| line.strip_prefix(name));
+        found.unwrap_or_else(|| panic!("the image has no {name}"))
+    };
+    let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("a list of words");
+    assert_eq!(words[0], "reeve");
+    let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let (mounted, place) = (instruction("VOLUME "), volume.path().to_string_lossy());
+    let mut command = Command::new(programs::under_test());
+    command
+        .args(words[1..].iter().map(|word| word.replace(mounted, &place)))
+        .env_clear()
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    host.within(|| {
+        let child = under(&of_container_engines(), || command.spawn());
+        let _processes = Processes(vec![child.expect("the server")]);
+        // Not the address that it advertises: a published port arrives at another one.
+        assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
+    });
+    assert!(volume.path().join("data").is_dir(), "it has kept nothing");
+}
