@@ -5,6 +5,7 @@
 //! and their spread go to standard output and to `perf/results/`. `profile` makes a flame graph.
 
 mod build;
+mod calm;
 mod cgroup;
 mod charts;
 mod device;

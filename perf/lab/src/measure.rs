@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::RunArguments;
 use crate::build;
+use crate::calm;
 use crate::cgroup::Cgroup;
 use crate::error::{LabError, LabResult};
 use crate::generator::{Generator, operation};
@@ -208,7 +209,9 @@ impl Lab {
         setup: Setup,
         cgroup: Option<&Cgroup>,
     ) -> LabResult<Server> {
-        Server::start(kind, self.binary(kind)?, &self.data, setup, cgroup)
+        let binary = self.binary(kind)?;
+        calm::wait(&self.data)?;
+        Server::start(kind, binary, &self.data, setup, cgroup)
     }
 
     /// etcd's highest rate of puts here, measured once.

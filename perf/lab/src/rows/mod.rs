@@ -10,8 +10,8 @@ use crate::measure::Row;
 
 /// Rounds of the rows of ordinary length.
 const MANY: usize = 100;
-/// Seconds to start a server, and to warm it up for a run.
-const START: u64 = 2;
+/// Seconds to wait for the disk, to start a server, and to warm it up for a run.
+const START: u64 = 3;
 /// Keys that the slower server takes a second, when many clients fill it. For estimates.
 const FILL: u64 = 12_000;
 
