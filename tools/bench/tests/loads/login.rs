@@ -173,7 +173,16 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         etcd.control(&[&reach[..], words].concat());
     }
     let json = etcd.folder().join("run.json");
-    let user = ["--user", "root:pass:word", "--json", json.to_str().unwrap()];
+    let json_path = json.to_str().unwrap();
+    // On a busy machine etcd takes seconds to compare a password.
+    let user = [
+        "--user",
+        "root:pass:word",
+        "--json",
+        json_path,
+        "--dial-timeout",
+        "60s",
+    ];
     for workload in [
         &["put", "--clients", "5", "--duration", "6s"][..],
         &["kubernetes", "--clients", "5", "--duration", "4s"],
