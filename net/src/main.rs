@@ -60,7 +60,7 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
             reeve_net::warn!("failed to verify flags", "error" => reason);
         }
         ConfigError::Conflict(variable) => {
-            reeve_net::fatal!(error.to_string(), "environment-variable" => variable);
+            reeve_net::error!(error.to_string(), "environment-variable" => variable);
         }
     }
     ExitCode::FAILURE
@@ -126,7 +126,8 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCod
                 true => ExitCode::from(DAMAGED),
                 false => ExitCode::FAILURE,
             };
-            reeve_net::fatal!("cannot serve", "error" => reason);
+            // Not at level fatal: after such a line, Bitnami's start script deletes the data directory.
+            reeve_net::error!("cannot serve", "error" => reason);
             log::flush();
             end
         }

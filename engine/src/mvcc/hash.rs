@@ -20,6 +20,7 @@ use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
+use super::taken_over::load_bump;
 use super::walk::Course;
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
@@ -138,6 +139,9 @@ impl HashKvTask {
                 live > 0
             }
         };
+        // To etcd the bump record is a key that exists.
+        let bump = load_bump(view)?.filter(|bump| bump.main <= at);
+        let any_live = any_live || bump.is_some();
         let newest_up_to = if any_live { at } else { state.compacted };
         let overtaken = &mut self.overtaken;
         if !overtaken.gather(view, state, newest_up_to, budget)? {
@@ -154,6 +158,7 @@ impl HashKvTask {
             if !budget.take() {
                 return Ok(false);
             }
+            self.write_bump(bump.filter(|bump| *bump < revision));
             let change = decode_revision_row(revision, here.record())?;
             // Of those up to the compacted revision, the ones count that are their key's newest up to `at`; or, if no key at all
             // existed then, all that the compaction has left: those that are their key's newest up to the compacted revision.
@@ -169,7 +174,18 @@ impl HashKvTask {
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = cursor.next()?;
         }
+        self.write_bump(bump);
         Ok(true)
+    }
+
+    /// Hashes the bump record, which has no value, unless the walk has passed it.
+    fn write_bump(&mut self, bump: Option<Revision>) {
+        if let Some(bump) = bump.filter(|bump| self.next <= *bump) {
+            self.crc.write(&bump.main.to_be_bytes());
+            self.crc.write(b"_");
+            self.crc.write(&bump.sub.to_be_bytes());
+            self.next = Revision::new(bump.main, bump.sub + 1);
+        }
     }
 
     /// Hashes one record, unless a page of it is missing.

@@ -61,7 +61,7 @@ pub use revision_row::ChangeKind;
 pub use room::{Demand, Room, RoomFor};
 pub use separate::SeparateTask;
 pub use state::{NEVER_COMPACTED, State};
-pub use taken_over::{TakeOver, TakenOverState};
+pub use taken_over::{TakeOver, TakenOverState, load_bump, save_bump};
 pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 

@@ -6,6 +6,7 @@
 //!               applied term; digest of the history, where it
 //!               begins (rows of early releases lack both)
 //! "alarm/"...   an alarm, see [`alarms`](crate::alarms)                  all members
+//! "bump"        revision of etcd's bump record (16 bytes big-endian)     all members
 //! "compaction"  finished revision, target revision, next main, next sub  this store and copies of it
 //! "facts"       how far keys have places, see [`separate`](super::separate)  this store
 //! ```

@@ -7,8 +7,30 @@ use super::revision::Revision;
 use super::state::{CompactionProgress, State};
 use super::write::{Change, Scratch};
 use super::{Digest, NEVER_COMPACTED};
+use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::Writer;
+
+/// The row of the `meta` tree with the revision of the last bump record. Releases without it ignore the row.
+const BUMP_KEY: &[u8] = b"bump";
+
+/// The revision of the empty record that the last `snapshot restore --bump-revision` added, if any. No key refers to that
+/// record, but etcd never compacts it and includes it in `HashKV`.
+///
+/// # Errors
+/// [`Stop`](crate::pages::Stop).
+pub fn load_bump(view: &impl View) -> Outcome<Option<Revision>> {
+    let row = view.get(TreeId::Meta, BUMP_KEY)?;
+    Ok(row.and_then(|row| Revision::from_key(row.inline())))
+}
+
+/// Saves the revision that [`load_bump`] returns.
+///
+/// # Errors
+/// [`Stop`](crate::pages::Stop); repeat it then.
+pub fn save_bump(store: &mut impl Writer, revision: Revision) -> Outcome<()> {
+    store.insert(TreeId::Meta, BUMP_KEY, &revision.key(), None, true)
+}
 
 /// Where the other store stood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use reeve_raft::{ConfigurationError, ConfigurationState};
 pub struct RestoredMembers {
     records: Vec<MemberRecord>,
     configuration: ConfigurationState,
+    applied: (u64, u64),
 }
 
 impl RestoredMembers {
@@ -26,15 +27,38 @@ impl RestoredMembers {
     pub fn new(records: Vec<MemberRecord>) -> Result<Self, ConfigurationError> {
         let configuration = ConfigurationState::new(records.iter().map(|it| it.id), [])?;
         Ok(RestoredMembers {
+            applied: (records.len() as u64, 1),
             records,
             configuration,
+        })
+    }
+
+    /// The voters and learners of a cluster whose Raft log continues after this index and term.
+    ///
+    /// # Errors
+    /// [`ConfigurationError`]: there is no voter, or two members have the same ID.
+    pub fn continuing(
+        records: Vec<MemberRecord>,
+        applied: (u64, u64),
+    ) -> Result<Self, ConfigurationError> {
+        let ids = |learner| {
+            let those = records
+                .iter()
+                .filter(move |record| record.learner == learner);
+            those.map(|record| record.id)
+        };
+        let configuration = ConfigurationState::new(ids(false), ids(true))?;
+        Ok(RestoredMembers {
+            records,
+            configuration,
+            applied,
         })
     }
 
     /// Index and term of the last entry that counts as applied.
     #[must_use]
     pub fn applied(&self) -> (u64, u64) {
-        (self.records.len() as u64, 1)
+        self.applied
     }
 
     /// Writes the members to a store.

@@ -6,7 +6,7 @@
 //! (`reeve_node`), see what applying the log does; this check reads all that is stored.
 
 use crate::config::Url;
-use crate::peer::http::{CLUSTER_ID, PeerClient};
+use crate::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION};
 use reeve_engine::btree::Reader;
 use reeve_engine::mvcc::{Budget, HashKvTask, KvHash};
 use reeve_engine::pages::PageSpace;
@@ -125,6 +125,10 @@ fn ask(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerClient) ->
         let headers = format!("{CLUSTER_ID}: {cluster:x}\r\n");
         let answer = client.ask_with("GET", &url, "/members/hashkv", &headers, &body);
         match answer {
+            // A member that has not been switched yet: old versions of etcd hash differently.
+            Ok(answer) if answer.status == 200 && answer.header(REEVE_VERSION).is_none() => {
+                last = format!("{url} runs etcd");
+            }
             Ok(answer) if answer.status == 200 => match read(&answer.body) {
                 Some(told) => return told,
                 None => last = format!("{url}: its answer is no hash"),

@@ -200,6 +200,8 @@ pub struct Config {
     pub io: Io,
     /// Whether the log tells of the stages of puts.
     pub trace_puts: bool,
+    /// Whether a data directory of etcd is imported at startup.
+    pub import_etcd: bool,
     /// Bytes of changed pages after which a checkpoint begins; zero for a part of the memory.
     pub checkpoint_bytes: u64,
     /// Names of the flags that were given, by flag, environment or file.
@@ -295,6 +297,7 @@ impl Default for Config {
             reactors: 0,
             io: Io::default(),
             trace_puts: false,
+            import_etcd: true,
             checkpoint_bytes: 0,
             given: BTreeSet::new(),
         }

@@ -1,5 +1,5 @@
-//! Noting that the cluster is being downgraded. What that takes is done by hand, member by member: neighbouring releases of Reeve run
-//! together as they are, and no file is written in another form.
+//! The Downgrade RPC. It records the target version, for which snapshots are then written, so that this etcd version can restore
+//! them. Reeve's own files do not change.
 
 use super::agreed_format::until_understood;
 use super::errors;

@@ -310,7 +310,7 @@ fn signal_name(signal: i32) -> &'static str {
     }
 }
 
-fn limits(config: &Config) -> Limits {
+pub(super) fn limits(config: &Config) -> Limits {
     Limits {
         max_message_bytes: config.max_message_bytes(),
         max_concurrent_streams: match config.max_concurrent_streams {

@@ -6,6 +6,7 @@ mod member;
 mod memory;
 mod notify;
 mod opening;
+mod switch;
 mod waiting;
 
 pub use binding::bind_peers;

@@ -13,6 +13,9 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 /// Clients are served from now on.
 pub(super) const READY: &str = "READY=1";
 
+/// The start needs up to another minute.
+pub(super) const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=60000000";
+
 /// The server has been told to end.
 pub(super) const STOPPING: &str = "STOPPING=1";
 

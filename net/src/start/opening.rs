@@ -1,10 +1,12 @@
 //! From a configuration to a data directory that is locked, and the knowledge of who this member is.
 
+use super::switch;
 use crate::bootstrap::{Bootstrap, check_unprepared, find_by_srv, finish_interrupted};
 use crate::config::{ClusterState, Config};
 use crate::reactor;
 use crate::storage::{DataDirectory, fence};
 use crate::tls::Credentials;
+use reeve_import::layout::Layout;
 use std::sync::Arc;
 
 /// What a member starts with.
@@ -46,6 +48,8 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let data = config.data_directory();
     DataDirectory::await_release(&data, wal).map_err(|error| error.to_string())?;
     finish_interrupted(&data)?;
+    switch::from_etcd(config, Layout::new(&data, wal))?;
+    DataDirectory::check_owner(&data, wal).map_err(|error| error.to_string())?;
     let fresh = DataDirectory::is_fresh(&data, wal);
     if fresh {
         check_unprepared(&data)?;

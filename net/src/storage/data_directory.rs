@@ -8,6 +8,7 @@
 //!     reeve.pages             the trees
 //!     reeve-wal/              the write-ahead log, unless --wal-dir names another place
 //!         reeve-wal.lock      the same for the log: two data directories may name one --wal-dir
+//!     snap/db, wal/*.wal      for scripts, and to keep etcd out: see `reeve_import::layout`
 //! <data-dir>/member.migrating/ what `reeveutl migrate` has copied of a running etcd, until the cut-over
 //! <data-dir>/member.new/      what `reeve rebuild` prepares, while it is under way
 //! <data-dir>/member.damaged-<time>/
@@ -16,6 +17,7 @@
 
 use super::durable::sync_directory;
 use super::lock::{Locks, Use, await_release};
+use reeve_import::layout::{self, Kind, Layout};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -55,11 +57,28 @@ pub enum DataDirectoryError {
     },
     /// It belongs to etcd.
     #[error(
-        "{path} holds the files of etcd, which reeve does not open. To take the data over, stop etcd and make a data directory of \
-         reeve from its own: reeveutl migrate --from=<this one> --data-dir=<a fresh one>. Nothing was changed"
+        "{path} holds the files of etcd, which have not been imported. Start the server with --import-etcd=true, or copy them to a new \
+         data directory: reeveutl migrate --from=<this one> --data-dir=<a new one>. Nothing was changed"
     )]
     Etcd {
-        /// etcd's file that was found.
+        /// The directory `member`.
+        path: PathBuf,
+    },
+    /// It has the data of both etcd and Reeve.
+    #[error(
+        "{path} holds the files of both etcd (snap/, wal/) and Reeve (reeve.*, reeve-wal/). Move away those that are out of date. \
+         Nothing was changed"
+    )]
+    Ambiguous {
+        /// The directory `member`.
+        path: PathBuf,
+    },
+    /// It is being converted to etcd's format.
+    #[error(
+        "{path}: a rollback to etcd was interrupted. Run `reeveutl rollback` again. Nothing was changed"
+    )]
+    RollingBack {
+        /// The directory `member`.
         path: PathBuf,
     },
     /// A copy of a running etcd that is not complete lies there. Without it, the cluster would begin empty.
@@ -88,7 +107,7 @@ impl DataDirectory {
     /// See [`DataDirectoryError`].
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirectoryError> {
         let member = data_dir.join(MEMBER);
-        refuse_etcd(&member)?;
+        Self::check_owner(data_dir, wal_dir)?;
         let path = data_dir.join("member.migrating");
         if path.exists() && !member.exists() {
             return Err(DataDirectoryError::Migrating { path });
@@ -107,6 +126,20 @@ impl DataDirectory {
             write_ahead_log,
             locks,
         })
+    }
+
+    /// Refuses a directory with etcd's data.
+    pub(crate) fn check_owner(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<(), DataDirectoryError> {
+        let path = data_dir.join(MEMBER);
+        match Layout::new(data_dir, wal_dir).kind() {
+            Kind::Reeve => Ok(()),
+            Kind::Etcd | Kind::Fenced => Err(DataDirectoryError::Etcd { path }),
+            Kind::Both => Err(DataDirectoryError::Ambiguous { path }),
+            Kind::RollingBack => Err(DataDirectoryError::RollingBack { path }),
+        }
     }
 
     /// Waits for a while until no process has the directories, and nothing of one that has ended is on its way to them.
@@ -174,22 +207,19 @@ pub(crate) fn holds_log(directory: &Path) -> bool {
     }
 }
 
-/// etcd keeps its tree in `snap/db` and its log in `wal/*.wal`.
-fn refuse_etcd(member: &Path) -> Result<(), DataDirectoryError> {
-    let tree = member.join("snap").join("db");
-    if tree.exists() {
-        return Err(DataDirectoryError::Etcd { path: tree });
+/// The highest command format of the releases that mistake the markers for etcd's files.
+const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
+
+/// Creates `snap/db` and `wal/*.wal` in the directory `member`, once its page file exists. A directory of an earlier release gets
+/// them only when no rolling upgrade can be undone any more: when it has no peers, or they have agreed on a newer format.
+pub(crate) fn mark_as_used(member: &Path, is_new: bool, has_peers: bool, agreed_format: u64) {
+    let may_go_back = has_peers && agreed_format <= LAST_FORMAT_WITHOUT_MARKERS;
+    if may_go_back && !is_new && !layout::has_markers(member) {
+        return;
     }
-    let Ok(entries) = std::fs::read_dir(member.join("wal")) else {
-        return Ok(());
-    };
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.extension().is_some_and(|extension| extension == "wal") {
-            return Err(DataDirectoryError::Etcd { path });
-        }
+    if let Err(error) = layout::write_markers(member) {
+        crate::warn!("failed to create member/snap/db and member/wal", "error" => error.to_string());
     }
-    Ok(())
 }
 
 /// Makes a directory, and those above it, if it is not there: for this user alone. It is durable then.

@@ -15,7 +15,7 @@ pub use open::StorageError;
 pub use remedy::asks_for_repair;
 
 pub(crate) use cache_size::{changed_page_bytes, recovered_bytes};
-pub(crate) use data_directory::{holds_log, make_directory};
+pub(crate) use data_directory::{holds_log, make_directory, mark_as_used};
 pub(crate) use durable::{sync_parent, write_durably};
 pub(crate) use lock::{Locks, Use};
 pub(crate) use log_size::padding_bytes;

@@ -43,6 +43,8 @@ mod replaced;
 mod secured;
 #[cfg(test)]
 mod session;
+#[cfg(test)]
+mod switch;
 // Shared with the tests of one server, which use more of it.
 #[cfg(test)]
 #[allow(dead_code)]

@@ -2,20 +2,14 @@
 
 mod defragment;
 mod dump;
-mod etcd_log;
-mod failure;
 mod follow;
 mod founders;
 mod hash;
-mod history;
-mod member_files;
 mod migrate;
 mod new_directory;
-mod new_store;
 mod options;
 mod output;
 mod restore;
-mod snapshot_file;
 mod status;
 mod verify;
 
@@ -23,6 +17,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use failure::Failure;
 use options::{Command, Format, Options, SnapshotCommand};
+use reeve_import::{failure, history, member_files, new_store, snapshot_file};
 use std::io::Write as _;
 use std::process::ExitCode;
 
@@ -69,6 +64,7 @@ fn run(options: &Options) -> Result<String, Failure> {
             defragment::defragment(data_dir, wal_dir.as_deref())
         }
         Command::Migrate(migrate) => migrate::migrate(migrate),
+        Command::Rollback(rollback) => migrate::roll_back(rollback),
         Command::Verify { data_dir, wal_dir } => verify::verify(data_dir, wal_dir.as_deref()),
         Command::Dump { command } => dump::dump(command, format == Format::Json),
         Command::Completion { shell } => Ok(reeve_utl::completion(&Options::command(), *shell)),

@@ -3,9 +3,9 @@
 
 use crate::failure::Failure;
 use crate::founders::Founders;
-use crate::member_files::{LOG, MEMBER, PAGES};
-use reeve_engine::disk::{Disk as _, FileDisk};
-use reeve_engine::wal::{Identity, Wal, WalOptions};
+use crate::member_files::{LOG, MEMBER, PAGES, create_wal};
+use reeve_engine::disk::FileDisk;
+use reeve_import::layout;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -119,7 +119,13 @@ impl NewDirectory {
                 fs::remove_file(&path).map_err(named)?;
             }
         }
-        begin_log(disk, &log, founders.identity(), founders)
+        let identity = founders.identity();
+        create_wal(disk, &log, identity, |wal| {
+            founders.members().begin_log(wal)
+        })?;
+        // They serve other programs, and the server warns if the file system cannot have them.
+        let _ = layout::write_markers(self.draft());
+        Ok(())
     }
 
     /// Gives everything its name, durably; or nothing.
@@ -164,29 +170,4 @@ fn make_directory(path: &Path) -> Result<(), Failure> {
 pub(crate) fn sync(directory: &Path) -> io::Result<()> {
     let named = !directory.as_os_str().is_empty();
     File::open(if named { directory } else { Path::new(".") })?.sync_all()
-}
-
-fn begin_log(
-    disk: &mut FileDisk,
-    path: &Path,
-    identity: Identity,
-    founders: &Founders,
-) -> Result<(), Failure> {
-    let named = |error: &dyn std::fmt::Display| Failure::at(path, error);
-    let log = Wal::open(disk, path, WalOptions::new(identity)).map_err(|error| named(&error))?;
-    let mut wal = log.wal;
-    let begun = founders.members().begin_log(&mut wal);
-    begun.map_err(|error| named(&error))?;
-    wal.seal();
-    let mut completions = Vec::new();
-    while !wal.is_sealed() {
-        wal.pump(disk).map_err(|error| named(&error))?;
-        disk.wait(&mut completions);
-        for completion in completions.drain(..) {
-            let ended = wal.on_completion(disk, completion);
-            ended.map_err(|error| named(&error))?;
-        }
-    }
-    wal.close(disk);
-    Ok(())
 }

@@ -62,6 +62,8 @@ pub(crate) enum Command {
     },
     /// Makes a data directory of reeve from that of a stopped etcd 3.4 to 3.7, or follows a running one until it is given up.
     Migrate(Migrate),
+    /// Convert the data directory of a stopped single-member cluster to etcd's format, in place and with all writes.
+    Rollback(Rollback),
     /// Checks every page and every record of the log of a stopped member.
     Verify {
         /// The data directory of reeve.
@@ -269,6 +271,9 @@ pub(crate) struct Migrate {
     /// The data directory of a stopped etcd, which is left as it is; or the URLs of a running one, separated by commas.
     #[arg(long, value_name = "DIR|URL,...")]
     pub(crate) from: Option<PathBuf>,
+    /// Path to the WAL directory of the stopped etcd, if it ran with --wal-dir.
+    #[arg(long, value_name = "DIR", requires = "from")]
+    pub(crate) from_wal_dir: Option<PathBuf>,
     /// The data directory of reeve that is made.
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
@@ -289,6 +294,19 @@ pub(crate) struct Migrate {
     /// Accepted as with etcdutl.
     #[arg(long)]
     pub(crate) force: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    /// Path to the data directory.
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
+    /// Path to the WAL directory, if the member runs with --wal-dir.
+    #[arg(long)]
+    pub(crate) wal_dir: Option<PathBuf>,
+    /// The etcd version to write for, 3.4 to 3.7. Default: the version that was imported, or else 3.7.
+    #[arg(long)]
+    pub(crate) target_version: Option<String>,
 }
 
 /// How the running etcd is reached, with etcdctl's flags.

@@ -276,6 +276,25 @@ fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>>
         if bytes.len() as u64 > MAX_ANSWER_BYTES {
             return Err(io::Error::other("the answer is too large"));
         }
+        // etcd's peer port can keep a connection open for seconds after its response.
+        if is_complete(&bytes) {
+            return Ok(bytes);
+        }
+    }
+}
+
+/// Whether a response is complete, by its `Content-Length` or else because its body is a whole line of JSON.
+fn is_complete(bytes: &[u8]) -> bool {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut response = httparse::Response::new(&mut headers);
+    let Ok(httparse::Status::Complete(head)) = response.parse(bytes) else {
+        return false;
+    };
+    let body = &bytes[head..];
+    let mut headers = response.headers.iter();
+    match headers.find(|header| header.name.eq_ignore_ascii_case("content-length")) {
+        Some(length) => length.value == body.len().to_string().as_bytes(),
+        None => body.ends_with(b"]\n") && serde_json::from_slice::<serde_json::Value>(body).is_ok(),
     }
 }
 
@@ -310,6 +329,17 @@ mod tests {
     use super::*;
     use crate::transport::Deaf;
     use std::net::TcpListener;
+
+    #[test]
+    fn a_complete_response_needs_no_end_of_stream() {
+        for response in [
+            &b"HTTP/1.0 200 OK\r\nContent-Length: 4\r\n\r\ntrue"[..],
+            b"HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]\n",
+        ] {
+            assert!(is_complete(response));
+            assert!((0..response.len()).all(|length| !is_complete(&response[..length])));
+        }
+    }
 
     #[test]
     fn an_address_that_drops_what_comes_is_not_the_only_one_that_is_tried() {

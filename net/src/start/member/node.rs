@@ -8,7 +8,7 @@ use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, StorageError, changed_page_bytes,
-    describe_log, describe_node, open_storage, padding_bytes, recovered_bytes,
+    describe_log, describe_node, mark_as_used, open_storage, padding_bytes, recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
@@ -90,6 +90,7 @@ impl Member {
             force_new_cluster: self.stands_alone.load(Ordering::Acquire),
             ..self.node_options()
         };
+        let is_new = storage.log.created;
         let started = Node::start(
             options,
             storage.disk,
@@ -106,6 +107,8 @@ impl Member {
             }),
             error => describe_node(&error, &self.pages),
         })?;
+        let (members, format) = (started.node.member_records(), started.node.agreed_format());
+        mark_as_used(self.directory(), is_new, members.members.len() != 1, format);
         warm_up(&mut started);
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)?;

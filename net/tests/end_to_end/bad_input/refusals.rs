@@ -109,7 +109,10 @@ fn data_directory_of_etcd_is_left_alone() {
     let mut etcd = Launch::program(oracle.etcd()).start();
     etcd.terminate();
     let before = contents(etcd.data_dir());
-    let refusal = Launch::under_test().data_dir(etcd.data_dir()).refused();
+    let refusal = Launch::under_test()
+        .argument("--import-etcd=false")
+        .data_dir(etcd.data_dir())
+        .refused();
     let folder = etcd.data_dir().display().to_string();
     assert_says(&refusal, 1, &["etcd", "reeveutl migrate --from", &folder]);
     assert!(before == contents(etcd.data_dir()), "etcd's files changed");

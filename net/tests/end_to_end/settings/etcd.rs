@@ -110,8 +110,12 @@ fn reason(stderr: &str) -> String {
         .filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let errors: Vec<Value> = lines.filter(|line| line["level"] != "info").collect();
     let told = errors.iter().find_map(|line| line["error"].as_str());
-    let told =
-        told.or_else(|| errors.iter().find(|line| line["level"] == "fatal")?["msg"].as_str());
+    let told = told.or_else(|| {
+        errors
+            .iter()
+            .find(|line| line["level"] == "fatal" || line["level"] == "error")?["msg"]
+            .as_str()
+    });
     told.or(stderr.lines().next())
         .unwrap_or_default()
         .to_string()

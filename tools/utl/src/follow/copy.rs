@@ -3,7 +3,6 @@
 use crate::failure::Failure;
 use crate::founders::Founders;
 use crate::new_store::NewStore;
-use crate::restore::{take_over, take_over_auth};
 use crate::snapshot_file::SnapshotFile;
 use reeve_api::mvccpb::{Event, event::EventType};
 use reeve_engine::auth::{AuthState, role_names, user_names};
@@ -11,6 +10,7 @@ use reeve_engine::btree::TreeId;
 use reeve_engine::disk::FileDisk;
 use reeve_engine::lease::{LeaseRow, save_lease};
 use reeve_engine::mvcc::{Budget, EtcdRecord, KeyValue, KvHash, Revision, State, TakeOver};
+use reeve_import::contents::{take_over, take_over_auth};
 use std::path::Path;
 
 /// A store that has everything up to a revision of etcd.
@@ -40,7 +40,7 @@ impl<'a> CopiedStore<'a> {
         // An earlier attempt may have been interrupted.
         let _ = std::fs::remove_file(pages);
         let mut store = NewStore::create(disk, pages, founders.identity())?;
-        take_over(file, &mut store, founders, 0)?;
+        take_over(file, &mut store, founders.members(), 0, &mut |_| {})?;
         store.checkpoint()?;
         Self::of(store)
     }

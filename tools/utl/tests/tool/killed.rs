@@ -42,16 +42,24 @@ fn the_log_of_a_killed_etcd_is_carried_out() {
     etcd.restart(&[]);
     compare(&etcd, &reeve);
 
-    // What users may do is for etcd to say. It writes each change of that to its database at once, but not what they do.
+    // Requests are authorized as they were. etcd commits each change of users and roles at once, but not what they write.
     etcd.ctl("auth enable");
     etcd.ctl("--user root:root put later 1");
+    etcd.fails("--user app:app put later 2");
     etcd.kill();
+    let wal = path("elsewhere");
+    std::fs::rename(path("etcd/member/wal"), &wal).unwrap();
     let refused = migrate("other");
-    assert_eq!(refused.code, Some(1), "{}", refused.stdout);
     assert!(
-        refused.stderr.contains("start etcd once more"),
+        refused.stderr.contains("--from-wal-dir"),
         "{}",
         refused.stderr
     );
     assert!(!path("other").exists());
+    let wal = format!("--from-wal-dir={}", wal.display());
+    let data = format!("--data-dir={}", path("other").display());
+    let migrated = reeveutl(&["migrate", &from, &wal, &data]);
+    assert_eq!(migrated.code, Some(0), "{}", migrated.stderr);
+    let other = Server::start(&oracle, Program::Reeve, &path("other"));
+    assert_eq!(other.ctl("--user root:root get later"), "later\n1\n");
 }

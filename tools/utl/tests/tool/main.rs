@@ -9,6 +9,7 @@
 mod cluster;
 mod dump;
 mod killed;
+mod restored;
 mod running;
 mod servers;
 mod versions;

@@ -3,24 +3,22 @@
 //! The file is made of a pinned root while it is sent, in slices between the calls of others, and as fast as the client takes it.
 //! No part of it lies on this member's disk, nor more than a few pieces in its memory.
 
-mod contents;
-mod tables;
-
 use super::check_leader;
 use super::permit::Permit;
-use crate::config::CLUSTER_VERSION;
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use crate::metrics::{Time, observe};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{Gate, StoreSide};
+use crate::services::downgrade;
 use bytes::{Bytes, BytesMut};
-use contents::{Contents, Halt};
 use futures_lite::FutureExt as _;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_bbolt::{FileWriter, Layout};
 use reeve_engine::btree::Pinned;
 use reeve_engine::mvcc::Budget;
+use reeve_import::Version;
+use reeve_import::export::{Contents, Halt};
 use ring::digest::{Context, SHA256};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -62,10 +60,14 @@ async fn snapshot(
     )
     .await?;
     let begun = Instant::now();
+    // During a downgrade the file is written for the target, which would refuse a newer storage version.
+    let target = downgrade::target(&gate).await?;
+    let version = target.and_then(|target| Version::parse(&target));
+    let version = version.unwrap_or(Version::NEWEST);
     let mut source = Source::new(gate.store());
-    let layout = source.measure(&sink).await?;
-    let mut sending = Sending::new(sink, layout.bytes());
-    let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true));
+    let layout = source.measure(&sink, version).await?;
+    let mut sending = Sending::new(sink, layout.bytes(), version);
+    let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));
     loop {
         let is_whole = source.go_on(&mut contents, &mut writer).await?;
         if is_whole {
@@ -99,8 +101,8 @@ impl Source {
     }
 
     /// The first pass, over lengths alone.
-    async fn measure(&mut self, sink: &ResponseSink) -> Result<Layout, Status> {
-        let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false));
+    async fn measure(&mut self, sink: &ResponseSink, version: Version) -> Result<Layout, Status> {
+        let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false, version));
         while !self.go_on(&mut contents, &mut writer).await? {
             if sink.is_closed() {
                 return Err(Status::canceled());
@@ -145,11 +147,13 @@ struct Sending {
     /// Bytes of the file that no message has yet.
     remaining: u64,
     rest: BytesMut,
+    version: Version,
 }
 
 impl Sending {
-    fn new(sink: ResponseSink, bytes: u64) -> Self {
+    fn new(sink: ResponseSink, bytes: u64, version: Version) -> Self {
         Sending {
+            version,
             sink,
             digest: Context::new(&SHA256),
             remaining: bytes,
@@ -182,7 +186,7 @@ impl Sending {
             header: None,
             remaining_bytes: self.remaining,
             blob,
-            version: CLUSTER_VERSION.to_owned(),
+            version: self.version.to_string(),
         };
         let message = Bytes::from(message.encode_to_vec());
         let taken = async {

@@ -2,9 +2,13 @@
 
 use crate::failure::Failure;
 use crate::member_files::{sizes, source};
-use reeve_engine::btree::{Store, TreeId, View as _};
+use bytes::Bytes;
+use reeve_engine::apply::{Applier, ApplyTask};
+use reeve_engine::btree::{OpenedStore, Store, TreeId, View as _};
 use reeve_engine::disk::{FileDisk, FileHandle, Operation};
-use reeve_engine::mvcc::{Budget, CompactTask, HashKvTask, KvHash, Step, Thoroughness};
+use reeve_engine::mvcc::{
+    Answer, Budget, CompactTask, Events, HashKvTask, KvHash, Refusal, Step, Thoroughness,
+};
 use reeve_engine::pages::{Outcome, Stop, WritePlan, create_page_file, drive};
 use reeve_engine::wal::Identity;
 use std::path::{Path, PathBuf};
@@ -33,7 +37,7 @@ enum Relief {
 
 /// A store with nobody else at its file.
 #[derive(Debug)]
-pub(crate) struct NewStore<'a> {
+pub struct NewStore<'a> {
     disk: &'a mut FileDisk,
     path: PathBuf,
     store: Store,
@@ -42,7 +46,8 @@ pub(crate) struct NewStore<'a> {
 }
 
 impl<'a> NewStore<'a> {
-    pub(crate) fn create(
+    /// Creates an empty page file.
+    pub fn create(
         disk: &'a mut FileDisk,
         path: &Path,
         identity: Identity,
@@ -54,29 +59,31 @@ impl<'a> NewStore<'a> {
     }
 
     /// Opens a file at its newest checkpoint.
-    pub(crate) fn open(disk: &'a mut FileDisk, path: &Path) -> Result<Self, Failure> {
+    pub fn open(disk: &'a mut FileDisk, path: &Path) -> Result<Self, Failure> {
         let opened = Store::open(disk, path, source(path)?, &sizes(), |_| true);
-        let mut opened = opened.map_err(|error| Failure::at(path, error))?;
+        let opened = opened.map_err(|error| Failure::at(path, error))?;
+        Ok(NewStore::of(disk, path, opened))
+    }
+
+    /// Wraps a page file that is already open.
+    pub fn of(disk: &'a mut FileDisk, path: &Path, mut opened: OpenedStore) -> Self {
         opened.store.use_reserve(true);
-        Ok(NewStore {
+        NewStore {
             disk,
             path: path.to_path_buf(),
             store: opened.store,
             file: opened.file,
             relief: Relief::Checkpoint,
-        })
+        }
     }
 
     /// From now on, there are only the checkpoints that the caller makes.
-    pub(crate) fn keep_checkpoints(&mut self) {
+    pub fn keep_checkpoints(&mut self) {
         self.relief = Relief::Spill;
     }
 
     /// Reads until no page is missing.
-    pub(crate) fn read<T>(
-        &mut self,
-        mut read: impl FnMut(&Store) -> Outcome<T>,
-    ) -> Result<T, Failure> {
+    pub fn read<T>(&mut self, mut read: impl FnMut(&Store) -> Outcome<T>) -> Result<T, Failure> {
         loop {
             match read(&self.store) {
                 Ok(found) => return Ok(found),
@@ -86,7 +93,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// Repeats a change until nothing stands in its way.
-    pub(crate) fn change<T>(
+    pub fn change<T>(
         &mut self,
         mut change: impl FnMut(&mut Store) -> Outcome<T>,
     ) -> Result<T, Failure> {
@@ -105,8 +112,28 @@ impl<'a> NewStore<'a> {
         Ok(done)
     }
 
+    /// Applies an encoded command as the entry with this index and term. Returns why it was refused, if it was.
+    pub fn apply(
+        &mut self,
+        applier: &mut Applier,
+        (index, term): (u64, u64),
+        command: &Bytes,
+    ) -> Result<Option<Refusal>, Failure> {
+        let task = ApplyTask::new(index, term, command, Answer::Unwanted);
+        let mut task = task.map_err(|error| self.failed(&error))?;
+        let mut events = Events::new();
+        loop {
+            let budget = &mut Budget::unlimited();
+            match self.change(|store| task.step(applier, store, budget, &mut events))? {
+                Step::Yield => {}
+                Step::Done(_) => return Ok(None),
+                Step::Refused(refusal) => return Ok(Some(refusal)),
+            }
+        }
+    }
+
     /// Removes all rows of a tree.
-    pub(crate) fn clear(&mut self, tree: TreeId) -> Result<(), Failure> {
+    pub fn clear(&mut self, tree: TreeId) -> Result<(), Failure> {
         loop {
             let first = self.read(|store| match store.cursor(tree).first()? {
                 Some(entry) => Ok(Some(entry.key()?.to_vec())),
@@ -120,7 +147,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// Gives back the space of what was compacted, as far as it is worth it.
-    pub(crate) fn compact(&mut self, compacted: i64) -> Result<(), Failure> {
+    pub fn compact(&mut self, compacted: i64) -> Result<(), Failure> {
         let mut task = CompactTask::new();
         loop {
             let step = self.change(|store| {
@@ -136,7 +163,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// The number that etcd answers for the same history.
-    pub(crate) fn hash(&mut self, revision: i64) -> Result<KvHash, Failure> {
+    pub fn hash(&mut self, revision: i64) -> Result<KvHash, Failure> {
         let mut task = HashKvTask::new(revision);
         match self.read(|store| task.step(store, &mut Budget::unlimited()))? {
             Step::Done(hash) => Ok(hash),
@@ -146,12 +173,12 @@ impl<'a> NewStore<'a> {
     }
 
     /// Ends a turn: pages that the changes since the last one have left behind are free again.
-    pub(crate) fn publish(&mut self) {
+    pub fn publish(&mut self) {
         self.store.publish();
     }
 
     /// What is there now will be found again, whatever happens.
-    pub(crate) fn checkpoint(&mut self) -> Result<(), Failure> {
+    pub fn checkpoint(&mut self) -> Result<(), Failure> {
         self.write_out(Some(INCOMPLETE))
     }
 
@@ -205,7 +232,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// Makes all of it durable: both checkpoints of the file hold everything then.
-    pub(crate) fn finish(mut self, applied: (u64, u64)) -> Result<(), Failure> {
+    pub fn finish(mut self, applied: (u64, u64)) -> Result<(), Failure> {
         for _ in 0..2 {
             self.write_out(Some(applied))?;
         }
@@ -213,7 +240,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// Lets go of the file, which is as the last checkpoint has left it.
-    pub(crate) fn close(self) -> Result<(), Failure> {
+    pub fn close(self) -> Result<(), Failure> {
         let (path, file) = (self.path, self.file);
         drop(self.store);
         let closed = drive::perform(self.disk, Operation::Close { file });
@@ -222,7 +249,7 @@ impl<'a> NewStore<'a> {
     }
 
     /// An error that is about this file.
-    pub(crate) fn failed(&self, error: &dyn std::fmt::Display) -> Failure {
+    pub fn failed(&self, error: &dyn std::fmt::Display) -> Failure {
         Failure::at(&self.path, error)
     }
 }

@@ -1,6 +1,6 @@
 //! The buckets with few rows, and the records of those with more, in etcd's encodings.
 
-use crate::config::CLUSTER_VERSION;
+use crate::version::Version;
 use prost::Message;
 use reeve_api::authpb::{self, permission::Type};
 use reeve_api::etcdserverpb::AlarmMember;
@@ -44,15 +44,13 @@ pub(super) fn auth(view: &impl View) -> Outcome<Rows> {
     ])
 }
 
-/// A downgrade that was noted ends here: it is an affair of this cluster.
-pub(super) fn cluster(view: &impl View) -> Outcome<Rows> {
-    let version = MemberTable::load(view)?.version;
-    let version = version.map_or_else(|| CLUSTER_VERSION.to_owned(), |version| version.text);
+/// A downgrade is complete in the file, whose version is the target.
+pub(super) fn cluster(version: Version) -> Rows {
     let downgrade = json!({"target-version": "", "enabled": false}).to_string();
-    Ok(vec![
-        (schema::CLUSTER_VERSION.to_vec(), version.into_bytes()),
+    vec![
+        (schema::CLUSTER_VERSION.to_vec(), version.to_string().into()),
         (schema::DOWNGRADE.to_vec(), downgrade.into_bytes()),
-    ])
+    ]
 }
 
 pub(super) fn members(view: &impl View) -> Outcome<Rows> {
@@ -84,7 +82,7 @@ pub(super) fn removed_members(view: &impl View) -> Outcome<Rows> {
     Ok(removed.into_iter().map(row).collect())
 }
 
-pub(super) fn meta(view: &impl View) -> Outcome<Rows> {
+pub(super) fn meta(view: &impl View, version: Version) -> Outcome<Rows> {
     let state = State::load(view)?;
     let members = MemberTable::load(view)?.members;
     let ids = |learner| {
@@ -103,11 +101,10 @@ pub(super) fn meta(view: &impl View) -> Outcome<Rows> {
             schema::TERM.to_vec(),
             state.applied_term.to_be_bytes().to_vec(),
         ),
-        (
-            schema::STORAGE_VERSION.to_vec(),
-            CLUSTER_VERSION.as_bytes().to_vec(),
-        ),
     ];
+    if version >= Version::WITH_STORAGE_VERSION {
+        rows.push((schema::STORAGE_VERSION.to_vec(), version.to_string().into()));
+    }
     if state.compacted > 0 {
         let compacted = RevisionKey {
             main: state.compacted,

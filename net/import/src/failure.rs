@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Why a command has failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The arguments make no sense together.
     #[error("{0}")]
     Arguments(String),
@@ -38,7 +38,8 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn at(path: &Path, what: impl Display) -> Self {
+    /// An error about a file or directory.
+    pub fn at(path: &Path, what: impl Display) -> Self {
         let what = what.to_string();
         // The engine's errors may name the file themselves.
         let named = format!("{}: ", path.display());
@@ -49,7 +50,8 @@ impl Failure {
     }
 
     /// The exit code.
-    pub(crate) fn code(&self) -> u8 {
+    #[must_use]
+    pub fn code(&self) -> u8 {
         match self {
             Failure::Arguments(_) => 128,
             Failure::Format(_) => 4,

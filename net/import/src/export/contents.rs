@@ -1,12 +1,13 @@
 //! Everything that a root holds, in the order of etcd's buckets and their keys.
 
 use super::tables::{self, Rows};
+use crate::version::Version;
 use reeve_bbolt::schema::{self, RevisionKey};
 use reeve_bbolt::{FileWriter, WriteError};
 use reeve_engine::auth::{load_role, load_user, role_names, user_names};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::lease::load_lease;
-use reeve_engine::mvcc::{Budget, EtcdRecordsTask, Step};
+use reeve_engine::mvcc::{Budget, EtcdRecordsTask, Step, load_bump};
 use reeve_engine::pages::{Outcome, Stop};
 
 /// The buckets, in the order of their names.
@@ -25,7 +26,7 @@ const BUCKETS: [&str; 10] = [
 
 /// Why a walk stands still.
 #[derive(Debug)]
-pub(super) enum Halt {
+pub enum Halt {
     /// Pages are missing, or damaged.
     Read(Stop),
     /// The file cannot be what it is to be.
@@ -45,7 +46,8 @@ impl From<WriteError> for Halt {
 }
 
 /// A walk over one root. Every step must be given a view of the same.
-pub(super) struct Contents {
+#[derive(Debug)]
+pub struct Contents {
     /// Place of the present bucket in [`BUCKETS`].
     bucket: usize,
     /// The present bucket is begun.
@@ -56,12 +58,18 @@ pub(super) struct Contents {
     names_read: Vec<Vec<u8>>,
     /// The lease from which on the next one is looked for.
     next_lease: Vec<u8>,
+    /// The etcd version that the file is written for.
+    version: Version,
+    has_written_bump: bool,
 }
 
 impl Contents {
     /// A walk that has not begun. Without values it serves to measure.
-    pub(super) fn new(reads_values: bool) -> Self {
+    #[must_use]
+    pub fn new(reads_values: bool, version: Version) -> Self {
         Contents {
+            version,
+            has_written_bump: false,
             bucket: 0,
             has_begun: false,
             history: EtcdRecordsTask::new(reads_values),
@@ -72,7 +80,7 @@ impl Contents {
     }
 
     /// Writes on until the budget is spent or `enough` bytes are ready; true at the end.
-    pub(super) fn step(
+    pub fn step(
         &mut self,
         view: &impl View,
         writer: &mut FileWriter,
@@ -83,10 +91,10 @@ impl Contents {
             let is_whole = match bucket {
                 schema::ALARM => self.table(writer, tables::alarms(view)?)?,
                 schema::AUTH => self.table(writer, tables::auth(view)?)?,
-                schema::CLUSTER => self.table(writer, tables::cluster(view)?)?,
+                schema::CLUSTER => self.table(writer, tables::cluster(self.version))?,
                 schema::MEMBERS => self.table(writer, tables::members(view)?)?,
                 schema::MEMBERS_REMOVED => self.table(writer, tables::removed_members(view)?)?,
-                schema::META => self.table(writer, tables::meta(view)?)?,
+                schema::META => self.table(writer, tables::meta(view, self.version)?)?,
                 schema::AUTH_ROLES => self.named(
                     writer,
                     budget,
@@ -196,20 +204,34 @@ impl Contents {
     ) -> Result<bool, Halt> {
         self.begin(writer)?;
         let mut failure = None;
+        let bump = load_bump(view)?.filter(|_| !self.has_written_bump);
+        let mut bump = bump.map(|bump| RevisionKey {
+            main: bump.main,
+            sub: bump.sub,
+            is_tombstone: false,
+        });
         let step = self.history.step(view, budget, &mut |record| {
             let revision = RevisionKey {
                 main: record.revision.main,
                 sub: record.revision.sub,
                 is_tombstone: record.is_tombstone,
             };
+            if let Some(bump) = bump.take_if(|bump| *bump < revision) {
+                self.has_written_bump = true;
+                failure = writer.put(&bump.encode(), &[]).err();
+            }
             let length = usize::try_from(record.pair.encoded_length()).unwrap_or(usize::MAX);
             let put = writer.put_with(&revision.encode(), length, |into| record.pair.encode(into));
-            failure = put.err();
+            failure = failure.or(put.err());
             failure.is_none() && writer.ready() < enough
         });
         if let Some(failure) = failure {
             return Err(failure.into());
         }
-        Ok(matches!(step?, Step::Done(())))
+        let is_done = matches!(step?, Step::Done(()));
+        if let Some(bump) = bump.filter(|_| is_done) {
+            writer.put(&bump.encode(), &[])?;
+        }
+        Ok(is_done)
     }
 }

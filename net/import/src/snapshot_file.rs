@@ -1,7 +1,8 @@
 //! A snapshot, or etcd's own file, on the disk.
 
 use crate::failure::Failure;
-use reeve_bbolt::{Bucket, Database, FileError, HASH_BYTES, Source};
+use crate::version::Version;
+use reeve_bbolt::{Bucket, Database, FileError, HASH_BYTES, Source, schema};
 use ring::digest::{Context, SHA256};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -13,7 +14,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// The bytes of a file.
 #[derive(Debug)]
-pub(crate) struct FileSource {
+pub struct FileSource {
     file: File,
     length: u64,
 }
@@ -30,14 +31,16 @@ impl Source for FileSource {
 
 /// An open file with its name.
 #[derive(Debug)]
-pub(crate) struct SnapshotFile {
-    pub(crate) path: PathBuf,
-    pub(crate) database: Database<FileSource>,
+pub struct SnapshotFile {
+    /// The path, for error messages.
+    pub path: PathBuf,
+    /// The buckets.
+    pub database: Database<FileSource>,
 }
 
 impl SnapshotFile {
     /// Opens a file.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+    pub fn open(path: &Path) -> Result<Self, Failure> {
         let open = || {
             let file = File::open(path)?;
             let length = file.metadata()?.len();
@@ -55,7 +58,7 @@ impl SnapshotFile {
     }
 
     /// Names the file in an error.
-    pub(crate) fn named(&self, source: FileError) -> Failure {
+    pub fn named(&self, source: FileError) -> Failure {
         Failure::File {
             path: self.path.clone(),
             source,
@@ -63,14 +66,14 @@ impl SnapshotFile {
     }
 
     /// A bucket that each file of etcd has.
-    pub(crate) fn bucket(&self, name: &'static str) -> Result<Bucket, Failure> {
+    pub fn bucket(&self, name: &'static str) -> Result<Bucket, Failure> {
         let found = self.database.bucket(name.as_bytes());
         let found = found.map_err(|error| self.named(error))?;
         found.ok_or_else(|| self.named(FileError::NoBucket(name)))
     }
 
     /// Hands out the records of a bucket; of none if the file is older than the bucket.
-    pub(crate) fn each(
+    pub fn each(
         &self,
         name: &str,
         mut record: impl FnMut(&[u8], &[u8]) -> Result<(), Failure>,
@@ -87,7 +90,7 @@ impl SnapshotFile {
     }
 
     /// A single value.
-    pub(crate) fn value(&self, bucket: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn value(&self, bucket: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         let mut value = None;
         self.each(bucket, |found, bytes| {
             if found == key {
@@ -98,16 +101,43 @@ impl SnapshotFile {
         Ok(value)
     }
 
+    /// A number in the bucket `meta`; 0 if it is absent.
+    pub fn meta_number(&self, key: &[u8]) -> Result<u64, Failure> {
+        let Some(bytes) = self.value(schema::META, key)? else {
+            return Ok(0);
+        };
+        let bytes = bytes.try_into();
+        let bytes = bytes.map_err(|_| self.unreadable("the bucket \"meta\""))?;
+        Ok(u64::from_be_bytes(bytes))
+    }
+
+    /// The storage version, which etcd writes since 3.6. A newer one than this release knows is an error.
+    pub fn storage_version(&self) -> Result<Option<Version>, Failure> {
+        let Some(text) = self.value(schema::META, schema::STORAGE_VERSION)? else {
+            return Ok(None);
+        };
+        let version = Version::parse(&String::from_utf8_lossy(&text));
+        let version = version.ok_or_else(|| self.unreadable("the storage version"))?;
+        if version > Version::NEWEST {
+            let newest = Version::NEWEST;
+            let what = format!(
+                "storage version {version} is newer than {newest}: use a newer Reeve, or downgrade etcd first"
+            );
+            return Err(Failure::at(&self.path, what));
+        }
+        Ok(Some(version))
+    }
+
     /// Something in a record that no etcd writes.
-    pub(crate) fn unreadable(&self, what: &str) -> Failure {
+    pub fn unreadable(&self, what: &str) -> Failure {
         Failure::at(
             &self.path,
-            format!("{what} cannot be read: the file is damaged, or of a later etcd"),
+            format!("{what} cannot be read: the file is corrupt, or was written by a newer etcd"),
         )
     }
 
     /// Compares the checksum at the end with the bytes before it.
-    pub(crate) fn check_hash(&self) -> Result<(), Failure> {
+    pub fn check_hash(&self) -> Result<(), Failure> {
         if !self.database.has_hash() {
             let what = "snapshot missing hash but --skip-hash-check=false: is it etcd's own file, or cut short?";
             return Err(Failure::at(&self.path, what));

@@ -1,7 +1,6 @@
-//! What is taken over from a file of etcd: history, leases, users and roles. Members and alarms are those of the old cluster.
+//! Imports the history, leases, users and roles of an etcd database. Its members and alarms are not imported.
 
 use crate::failure::Failure;
-use crate::founders::Founders;
 use crate::history::{Compactions, each_change};
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
@@ -13,22 +12,27 @@ use reeve_engine::auth::{
     take_over_user,
 };
 use reeve_engine::lease::{LeaseRow, save_lease};
-use reeve_engine::mvcc::{EtcdRecord, Revision, TakeOver, TakenOverState};
+use reeve_engine::mvcc::{EtcdRecord, Revision, TakeOver, TakenOverState, save_bump};
+use reeve_node::RestoredMembers;
 
-/// What was found.
+/// What was imported.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct TakenOver {
-    pub(crate) revision: i64,
-    pub(crate) changes: u64,
+pub struct TakenOver {
+    /// The current revision.
+    pub revision: i64,
+    /// The number of puts and deletes in the history.
+    pub changes: u64,
 }
 
-/// Fills a store.
-pub(crate) fn take_over(
+/// Fills an empty store, and raises its revision by `bump`. `progress` is called with the size of each record.
+pub fn take_over(
     file: &SnapshotFile,
     store: &mut NewStore<'_>,
-    founders: &Founders,
+    members: &RestoredMembers,
     bump: i64,
+    progress: &mut dyn FnMut(u64),
 ) -> Result<TakenOver, Failure> {
+    file.storage_version()?;
     let compactions = Compactions::read(file)?;
     let mut taken = TakenOver {
         revision: compactions.asked_for.max(1),
@@ -38,9 +42,10 @@ pub(crate) fn take_over(
     each_change(file, |revision, value, pair| {
         taken.revision = taken.revision.max(revision.main);
         if value.is_empty() {
-            // It only says how far the revision was raised.
-            return Ok(());
+            let bumped = Revision::new(revision.main, revision.sub);
+            return store.change(|store| save_bump(store, bumped));
         }
+        progress(value.len() as u64);
         taken.changes += 1;
         let record = EtcdRecord {
             revision: Revision::new(revision.main, revision.sub),
@@ -59,13 +64,14 @@ pub(crate) fn take_over(
             Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())
         })?;
         compacted = taken.revision;
+        store.change(|store| save_bump(store, Revision::new(compacted, 0)))?;
     }
     let state = TakenOverState {
         revision: taken.revision,
         compacted,
-        applied: founders.members().applied(),
+        applied: members.applied(),
     };
-    store.change(|store| founders.members().write(store))?;
+    store.change(|store| members.write(store))?;
     store.change(|store| history.finish(store, &state))?;
     Ok(taken)
 }
@@ -82,7 +88,7 @@ fn take_over_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(),
 }
 
 /// Users, roles and whether rights are asked for. The store has none.
-pub(crate) fn take_over_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
+pub fn take_over_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
     let enabled = file.value(schema::AUTH, schema::AUTH_ENABLED)?;
     let revision = file.value(schema::AUTH, schema::AUTH_REVISION)?;
     let revision = revision.and_then(|bytes| Some(u64::from_be_bytes(bytes.try_into().ok()?)));

@@ -7,15 +7,16 @@ use reeve_engine::mvcc::{KeyValue, NEVER_COMPACTED};
 
 /// How far compactions have come; [`NEVER_COMPACTED`] if there was none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Compactions {
+pub struct Compactions {
     /// Nothing is left of what this one has given up.
-    pub(crate) finished: i64,
+    pub finished: i64,
     /// The last one that was asked for. Nothing before it can be read.
-    pub(crate) asked_for: i64,
+    pub asked_for: i64,
 }
 
 impl Compactions {
-    pub(crate) fn read(file: &SnapshotFile) -> Result<Self, Failure> {
+    /// Reads both revisions from the bucket `meta`.
+    pub fn read(file: &SnapshotFile) -> Result<Self, Failure> {
         let revision = |key| -> Result<i64, Failure> {
             let Some(value) = file.value(schema::META, key)? else {
                 return Ok(NEVER_COMPACTED);
@@ -35,7 +36,7 @@ impl Compactions {
 }
 
 /// Hands out each change. One that `etcdutl snapshot restore --bump-revision` has left has no key.
-pub(crate) fn each_change(
+pub fn each_change(
     file: &SnapshotFile,
     mut change: impl FnMut(RevisionKey, &[u8], KeyValue<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {

@@ -2,10 +2,10 @@
 
 use crate::failure::Failure;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
-use reeve_engine::disk::FileDisk;
+use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::{CheckpointSummary, MappedSource, Stop};
-use reeve_engine::wal::{Identity, Recovered, Wal, WalOptions};
+use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -18,40 +18,44 @@ const CACHE_BYTES: u64 = 256 << 20;
 const RESERVE_BYTES: u64 = 32 << 20;
 
 /// The directory of the member in its data directory.
-pub(crate) const MEMBER: &str = "member";
+pub const MEMBER: &str = "member";
 /// The log in there, unless it lies elsewhere.
-pub(crate) const LOG: &str = "reeve-wal";
+pub const LOG: &str = "reeve-wal";
 /// The trees in there.
-pub(crate) const PAGES: &str = "reeve.pages";
+pub const PAGES: &str = "reeve.pages";
 
 /// Sizes of a store that only a tool uses.
-pub(crate) fn sizes() -> StoreOptions {
+pub fn sizes() -> StoreOptions {
     StoreOptions {
         reserve_bytes: RESERVE_BYTES,
         cache_bytes: CACHE_BYTES,
     }
 }
 
-pub(crate) fn disk() -> Result<FileDisk, Failure> {
+/// The disk, through io_uring if the host permits it.
+pub fn disk() -> Result<FileDisk, Failure> {
     FileDisk::for_this_host().map_err(|error| Failure::Arguments(error.to_string()))
 }
 
-pub(crate) fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
+/// Maps a page file.
+pub fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
     let source = MappedSource::open(path, RANGE_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 
 /// The files of a stopped member, locked.
 #[derive(Debug)]
-pub(crate) struct MemberFiles {
-    pub(crate) pages: PathBuf,
-    pub(crate) log: PathBuf,
+pub struct MemberFiles {
+    /// The page file.
+    pub pages: PathBuf,
+    /// The WAL directory.
+    pub log: PathBuf,
     _locks: [File; 2],
 }
 
 impl MemberFiles {
     /// Locks the directories as a server does.
-    pub(crate) fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Failure> {
+    pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Failure> {
         let member = data_dir.join(MEMBER);
         let pages = member.join(PAGES);
         if !pages.is_file() {
@@ -72,7 +76,7 @@ impl MemberFiles {
     }
 
     /// Opens the log as a start does. Each group in it is read and checked.
-    pub(crate) fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
+    pub fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
         let named = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
         let identity = Wal::peek(disk, &self.log).map_err(|error| named(&error))?;
         let identity: Identity = identity.ok_or_else(|| named(&"there is no log"))?;
@@ -81,11 +85,7 @@ impl MemberFiles {
     }
 
     /// Opens the trees at the newest checkpoint from which the log goes on.
-    pub(crate) fn open_pages(
-        &self,
-        disk: &mut FileDisk,
-        wal: &Wal,
-    ) -> Result<OpenedStore, Failure> {
+    pub fn open_pages(&self, disk: &mut FileDisk, wal: &Wal) -> Result<OpenedStore, Failure> {
         let goes_on = |it: &CheckpointSummary| {
             it.applied_index + 1 >= wal.first_index() && it.applied_index <= wal.last_index()
         };
@@ -96,7 +96,7 @@ impl MemberFiles {
 }
 
 /// Where a store stands in the history.
-pub(crate) fn state(store: &Store, path: &Path) -> Result<State, Failure> {
+pub fn state(store: &Store, path: &Path) -> Result<State, Failure> {
     loop {
         match State::load(store) {
             Ok(state) => return Ok(state),
@@ -109,8 +109,33 @@ pub(crate) fn state(store: &Store, path: &Path) -> Result<State, Failure> {
     }
 }
 
+/// Creates a WAL with the records that `append` adds, and seals it.
+pub fn create_wal(
+    disk: &mut FileDisk,
+    path: &Path,
+    identity: Identity,
+    append: impl FnOnce(&mut Wal) -> Result<(), AppendError>,
+) -> Result<(), Failure> {
+    let named = |error: &dyn std::fmt::Display| Failure::at(path, error);
+    let log = Wal::open(disk, path, WalOptions::new(identity)).map_err(|error| named(&error))?;
+    let mut wal = log.wal;
+    append(&mut wal).map_err(|error| named(&error))?;
+    wal.seal();
+    let mut completions = Vec::new();
+    while !wal.is_sealed() {
+        wal.pump(disk).map_err(|error| named(&error))?;
+        disk.wait(&mut completions);
+        for completion in completions.drain(..) {
+            let ended = wal.on_completion(disk, completion);
+            ended.map_err(|error| named(&error))?;
+        }
+    }
+    wal.close(disk);
+    Ok(())
+}
+
 /// Locks a directory by a file in it, as a server does.
-pub(crate) fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure> {
+pub fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure> {
     let path = directory.join(name);
     let opened = OpenOptions::new()
         .create(true)

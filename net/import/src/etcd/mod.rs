@@ -1,0 +1,212 @@
+//! A stopped etcd member, 3.4 to 3.7: its database, its WAL and its v2 store.
+
+mod membership;
+pub(crate) mod messages;
+mod replay;
+pub mod v2;
+pub(crate) mod wal;
+
+pub use membership::Membership;
+pub use messages::Entry;
+pub use replay::{Commands, Replayed};
+
+use crate::election::Position;
+use crate::failure::Failure;
+use crate::files::at;
+use crate::layout::Layout;
+use crate::new_store::NewStore;
+use crate::snapshot_file::SnapshotFile;
+use crate::version::Version;
+use messages::NORMAL;
+use reeve_bbolt::schema;
+use reeve_engine::wal::Identity;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use v2::V2Store;
+use wal::WalContents;
+
+/// A member that has been read and checked. etcd cannot start on it while this exists.
+#[derive(Debug)]
+pub struct EtcdMember {
+    /// Its database.
+    pub file: SnapshotFile,
+    /// Its cluster ID and member ID.
+    pub identity: Identity,
+    /// The last entry of its Raft log.
+    pub position: Position,
+    /// The highest term that it has seen.
+    pub term: u64,
+    /// The members after the last entry.
+    pub membership: Membership,
+    /// The etcd version that its files are written for.
+    pub version: Version,
+    /// Its v2 store.
+    pub v2: V2Store,
+    /// The highest index that is known to be committed.
+    commit: u64,
+    /// The v3 requests that the database does not have yet.
+    tail: Vec<Entry>,
+    _lock: File,
+}
+
+impl EtcdMember {
+    /// Reads a member as etcd does when it starts. Changes nothing.
+    pub fn open(layout: &Layout) -> Result<Self, Failure> {
+        let lock = lock(&layout.database())?;
+        let mut file = SnapshotFile::open(&layout.database())?;
+        file.bucket(schema::KEY)?;
+        let mut applied = file.meta_number(schema::CONSISTENT_INDEX)?;
+        let is_wanted =
+            |entry: &Entry| entry.index > applied || entry.kind != NORMAL || v2::is_request(entry);
+        let mut wal = wal::read(&layout.etcd_wal(), &is_wanted)?;
+        let received = layout
+            .snap()
+            .join(format!("{:016x}.snap.db", wal.snapshot.index));
+        if wal.snapshot.index > applied && received.exists() {
+            // etcd was killed while it installed a snapshot from the leader.
+            file = SnapshotFile::open(&received)?;
+            applied = file.meta_number(schema::CONSISTENT_INDEX)?;
+        }
+        let storage_version = file.storage_version()?;
+        let position = settle_log(&mut wal, applied, file.meta_number(schema::TERM)?).ok_or_else(|| {
+            let what = "the WAL does not continue where the database ends: they are corrupt or belong to different members";
+            Failure::at(&layout.etcd_wal(), what)
+        })?;
+        let commit = wal.state.commit.max(applied);
+        let v2 = V2Store::read(&layout.snap(), &wal)?;
+        let membership = Membership::read(&file, &v2, &wal, applied, commit)?;
+        let identity = Identity {
+            cluster_id: wal.metadata.cluster,
+            member_id: wal.metadata.member,
+        };
+        let cluster_version = file.value(schema::CLUSTER, schema::CLUSTER_VERSION)?;
+        let cluster_version =
+            cluster_version.and_then(|text| Version::parse(&String::from_utf8_lossy(&text)));
+        let is_pending = |entry: &Entry| {
+            entry.index > applied
+                && entry.kind == NORMAL
+                && !entry.data.is_empty()
+                && !v2::is_request(entry)
+        };
+        Ok(EtcdMember {
+            file,
+            identity,
+            position,
+            term: wal.state.term.max(position.term).max(1),
+            membership,
+            version: storage_version
+                .or(cluster_version)
+                .unwrap_or(Version::OLDEST)
+                .clamp(Version::OLDEST, Version::NEWEST),
+            v2,
+            commit,
+            tail: wal.entries.into_iter().filter(is_pending).collect(),
+            _lock: lock,
+        })
+    }
+
+    /// Whether the log ends with requests whose fate only the other voters know.
+    #[must_use]
+    pub fn has_undecided_requests(&self) -> bool {
+        let alone = [self.identity.member_id];
+        let has_peers = self
+            .membership
+            .voter_sets
+            .iter()
+            .any(|voters| *voters != alone);
+        has_peers && self.tail.iter().any(|entry| entry.index > self.commit)
+    }
+
+    /// Adds everything that is not in the database to a store that holds the database: the WAL's tail, then the v2 keys.
+    pub fn replay(&self, store: &mut NewStore<'_>) -> Result<Replayed, Failure> {
+        let mut commands = Commands::begin(store)?;
+        replay::apply_tail(self, &mut commands)?;
+        v2::import(&self.v2, &mut commands)?;
+        commands.finish()
+    }
+}
+
+/// Drops the entries that a snapshot has superseded, and returns the end of the log. `None` if entries are missing.
+fn settle_log(wal: &mut WalContents, applied: u64, applied_term: u64) -> Option<Position> {
+    // etcd 3.4 does not maintain the term in the database, which can then be that of the cluster that it was restored from.
+    let applied_term = if applied_term <= wal.state.term {
+        applied_term
+    } else {
+        0
+    };
+    // Terms never fall along a log, so an uncommitted entry with a lower term than a committed one was overwritten.
+    let floor = wal.snapshot.term.max(applied_term);
+    let commit = wal.state.commit.max(applied);
+    wal.entries
+        .retain(|entry| entry.index <= commit || entry.term >= floor);
+    let mut end = Position {
+        term: if wal.last.1 <= applied {
+            floor.max(wal.last.0)
+        } else {
+            floor
+        },
+        index: applied,
+    };
+    for entry in wal.entries.iter().filter(|entry| entry.index > applied) {
+        if entry.index != end.index + 1 {
+            return None;
+        }
+        end = Position {
+            term: entry.term,
+            index: entry.index,
+        };
+    }
+    (wal.snapshot.index <= applied && commit <= end.index).then_some(end)
+}
+
+/// Shares bbolt's lock, which etcd holds exclusively while it runs.
+fn lock(path: &Path) -> Result<File, Failure> {
+    let file = File::open(path).map_err(at(path))?;
+    match file.try_lock_shared() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Failure::at(
+            path,
+            "etcd is running on this directory: stop it first",
+        )),
+        Err(TryLockError::Error(error)) => Err(Failure::at(path, error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The end of a log with these entries, as term and index, after a database at index 10 and term 2.
+    fn end(entries: &[(u64, u64)], commit: u64, snapshot: u64) -> Option<(u64, u64)> {
+        let entry = |&(term, index): &(u64, u64)| Entry {
+            term,
+            index,
+            ..Entry::default()
+        };
+        let mut wal = WalContents {
+            entries: entries.iter().map(entry).collect(),
+            last: entries.last().copied().unwrap_or_default(),
+            ..WalContents::default()
+        };
+        (wal.state.term, wal.state.commit, wal.snapshot.index) = (3, commit, snapshot);
+        settle_log(&mut wal, 10, 2).map(|end| (end.term, end.index))
+    }
+
+    #[test]
+    fn the_log_must_continue_after_the_database() {
+        assert_eq!(end(&[(2, 11), (3, 12)], 11, 0), Some((3, 12)));
+        assert_eq!(end(&[(1, 8)], 8, 0), Some((2, 10)), "the database is ahead");
+        assert_eq!(
+            end(&[(1, 11)], 10, 10),
+            Some((2, 10)),
+            "superseded by a snapshot"
+        );
+        assert_eq!(end(&[(2, 12)], 10, 0), None, "a gap");
+        assert_eq!(end(&[(2, 11)], 12, 0), None, "a committed entry is missing");
+        assert_eq!(
+            end(&[(2, 11)], 11, 11),
+            None,
+            "the database is older than a snapshot"
+        );
+    }
+}

@@ -1,0 +1,265 @@
+//! Applies the requests that are in etcd's WAL but not in its database, as etcd would at its next start.
+
+use super::EtcdMember;
+use super::messages::{Entry, InternalRequest, Request};
+use crate::failure::Failure;
+use crate::new_store::NewStore;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op};
+use reeve_bbolt::schema;
+use reeve_engine::apply::Applier;
+use reeve_engine::auth::{Access, Permission, ROOT, Secret};
+use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};
+use reeve_engine::lease::{clamp_ttl, minimum_ttl};
+use reeve_engine::mvcc::{Refusal, State};
+use reeve_requests as convert;
+use ring::digest::{SHA256, digest};
+use std::collections::BTreeSet;
+
+/// etcd's default for `--bcrypt-cost`.
+const BCRYPT_COST: u32 = 10;
+
+/// The result of a replay.
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// The revision afterwards.
+    pub revision: i64,
+    /// The number of requests from the WAL.
+    pub requests: usize,
+    /// Whether etcd has a CORRUPT alarm.
+    pub is_corrupt: bool,
+    /// Messages that the operator must see.
+    pub warnings: Vec<String>,
+}
+
+/// Applies commands to an imported store before it has a log. They count as part of the import.
+pub struct Commands<'a, 'b> {
+    store: &'a mut NewStore<'b>,
+    applier: Applier,
+    encoder: Encoder,
+    before: State,
+    outcome: Replayed,
+}
+
+impl<'a, 'b> Commands<'a, 'b> {
+    pub(super) fn begin(store: &'a mut NewStore<'b>) -> Result<Self, Failure> {
+        let applier = store.read(Applier::open)?;
+        Ok(Commands {
+            before: applier.state(),
+            store,
+            applier,
+            encoder: Encoder::new(),
+            outcome: Replayed::default(),
+        })
+    }
+
+    /// Applies a command as the user root. Returns why it was refused, if it was.
+    pub fn apply(&mut self, body: &Body<'_>) -> Result<Option<Refusal>, Failure> {
+        let header = Header {
+            user: ROOT,
+            auth_revision: self.applier.auth().revision,
+            ..Header::default()
+        };
+        self.apply_as(&header, body)
+    }
+
+    fn apply_as(
+        &mut self,
+        header: &Header<'_>,
+        body: &Body<'_>,
+    ) -> Result<Option<Refusal>, Failure> {
+        let command = self.encoder.encode(header, body);
+        let command = command.map_err(|error| self.store.failed(&error))?;
+        let entry = (
+            self.applier.state().applied_index + 1,
+            self.before.applied_term,
+        );
+        self.store.apply(&mut self.applier, entry, &command)
+    }
+
+    /// Adds a warning to the server's log, or to the output of `reeveutl`.
+    pub fn warn(&mut self, text: impl Into<String>) {
+        self.outcome.warnings.push(text.into());
+    }
+
+    pub(super) fn finish(self) -> Result<Replayed, Failure> {
+        let state = State {
+            applied_index: self.before.applied_index,
+            applied_term: self.before.applied_term,
+            ..self.applier.state()
+        };
+        self.store.change(|store| state.save(store))?;
+        Ok(Replayed {
+            revision: state.revision,
+            ..self.outcome
+        })
+    }
+}
+
+/// etcd's alarms, as type and member. They decide which requests fail, but are not imported.
+struct Alarms(BTreeSet<(i32, u64)>);
+
+impl Alarms {
+    fn has(&self, kind: pb::AlarmType) -> bool {
+        self.0.iter().any(|(raised, _)| *raised == kind as i32)
+    }
+
+    fn change(&mut self, request: &pb::AlarmRequest) {
+        let alarm = (request.alarm, request.member_id);
+        if request.action == AlarmAction::Activate as i32 {
+            self.0.insert(alarm);
+        } else if request.action == AlarmAction::Deactivate as i32 {
+            self.0.remove(&alarm);
+        }
+    }
+
+    fn reject(&self, request: &Request) -> bool {
+        let is_put =
+            |op: &pb::RequestOp| matches!(op.request, Some(request_op::Request::RequestPut(_)));
+        let grows = match request {
+            Request::Put(_) | Request::LeaseGrant(_) => true,
+            Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(is_put),
+            Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) => false,
+            _ => return false,
+        };
+        self.has(pb::AlarmType::Corrupt) || (grows && self.has(pb::AlarmType::Nospace))
+    }
+}
+
+pub(super) fn apply_tail(
+    member: &EtcdMember,
+    commands: &mut Commands<'_, '_>,
+) -> Result<(), Failure> {
+    let file = &member.file;
+    let mut alarms = Alarms(BTreeSet::new());
+    file.each(schema::ALARM, |key, _| {
+        let alarm = pb::AlarmMember::decode(key).map_err(|_| file.unreadable("an alarm"))?;
+        alarms.0.insert((alarm.alarm, alarm.member_id));
+        Ok(())
+    })?;
+    let mut denied = 0;
+    for entry in &member.tail {
+        let unreadable = || file.unreadable(&format!("the request in WAL entry {}", entry.index));
+        let logged = InternalRequest::decode(&entry.data[..]).map_err(|_| unreadable())?;
+        let request = logged.request.ok_or_else(unreadable)?;
+        if let Request::Alarm(change) = &request {
+            alarms.change(change);
+        }
+        let password = password_hash(&request, entry);
+        let body = body(&request, password.as_deref());
+        let Some(body) = body.filter(|_| !alarms.reject(&request)) else {
+            continue;
+        };
+        let caller = logged.header.unwrap_or_default();
+        let header = Header {
+            user: &caller.user,
+            auth_revision: caller.auth_revision,
+            ..Header::default()
+        };
+        let refusal = commands.apply_as(&header, &body)?;
+        let is_auth = matches!(body, Body::Auth(_));
+        denied += usize::from(!is_auth && matches!(refusal, Some(Refusal::Auth(_))));
+    }
+    if denied > 0 {
+        commands.warn(format!(
+            "{denied} writes at the end of etcd's WAL fail the permission checks of etcd 3.7 and were not applied"
+        ));
+    }
+    commands.outcome.requests = member.tail.len();
+    commands.outcome.is_corrupt = alarms.has(pb::AlarmType::Corrupt);
+    Ok(())
+}
+
+/// The password hash that a request sets. `None` if it has none, or etcd fails the request.
+fn password_hash(request: &Request, entry: &Entry) -> Option<Vec<u8>> {
+    let (plain, hashed) = match request {
+        Request::UserAdd(add) if add.options.is_some_and(|options| options.no_password) => {
+            return Some(Vec::new());
+        }
+        Request::UserAdd(add) => (&add.password, &add.hashed_password),
+        Request::UserChangePassword(change) => (&change.password, &change.hashed_password),
+        _ => return None,
+    };
+    if plain.is_empty() || !hashed.is_empty() {
+        return BASE64.decode(hashed).ok();
+    }
+    // etcd 3.4 logs the password itself. The entry has a unique request ID, and every import of it must give the same hash.
+    let salt = *digest(&SHA256, &entry.data).as_ref().first_chunk()?;
+    let hash = bcrypt::hash_with_salt(plain, BCRYPT_COST, salt).ok()?;
+    Some(hash.format_for_version(bcrypt::Version::TwoA).into_bytes())
+}
+
+/// The command with the same effect, if the request has one.
+fn body<'a>(request: &'a Request, password: Option<&'a [u8]>) -> Option<Body<'a>> {
+    Some(match request {
+        Request::Put(put) => Body::Put(convert::put(put)),
+        Request::DeleteRange(delete) => Body::DeleteRange(convert::delete_range(delete)),
+        Request::Txn(txn) => Body::Txn(convert::txn(txn)),
+        Request::Compact(compact) => Body::Compact(Compact {
+            revision: compact.revision,
+            physical: false,
+        }),
+        Request::LeaseGrant(grant) => Body::LeaseGrant(LeaseGrant {
+            id: grant.id,
+            // etcd's minimum with its default heartbeat interval and election timeout.
+            ttl: clamp_ttl(grant.ttl, minimum_ttl(100, 1000)),
+        }),
+        Request::LeaseRevoke(revoke) => Body::LeaseRevoke(LeaseRevoke {
+            id: revoke.id,
+            expired_in_term: 0,
+        }),
+        request => Body::Auth(auth_command(request, password)?),
+    })
+}
+
+fn auth_command<'a>(request: &'a Request, password: Option<&'a [u8]>) -> Option<AuthCommand<'a>> {
+    Some(match request {
+        Request::AuthEnable(_) => AuthCommand::Enable,
+        Request::AuthDisable(_) => AuthCommand::Disable,
+        Request::UserAdd(add) => AuthCommand::UserAdd {
+            user: add.name.as_bytes(),
+            password: Secret(password?),
+            no_password: add.options.is_some_and(|options| options.no_password),
+        },
+        Request::UserDelete(delete) => AuthCommand::UserDelete {
+            user: delete.name.as_bytes(),
+        },
+        Request::UserChangePassword(change) => AuthCommand::UserChangePassword {
+            user: change.name.as_bytes(),
+            password: Secret(password?),
+        },
+        Request::UserGrantRole(grant) => AuthCommand::UserGrantRole {
+            user: grant.user.as_bytes(),
+            role: grant.role.as_bytes(),
+        },
+        Request::UserRevokeRole(revoke) => AuthCommand::UserRevokeRole {
+            user: revoke.name.as_bytes(),
+            role: revoke.role.as_bytes(),
+        },
+        Request::RoleAdd(add) => AuthCommand::RoleAdd {
+            role: add.name.as_bytes(),
+        },
+        Request::RoleDelete(delete) => AuthCommand::RoleDelete {
+            role: delete.role.as_bytes(),
+        },
+        Request::RoleGrantPermission(grant) => {
+            let permission = grant.perm.as_ref()?;
+            AuthCommand::RoleGrantPermission {
+                role: grant.name.as_bytes(),
+                permission: Permission {
+                    access: Access::from_number(u8::try_from(permission.perm_type).ok()?)?,
+                    key: &permission.key,
+                    range_end: &permission.range_end,
+                },
+            }
+        }
+        Request::RoleRevokePermission(revoke) => AuthCommand::RoleRevokePermission {
+            role: revoke.role.as_bytes(),
+            key: &revoke.key,
+            range_end: &revoke.range_end,
+        },
+        _ => return None,
+    })
+}

@@ -1,0 +1,166 @@
+//! etcd's v2 store: JSON in `member/snap/*.snap`, plus the v2 requests in the WAL after that snapshot. It holds the members
+//! under `/0` and the keys of v2 clients under `/1`.
+
+use super::messages::{Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot};
+use super::replay::Commands;
+use super::wal::WalContents;
+use crate::failure::Failure;
+use crate::version::Version;
+use prost::Message;
+use reeve_engine::members::MemberRecord;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Limit on a `.snap` file, which is read into memory.
+const MAX_SNAP_BYTES: u64 = 1 << 30;
+
+/// The v2 store of a member.
+#[derive(Debug, Default)]
+pub struct V2Store {
+    /// The whole store as JSON, at the member's last snapshot. `None` before the first snapshot.
+    pub snapshot: Option<Vec<u8>>,
+    /// The entries with v2 requests (`etcdserverpb.Request`) after that snapshot, in order.
+    pub requests: Vec<Entry>,
+    /// The directory `/0` in the snapshot.
+    pub(super) cluster: Option<Value>,
+    has_keys: bool,
+}
+
+/// Adds the v2 keys to the imported store, after all v3 data. Every import of an etcd data directory calls this, and
+/// [`Commands::apply`] takes puts and lease grants. The result must depend only on the files: `reeveutl migrate` runs once for
+/// each member of a new cluster.
+pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<(), Failure> {
+    if v2.has_keys {
+        commands.warn(
+            "etcd's v2 store has keys, and they are NOT imported: they remain only in etcd's original files. Copy them to v3 with \
+             etcd first if they are needed",
+        );
+    }
+    Ok(())
+}
+
+/// `etcdserverpb.Request`. A v3 request has no text in field 2.
+#[derive(Clone, PartialEq, Message)]
+struct Request {
+    #[prost(string, tag = "2")]
+    method: String,
+    #[prost(bytes = "vec", tag = "3")]
+    path: Vec<u8>,
+}
+
+fn decode(entry: &Entry) -> Option<Request> {
+    let request = Request::decode(&entry.data[..]).ok()?;
+    let is_v2 = ["POST", "PUT", "DELETE", "QGET", "SYNC"].contains(&request.method.as_str());
+    (entry.kind == NORMAL && is_v2).then_some(request)
+}
+
+pub(super) fn is_request(entry: &Entry) -> bool {
+    decode(entry).is_some()
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    #[serde(rename = "Root")]
+    root: Directory<Namespaces>,
+}
+
+#[derive(Deserialize)]
+struct Directory<T> {
+    #[serde(rename = "Children")]
+    children: Option<T>,
+}
+
+#[derive(Default, Deserialize)]
+struct Namespaces {
+    #[serde(rename = "0")]
+    cluster: Option<Value>,
+    #[serde(rename = "1")]
+    keys: Option<Directory<BTreeMap<String, IgnoredAny>>>,
+}
+
+impl V2Store {
+    pub(super) fn read(snap_directory: &Path, wal: &WalContents) -> Result<Self, Failure> {
+        let later = wal
+            .entries
+            .iter()
+            .filter(|entry| entry.index > wal.snapshot.index);
+        let requests: Vec<Entry> = later.filter(|entry| is_request(entry)).cloned().collect();
+        let writes_key = |request: Request| {
+            request.path.starts_with(b"/1/") && ["PUT", "POST"].contains(&request.method.as_str())
+        };
+        let mut store = V2Store {
+            has_keys: requests.iter().filter_map(decode).any(writes_key),
+            requests,
+            ..V2Store::default()
+        };
+        let path = snap_directory.join(snap_name(&wal.snapshot));
+        // Newer versions of etcd do not write the file.
+        let Ok(found) = path.metadata() else {
+            return Ok(store);
+        };
+        if found.len() > MAX_SNAP_BYTES {
+            return Err(Failure::at(
+                &path,
+                "the v2 store is larger than the limit of 1 GiB",
+            ));
+        }
+        let bytes = std::fs::read(&path).map_err(|error| Failure::at(&path, error))?;
+        let corrupt = || Failure::at(&path, "etcd's snapshot file is corrupt");
+        let file = SnapFile::decode(&bytes[..]).ok();
+        let file = file
+            .filter(|file| !file.data.is_empty() && crc32c::crc32c(&file.data) == file.checksum);
+        let snapshot = file.and_then(|file| RaftSnapshot::decode(&file.data[..]).ok());
+        let json = snapshot.ok_or_else(corrupt)?.data;
+        if !json.is_empty() {
+            let stored: Stored = serde_json::from_slice(&json).map_err(|_| corrupt())?;
+            let namespaces = stored.root.children.unwrap_or_default();
+            let keys = namespaces.keys.and_then(|keys| keys.children);
+            store.has_keys |= keys.is_some_and(|keys| !keys.is_empty());
+            store.cluster = namespaces.cluster;
+            store.snapshot = Some(json);
+        }
+        Ok(store)
+    }
+}
+
+pub(crate) fn snap_name(snapshot: &WalSnapshot) -> String {
+    format!("{:016x}-{:016x}.snap", snapshot.term, snapshot.index)
+}
+
+/// A `.snap` file for a cluster of one member, without v2 keys.
+pub(crate) fn snap_file(
+    snapshot: &WalSnapshot,
+    member: &MemberRecord,
+    version: Version,
+) -> Vec<u8> {
+    let directory = |path: &str, children: Value| json!({"Path": path, "Children": children});
+    let key = |path: String, value: String| json!({"Path": path, "Value": value});
+    let id = format!("{:x}", member.id);
+    let path = format!("/0/members/{id}");
+    let raft_attributes = json!({"peerURLs": member.peer_urls}).to_string();
+    let attributes = json!({"name": member.name, "clientURLs": member.client_urls}).to_string();
+    let own = json!({
+        "raftAttributes": key(format!("{path}/raftAttributes"), raft_attributes),
+        "attributes": key(format!("{path}/attributes"), attributes),
+    });
+    let cluster = json!({
+        "members": directory("/0/members", json!({id: directory(&path, own)})),
+        "version": key("/0/version".to_owned(), version.to_string()),
+    });
+    let namespaces = json!({"0": directory("/0", cluster), "1": directory("/1", json!({}))});
+    let store = json!({"Root": directory("/", namespaces), "CurrentVersion": 2});
+    let data = RaftSnapshot {
+        data: store.to_string().into_bytes(),
+        metadata: Some(SnapshotMetadata {
+            configuration: snapshot.configuration.clone(),
+            index: snapshot.index,
+            term: snapshot.term,
+        }),
+    };
+    let data = data.encode_to_vec();
+    let checksum = crc32c::crc32c(&data);
+    SnapFile { checksum, data }.encode_to_vec()
+}

@@ -1,0 +1,335 @@
+//! Reads and writes etcd's WAL.
+//!
+//! ```text
+//! frame     length of the record (u64, little-endian; its highest byte is the padding to 8 bytes), record
+//! record    protobuf: type = 1, CRC-32C over the data of all records so far = 2, data = 3
+//! ```
+
+use super::messages::{Entry, HardState, Metadata, Record, WalSnapshot};
+use crate::failure::Failure;
+use crate::layout::etcd_segment_number;
+use crc32c::crc32c_append;
+use prost::Message;
+use std::path::{Path, PathBuf};
+
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const STATE: i64 = 3;
+const CHECKSUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// Limit on the entries that are held in memory. etcd commits its database ten times a second.
+const MAX_KEPT_BYTES: usize = 1 << 30;
+
+/// Limit on a segment. etcd's have 64 MB, plus the last batch of entries.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+
+/// The unit that a disk writes atomically.
+const SECTOR_BYTES: usize = 512;
+
+const CORRUPT: &str = "etcd's WAL is corrupt: replace this member, or restore member/snap/db with --skip-hash-check, which may lose \
+                       the last writes";
+
+/// What a WAL holds.
+#[derive(Debug, Default)]
+pub(super) struct WalContents {
+    pub(super) metadata: Metadata,
+    pub(super) state: HardState,
+    /// The newest snapshot whose index is committed. etcd ignores the others.
+    pub(super) snapshot: WalSnapshot,
+    /// Term and index of the last entry.
+    pub(super) last: (u64, u64),
+    /// The entries that the caller wanted, in order.
+    pub(super) entries: Vec<Entry>,
+}
+
+/// How a segment ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    Whole,
+    /// With a record that was being written.
+    Torn,
+    Corrupt,
+}
+
+#[derive(Default)]
+struct Reader {
+    contents: WalContents,
+    snapshots: Vec<WalSnapshot>,
+    kept_bytes: usize,
+    /// The running CRC, which continues from one segment to the next.
+    sum: Option<u32>,
+}
+
+impl Reader {
+    /// `None` if the record is malformed.
+    fn take(&mut self, record: &Record, is_wanted: &dyn Fn(&Entry) -> bool) -> Option<()> {
+        let (contents, data) = (&mut self.contents, &record.data[..]);
+        match record.kind {
+            METADATA => contents.metadata = Metadata::decode(data).ok()?,
+            STATE => contents.state = HardState::decode(data).ok()?,
+            SNAPSHOT => self.snapshots.push(WalSnapshot::decode(data).ok()?),
+            CHECKSUM => {}
+            ENTRY => {
+                let entry = Entry::decode(data).ok()?;
+                // An entry replaces all entries from its index on.
+                while let Some(old) = contents.entries.pop_if(|old| old.index >= entry.index) {
+                    self.kept_bytes -= old.data.len();
+                }
+                contents.last = (entry.term, entry.index);
+                if is_wanted(&entry) {
+                    self.kept_bytes += entry.data.len();
+                    contents.entries.push(entry);
+                }
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+/// Reads all segments and verifies their checksums.
+pub(super) fn read(
+    directory: &Path,
+    is_wanted: &dyn Fn(&Entry) -> bool,
+) -> Result<WalContents, Failure> {
+    let files = segments(directory)?;
+    let mut reader = Reader::default();
+    for (place, path) in files.iter().enumerate() {
+        let end = read_file(&read_bytes(path)?, &mut reader, is_wanted);
+        // Only the last record of the WAL can be torn.
+        if end == End::Corrupt || (end == End::Torn && place + 1 < files.len()) {
+            return Err(Failure::at(path, CORRUPT));
+        }
+        if reader.kept_bytes > MAX_KEPT_BYTES {
+            let what = "more than 1 GiB of WAL entries are not in etcd's database yet: start etcd and stop it with SIGTERM";
+            return Err(Failure::at(directory, what));
+        }
+    }
+    let mut contents = reader.contents;
+    if contents.metadata.member == 0 {
+        return Err(Failure::at(directory, CORRUPT));
+    }
+    let committed = reader.snapshots.into_iter();
+    let committed = committed.filter(|snapshot| snapshot.index <= contents.state.commit);
+    let newest = committed.max_by_key(|snapshot| snapshot.index);
+    contents.snapshot = newest.unwrap_or_default();
+    Ok(contents)
+}
+
+/// The segments in order, without a gap.
+fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let missing = "no etcd WAL here. If etcd ran with --wal-dir, pass that directory (to the server: --wal-dir; to reeveutl migrate: \
+                   --from-wal-dir)";
+    let named = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::NotFound => Failure::at(directory, missing),
+        _ => Failure::at(directory, error),
+    };
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(named)? {
+        let entry = entry.map_err(named)?;
+        if let Some(number) = etcd_segment_number(&entry.file_name().to_string_lossy()) {
+            files.push((number, entry.path()));
+        }
+    }
+    files.sort();
+    if files.is_empty() {
+        return Err(Failure::at(directory, missing));
+    }
+    if let Some(pair) = files.windows(2).find(|pair| pair[1].0 - pair[0].0 != 1) {
+        let what = format!("the segment before this one is missing, so {CORRUPT}");
+        return Err(Failure::at(&pair[1].1, what));
+    }
+    Ok(files.into_iter().map(|(_, path)| path).collect())
+}
+
+/// The only segment of a WAL that continues after a snapshot and has no entries.
+pub(crate) fn segment_after(metadata: &Metadata, snapshot: &WalSnapshot) -> Vec<u8> {
+    let state = HardState {
+        term: snapshot.term,
+        commit: snapshot.index,
+    };
+    encode([
+        (CHECKSUM, Vec::new()),
+        (METADATA, metadata.encode_to_vec()),
+        (SNAPSHOT, WalSnapshot::default().encode_to_vec()),
+        (SNAPSHOT, snapshot.encode_to_vec()),
+        (STATE, state.encode_to_vec()),
+    ])
+}
+
+fn encode(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
+    let (mut file, mut checksum) = (Vec::new(), 0);
+    for (kind, data) in records {
+        checksum = crc32c_append(checksum, &data);
+        let record = Record {
+            kind,
+            checksum,
+            data,
+        };
+        let record = record.encode_to_vec();
+        let padding = record.len().next_multiple_of(8) - record.len();
+        let mut length = record.len() as u64;
+        if padding > 0 {
+            length |= (0x80 | padding as u64) << 56;
+        }
+        file.extend(length.to_le_bytes());
+        file.extend(record);
+        file.resize(file.len() + padding, 0);
+    }
+    file
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    let named = |error: std::io::Error| Failure::at(path, error);
+    let length = std::fs::metadata(path).map_err(named)?.len();
+    if length > MAX_FILE_BYTES {
+        let what = format!("it has {length} bytes, more than a file of etcd's log can have");
+        return Err(Failure::at(path, what));
+    }
+    std::fs::read(path).map_err(named)
+}
+
+/// Passes the records of a segment to the reader.
+fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bool) -> End {
+    let mut rest = bytes;
+    while let Some((frame, behind)) = rest.split_first_chunk::<8>() {
+        let frame = u64::from_le_bytes(*frame);
+        let length = usize::try_from(frame & 0x00ff_ffff_ffff_ffff).unwrap_or(usize::MAX);
+        // The highest bit says that the three lowest ones of that byte are a length.
+        let padding = (frame >> 56) as usize;
+        let padding = if padding & 0x80 != 0 { padding & 7 } else { 0 };
+        if length == 0 {
+            // Preallocated space.
+            return End::Whole;
+        }
+        // etcd preallocates the file, so a record that it cuts short means that the file was truncated.
+        let Some(data) = behind.get(..length) else {
+            return End::Corrupt;
+        };
+        let broken = || {
+            if is_torn(data, bytes.len() - behind.len()) {
+                End::Torn
+            } else {
+                End::Corrupt
+            }
+        };
+        let Ok(record) = Record::decode(data) else {
+            return broken();
+        };
+        let sum = match reader.sum {
+            // Earlier segments were purged.
+            None if record.kind == CHECKSUM => record.checksum,
+            sum => crc32c_append(sum.unwrap_or(0), &record.data),
+        };
+        if sum != record.checksum {
+            return broken();
+        }
+        reader.sum = Some(sum);
+        if reader.take(&record, is_wanted).is_none() {
+            return End::Corrupt;
+        }
+        rest = behind.get(length + padding..).unwrap_or_default();
+    }
+    if rest.is_empty() {
+        End::Whole
+    } else {
+        End::Corrupt
+    }
+}
+
+/// Whether a record was being written at a crash, by etcd's rule: one of its sectors is still zero. Such a record was never
+/// acknowledged; any other unreadable record may have been.
+fn is_torn(data: &[u8], offset: usize) -> bool {
+    let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len());
+    let (first, others) = data.split_at(first);
+    let mut sectors = [first].into_iter().chain(others.chunks(SECTOR_BYTES));
+    sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries 3 and 4 are written twice.
+    fn records() -> Vec<(i64, Vec<u8>)> {
+        let metadata = Metadata {
+            member: 1,
+            cluster: 2,
+        };
+        let entry = |index: u64| {
+            let data = vec![b'x'; 400 * index as usize];
+            let (kind, term) = (0, 1);
+            (
+                ENTRY,
+                Entry {
+                    kind,
+                    term,
+                    index,
+                    data,
+                }
+                .encode_to_vec(),
+            )
+        };
+        let head = [(CHECKSUM, Vec::new()), (METADATA, metadata.encode_to_vec())];
+        head.into_iter()
+            .chain([1, 2, 3, 4, 3, 4, 5, 6].map(entry))
+            .collect()
+    }
+
+    fn read_files(files: &[(&str, &[u8])]) -> Result<WalContents, Failure> {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, bytes) in files {
+            std::fs::write(directory.path().join(name), bytes).unwrap();
+        }
+        read(directory.path(), &|entry| entry.index > 2)
+    }
+
+    #[test]
+    fn a_torn_tail_is_dropped_and_corruption_is_refused() {
+        let mut file = encode(records());
+        let whole = file.len();
+        file.resize(whole + 100, 0);
+        let indexes = |file: &[u8]| {
+            let entries = read_files(&[("0-0.wal", file)]).unwrap().entries;
+            entries.iter().map(|entry| entry.index).collect::<Vec<_>>()
+        };
+        assert_eq!(indexes(&file), [3, 4, 5, 6]);
+        let mut torn = file.clone();
+        torn[whole - 1024..].fill(0);
+        assert_eq!(indexes(&torn), [3, 4, 5]);
+        let mut flipped = file.clone();
+        flipped[whole - 50] ^= 1;
+        for files in [
+            &[("0-0.wal", &file[..whole - 50])][..],
+            &[("0-0.wal", &flipped)],
+            &[("0-0.wal", &torn), ("1-7.wal", b"")],
+            &[("0-0.wal", &file), ("2-7.wal", b"")],
+            // The second segment does not continue the CRC of the first.
+            &[("0-0.wal", &file), ("1-7.wal", &file)],
+        ] {
+            let refused = read_files(files).unwrap_err().to_string();
+            assert!(refused.contains("WAL is corrupt"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn only_a_committed_snapshot_counts() {
+        let snapshot = |index| {
+            WalSnapshot {
+                index,
+                ..WalSnapshot::default()
+            }
+            .encode_to_vec()
+        };
+        let state = HardState { term: 1, commit: 5 }.encode_to_vec();
+        let mut records = records();
+        records.extend([
+            (SNAPSHOT, snapshot(3)),
+            (STATE, state),
+            (SNAPSHOT, snapshot(9)),
+        ]);
+        let contents = read_files(&[("0-0.wal", &encode(records))]).unwrap();
+        assert_eq!((contents.snapshot.index, contents.last), (3, (1, 6)));
+    }
+}

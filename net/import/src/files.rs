@@ -1,0 +1,120 @@
+//! File operations that are durable when they return, and whose errors name the path.
+
+use crate::failure::Failure;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::at(path, error)
+}
+
+pub(crate) fn exists(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+pub(crate) fn sync_parent(path: &Path) -> Result<(), Failure> {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    match File::open(parent).and_then(|directory| directory.sync_all()) {
+        // Some file systems have no fsync for directories.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced.map_err(at(parent)),
+    }
+}
+
+/// Creates a directory with mode 0700 unless it exists. Its parent must exist.
+pub(crate) fn create_directory(path: &Path) -> Result<(), Failure> {
+    if !path.is_dir() {
+        DirBuilder::new()
+            .mode(0o700)
+            .create(path)
+            .map_err(at(path))?;
+    }
+    sync_parent(path)
+}
+
+/// Creates or truncates a file with mode 0600.
+pub(crate) fn create(path: &Path) -> Result<File, Failure> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path).map_err(at(path))
+}
+
+/// Replaces a file atomically.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Failure> {
+    let temporary = path.with_extension("new");
+    let mut file = create(&temporary)?;
+    let written = file.write_all(content).and_then(|()| file.sync_all());
+    written.map_err(at(&temporary))?;
+    rename(&temporary, path)
+}
+
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    fs::rename(from, to).map_err(at(from))?;
+    sync_parent(to)?;
+    sync_parent(from)
+}
+
+/// Removes a file or a directory tree, if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
+    let Ok(found) = path.symlink_metadata() else {
+        return Ok(());
+    };
+    let removed = if found.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    removed.map_err(at(path))?;
+    sync_parent(path)
+}
+
+/// The names in a directory; none if it does not exist.
+pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(at(directory))?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().into_string().ok()));
+    let names: io::Result<Vec<Option<String>>> = names.collect();
+    Ok(names
+        .map_err(at(directory))?
+        .into_iter()
+        .flatten()
+        .collect())
+}
+
+/// Moves the selected entries of a directory into another one, which is created if it is needed.
+pub(crate) fn move_entries(
+    from: &Path,
+    to: &Path,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    for name in names(from)?.iter().filter(|name| is_selected(name)) {
+        create_directory(to)?;
+        rename(&from.join(name), &to.join(name))?;
+    }
+    Ok(())
+}
+
+/// Renames a directory to `name`, or to `name.2` and so on if that exists. Returns the new path.
+pub(crate) fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> {
+    let (mut path, mut number) = (directory.with_file_name(name), 1);
+    while exists(&path) {
+        number += 1;
+        path = directory.with_file_name(format!("{name}.{number}"));
+    }
+    rename(directory, &path)?;
+    Ok(path)
+}
+
+/// Bytes that this user may still write, if the file system reports it.
+pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
+    let status = rustix::fs::statvfs(directory).ok();
+    let status = status.filter(|status| status.f_blocks > 0)?;
+    Some(status.f_bavail.saturating_mul(status.f_frsize))
+}

@@ -1,0 +1,234 @@
+//! Whose data a directory holds, and the files that keep etcd from starting on Reeve's data.
+//!
+//! ```text
+//! member/snap/db           etcd: its database. Reeve: a symbolic link to ../reeve.pages. In between: the fence, a text file.
+//!                          etcd can open neither, and exits.
+//! member/wal/*.wal         etcd: its WAL. Reeve: one text file, for scripts that test whether a member has data.
+//! member/reeve.import/     an import in progress; renamed to etcd-original/ when it is complete
+//! member/reeve.imported    the etcd version that was imported
+//! member/reeve.rollback/   a rollback in progress; renamed to reeve-original/ when it is complete
+//! ```
+
+use crate::failure::Failure;
+use crate::files::{self, at, exists};
+use crate::member_files::{LOG, MEMBER, PAGES};
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::{FileExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+pub(crate) const IMPORT: &str = "reeve.import";
+pub(crate) const ROLLBACK: &str = "reeve.rollback";
+pub(crate) const FIRST_ETCD_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+
+const LINK_TARGET: &str = "../reeve.pages";
+const FENCE: &[u8] = b"This data directory belongs to Reeve. This file keeps etcd from starting on it: do not remove it.\n";
+const WAL_MARKER: &[u8] = b"This member has data. Its WAL is Reeve's, in ../reeve-wal or in the directory of --wal-dir.\n";
+
+/// Whose data a directory holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Reeve's, or none.
+    Reeve,
+    /// etcd's, which etcd can start on.
+    Etcd,
+    /// etcd's, but fenced: an import has passed the point where etcd can start.
+    Fenced,
+    /// A rollback was interrupted.
+    RollingBack,
+    /// Both a page file and an etcd database. Only the operator knows which is current.
+    Both,
+}
+
+/// The paths of a member.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    pub(crate) member: PathBuf,
+    pub(crate) wal_dir: Option<PathBuf>,
+}
+
+impl Layout {
+    /// The paths for `--data-dir` and `--wal-dir`.
+    #[must_use]
+    pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
+        Layout {
+            member: data_dir.join(MEMBER),
+            wal_dir: wal_dir.map(Path::to_path_buf),
+        }
+    }
+
+    /// The directory `member`.
+    #[must_use]
+    pub fn member(&self) -> &Path {
+        &self.member
+    }
+
+    pub(crate) fn snap(&self) -> PathBuf {
+        self.member.join("snap")
+    }
+
+    pub(crate) fn database(&self) -> PathBuf {
+        self.snap().join("db")
+    }
+
+    pub(crate) fn etcd_wal(&self) -> PathBuf {
+        self.wal_dir.clone().unwrap_or(self.member.join("wal"))
+    }
+
+    pub(crate) fn reeve_wal(&self) -> PathBuf {
+        self.wal_dir.clone().unwrap_or(self.member.join(LOG))
+    }
+
+    pub(crate) fn imported_version(&self) -> PathBuf {
+        self.member.join("reeve.imported")
+    }
+
+    /// Examines the directory, and changes nothing.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        if exists(&self.member.join(ROLLBACK)) {
+            return Kind::RollingBack;
+        }
+        let database = self.database();
+        let is_fenced = has_at(&database, 0, FENCE);
+        if is_fenced && exists(&self.member.join(IMPORT)) {
+            return Kind::Fenced;
+        }
+        // A copy of the directory may have turned the link into a file.
+        let is_own = is_fenced || is_own_link(&database) || is_page_file(&database);
+        let has_etcd = (exists(&database) && !is_own) || self.has_etcd_wal();
+        match (has_etcd, exists(&self.member.join(PAGES))) {
+            (false, _) => Kind::Reeve,
+            (true, false) => Kind::Etcd,
+            (true, true) => Kind::Both,
+        }
+    }
+
+    fn has_etcd_wal(&self) -> bool {
+        [self.member.join("wal"), self.etcd_wal()]
+            .iter()
+            .any(|directory| {
+                let names = files::names(directory).unwrap_or_default();
+                names.iter().any(|name| {
+                    etcd_segment_number(name).is_some()
+                        && !has_at(&directory.join(name), 0, WAL_MARKER)
+                })
+            })
+    }
+
+    /// Excludes other imports and rollbacks until the file is closed. It locks the directory, so that a refusal leaves no file.
+    pub fn lock(&self) -> Result<File, Failure> {
+        let directory = File::open(&self.member).map_err(at(&self.member))?;
+        match directory.try_lock() {
+            Ok(()) => Ok(directory),
+            Err(TryLockError::WouldBlock) => {
+                let what = "locked by another process: a server is running on this data directory";
+                Err(Failure::at(&self.member, what))
+            }
+            Err(TryLockError::Error(error)) => Err(Failure::at(&self.member, error)),
+        }
+    }
+
+    /// Atomically replaces `member/snap/db` with a file that etcd cannot open.
+    pub(crate) fn fence(&self) -> Result<(), Failure> {
+        files::create_directory(&self.snap())?;
+        files::replace(&self.database(), FENCE)
+    }
+}
+
+/// Whether [`write_markers`] or an import has been run on this directory `member`.
+#[must_use]
+pub fn has_markers(member: &Path) -> bool {
+    exists(&member.join("snap").join("db"))
+}
+
+/// Creates `snap/db` and `wal/*.wal` in the directory `member`, whose page file must exist: etcd would create a database
+/// through a dangling link.
+pub fn write_markers(member: &Path) -> Result<(), Failure> {
+    let (snap, wal) = (member.join("snap"), member.join("wal"));
+    let database = snap.join("db");
+    let mut linked = Ok(());
+    if !is_own_link(&database) {
+        files::create_directory(&snap)?;
+        let link = snap.join("db.link");
+        files::remove(&link)?;
+        linked = symlink(LINK_TARGET, &link).map_err(at(&database));
+        match linked {
+            Ok(()) => files::rename(&link, &database)?,
+            // The file system has no symbolic links. etcd is kept out all the same.
+            Err(_) => files::replace(&database, FENCE)?,
+        }
+    }
+    // `--wal-dir` may name this directory, which then has real segments.
+    if !files::names(&wal)?
+        .iter()
+        .any(|name| name.ends_with(".wal"))
+    {
+        files::create_directory(&wal)?;
+        files::replace(&wal.join(FIRST_ETCD_SEGMENT), WAL_MARKER)?;
+    }
+    linked
+}
+
+/// Whether a file is a page file of Reeve, by the magic number in either meta page.
+#[must_use]
+pub fn is_page_file(path: &Path) -> bool {
+    // bbolt has its own magic number there, and user data where the second meta page would be.
+    let is_bbolt = has_at(path, 16, &0xed0c_daed_u32.to_le_bytes());
+    let offsets = [32, reeve_engine::pages::PAGE_BYTES as u64 + 32];
+    !is_bbolt
+        && offsets
+            .into_iter()
+            .any(|offset| has_at(path, offset, b"reevepgs"))
+}
+
+/// The sequence number in the name of an etcd segment, `<sequence>-<first index>.wal`.
+pub(crate) fn etcd_segment_number(name: &str) -> Option<u64> {
+    let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
+    u64::from_str_radix(index, 16).ok()?;
+    u64::from_str_radix(sequence, 16).ok()
+}
+
+/// Whether a name in a WAL directory is a segment of Reeve, or a spare one.
+pub(crate) fn is_reeve_segment(name: &str) -> bool {
+    name.ends_with(".spare") || (name.ends_with(".wal") && etcd_segment_number(name).is_none())
+}
+
+fn is_own_link(path: &Path) -> bool {
+    path.read_link()
+        .is_ok_and(|target| target == Path::new(LINK_TARGET))
+}
+
+fn has_at(path: &Path, offset: u64, expected: &[u8]) -> bool {
+    let mut found = vec![0; expected.len()];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut found, offset));
+    read.is_ok() && found == expected
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn markers_are_not_mistaken_for_etcd() {
+        let data = tempfile::tempdir().unwrap();
+        let layout = Layout::new(data.path(), None);
+        assert_eq!(layout.kind(), Kind::Reeve);
+        fs::create_dir(&layout.member).unwrap();
+        let pages = layout.member.join(PAGES);
+        fs::write(&pages, [&[0; 32][..], b"reevepgs"].concat()).unwrap();
+        write_markers(&layout.member).unwrap();
+        assert_eq!(layout.kind(), Kind::Reeve);
+        // As `cp -L` leaves it.
+        fs::remove_file(layout.database()).unwrap();
+        fs::copy(&pages, layout.database()).unwrap();
+        assert_eq!(layout.kind(), Kind::Reeve);
+        write_markers(&layout.member).unwrap();
+        assert!(is_own_link(&layout.database()));
+        fs::remove_file(layout.database()).unwrap();
+        fs::write(layout.database(), b"etcd's").unwrap();
+        assert_eq!(layout.kind(), Kind::Both);
+        fs::remove_file(&pages).unwrap();
+        assert_eq!(layout.kind(), Kind::Etcd);
+    }
+}

@@ -1,0 +1,165 @@
+//! Converts the data directory of a stopped member back to etcd's format, in place.
+//!
+//! etcd's files are written to a temporary directory, whose rename to `member/reeve.rollback` commits the rollback: Reeve refuses
+//! to start from then on. `member/snap/db` is put in place last, so etcd refuses until everything is there. Running the command
+//! again completes an interrupted rollback.
+
+use crate::etcd::messages::{ConfState, Metadata, WalSnapshot};
+use crate::etcd::{v2, wal};
+use crate::export::write_database;
+use crate::failure::Failure;
+use crate::files::{self, at, exists};
+use crate::layout::{FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, is_reeve_segment};
+use crate::member_files::{LOG, MemberFiles, disk};
+use crate::new_store::NewStore;
+use crate::switch::Switch;
+use crate::version::Version;
+use reeve_engine::apply::Applier;
+use reeve_engine::members::MemberTable;
+use reeve_engine::wal::Replay;
+use reeve_raft::EntryKind;
+use std::path::Path;
+
+/// Makes a data directory one that etcd starts on. Returns a message for the operator.
+pub fn roll_back(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    version: Option<Version>,
+) -> Result<String, Failure> {
+    let layout = Layout::new(data_dir, wal_dir);
+    let _lock = layout.lock()?;
+    let unchanged = format!(
+        "{} has etcd's original files: start etcd\n",
+        data_dir.display()
+    );
+    match layout.kind() {
+        Kind::Etcd => files::remove(&layout.member.join(IMPORT)).map(|()| unchanged),
+        Kind::Fenced => Switch::open(layout)?.unfence().map(|()| unchanged),
+        Kind::RollingBack => install(&layout),
+        Kind::Both => Err(Failure::at(
+            data_dir,
+            "it has the files of both etcd and Reeve: move away those that are out of date",
+        )),
+        Kind::Reeve => {
+            let member = MemberFiles::lock(data_dir, wal_dir)?;
+            let imported = std::fs::read_to_string(layout.imported_version()).ok();
+            let version = version.or(imported.as_deref().and_then(Version::parse));
+            let version = version.unwrap_or(Version::NEWEST);
+            let draft = layout.member.join("reeve.rollback.new");
+            files::remove(&draft)?;
+            let exported = export(&member, &draft, version);
+            if exported.is_err() {
+                files::remove(&draft)?;
+            }
+            let revision = exported?;
+            files::rename(&draft, &layout.member.join(ROLLBACK))?;
+            let installed = install(&layout)?;
+            Ok(format!(
+                "wrote revision {revision} for etcd {version}\n{installed}"
+            ))
+        }
+    }
+}
+
+/// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision.
+fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, Failure> {
+    if exists(&member.pages.with_file_name("reeve.fenced")) {
+        return Err(Failure::at(
+            &member.pages,
+            "this member failed a corruption check: restore a snapshot instead",
+        ));
+    }
+    let mut disk = disk()?;
+    let mut wal = member.open_log(&mut disk)?.wal;
+    let opened = member.open_pages(&mut disk, &wal)?;
+    let [cluster, own] = opened.checkpoint.identity;
+    let mut replay = Replay::new(opened.checkpoint.applied_index + 1);
+    let mut reading = crate::member_files::disk()?;
+    let mut store = NewStore::of(&mut reading, &member.pages, opened);
+    store.keep_checkpoints();
+    let mut applier = store.read(Applier::open)?;
+    // A single voter commits every entry in its WAL, so the entries after the checkpoint are applied in memory.
+    loop {
+        let batch = replay.next_batch(&mut wal, &mut disk);
+        let batch = batch.map_err(|error| Failure::at(&member.log, error))?;
+        if batch.is_empty() {
+            break;
+        }
+        for entry in batch {
+            match EntryKind::from_byte(entry.kind) {
+                Some(EntryKind::Empty) => applier.skip(entry.index, entry.term),
+                Some(EntryKind::Command) => {
+                    store.apply(&mut applier, (entry.index, entry.term), &entry.data)?;
+                }
+                _ => {
+                    let what = "the WAL has a membership change after the last checkpoint: start Reeve, stop it with SIGTERM and run \
+                                this command again";
+                    return Err(Failure::at(&member.log, what));
+                }
+            }
+        }
+    }
+    store.change(|store| applier.save(store))?;
+    let members = store.read(MemberTable::load)?.members;
+    let Some(record) = members.get(&own).filter(|_| members.len() == 1) else {
+        let what = "this is one member of several, whose data may differ. Stop the clients, run `etcdctl snapshot save`, and restore \
+                    that snapshot on every member with etcdutl. Nothing was changed";
+        return Err(Failure::at(&member.pages, what));
+    };
+    let state = applier.state();
+    let snapshot = WalSnapshot {
+        index: state.applied_index,
+        term: state.applied_term,
+        configuration: Some(ConfState { voters: vec![own] }),
+    };
+    let metadata = Metadata {
+        member: own,
+        cluster,
+    };
+    files::create_directory(draft)?;
+    write_database(&mut store, &draft.join("db"), version)?;
+    files::replace(
+        &draft.join(v2::snap_name(&snapshot)),
+        &v2::snap_file(&snapshot, record, version),
+    )?;
+    files::replace(
+        &draft.join(FIRST_ETCD_SEGMENT),
+        &wal::segment_after(&metadata, &snapshot),
+    )?;
+    wal.close(&mut disk);
+    Ok(state.revision)
+}
+
+/// Exchanges Reeve's files with those in `member/reeve.rollback`. Every step can be repeated.
+fn install(layout: &Layout) -> Result<String, Failure> {
+    let staging = layout.member.join(ROLLBACK);
+    let database = staging.join("db");
+    if exists(&database) {
+        // The link would dangle, and etcd would create a database through it.
+        layout.fence()?;
+        let is_data = |name: &str| {
+            name == LOG || (name.starts_with("reeve.") && ![ROLLBACK, "reeve.lock"].contains(&name))
+        };
+        files::move_entries(&layout.member, &staging, is_data)?;
+        files::remove(&layout.member.join("wal").join(FIRST_ETCD_SEGMENT))?;
+        if let Some(wal_dir) = &layout.wal_dir {
+            let outside = wal_dir.join("reeve-original.new");
+            files::move_entries(wal_dir, &outside, is_reeve_segment)?;
+            if exists(&outside) {
+                files::keep_as(&outside, "reeve-original-wal")?;
+            }
+        }
+        let segment = staging.join(FIRST_ETCD_SEGMENT);
+        let bytes = std::fs::read(&segment).map_err(at(&segment))?;
+        files::create_directory(&layout.etcd_wal())?;
+        files::replace(&layout.etcd_wal().join(FIRST_ETCD_SEGMENT), &bytes)?;
+        files::move_entries(&staging, &layout.snap(), |name| name.ends_with(".snap"))?;
+        files::rename(&database, &layout.database())?;
+    }
+    files::remove(&staging.join(FIRST_ETCD_SEGMENT))?;
+    let kept = files::keep_as(&staging, "reeve-original")?;
+    Ok(format!(
+        "start etcd with the same flags. Reeve's files are kept in {}\n",
+        kept.display()
+    ))
+}

@@ -1,0 +1,126 @@
+//! Forwards client connections to etcd, byte for byte. TLS is not terminated, so etcd authenticates the client itself.
+
+use crate::config::Url;
+use crate::reactor;
+use crate::transport::{Arrival, Socket, Stream, TransportStream};
+use std::cell::RefCell;
+use std::io;
+use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An etcd member that acknowledges nothing for this long is gone.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
+
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// A client port of an etcd member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Upstream {
+    pub(super) address: SocketAddr,
+    pub(super) is_secure: bool,
+}
+
+/// Resolves URLs, and leaves out those that lead to one of this member's `own` listeners. Blocks.
+pub(super) fn resolve(urls: &[Url], own: &[SocketAddr]) -> Vec<Upstream> {
+    // Members on different hosts may all advertise localhost.
+    let is_own = |address: &SocketAddr| {
+        let is_local = address.ip().is_loopback() || address.ip().is_unspecified();
+        own.iter().any(|own| {
+            let is_any = own.ip().is_unspecified() || address.ip().is_unspecified();
+            own.port() == address.port() && (own.ip() == address.ip() || (is_any && is_local))
+        })
+    };
+    let mut upstreams = Vec::new();
+    for url in urls.iter().filter(|url| !url.is_unix()) {
+        let found = (url.host.as_str(), url.port.unwrap_or(0)).to_socket_addrs();
+        let addresses = found
+            .into_iter()
+            .flatten()
+            .filter(|address| !is_own(address));
+        let is_secure = url.is_secure();
+        upstreams.extend(addresses.map(|address| Upstream { address, is_secure }));
+    }
+    upstreams
+}
+
+/// The sockets that are closed when the standby ends.
+#[derive(Default)]
+pub(super) struct OpenSockets(RefCell<Vec<Weak<Socket>>>);
+
+impl OpenSockets {
+    pub(super) fn add(&self, stream: Stream) -> Rc<Socket> {
+        let socket = Rc::new(Socket::new(stream));
+        let mut sockets = self.0.borrow_mut();
+        if sockets.len() == sockets.capacity() {
+            sockets.retain(|socket| socket.strong_count() > 0);
+            let live = sockets.len();
+            sockets.reserve(live);
+        }
+        sockets.push(Rc::downgrade(&socket));
+        socket
+    }
+
+    pub(super) fn close_all(&self) {
+        for socket in self.0.take().iter().filter_map(Weak::upgrade) {
+            socket.shutdown(Shutdown::Both);
+        }
+    }
+}
+
+/// Connects a client to the first of these addresses that accepts, until either side closes.
+pub(super) async fn forward(arrival: Arrival, addresses: Vec<SocketAddr>, open: Rc<OpenSockets>) {
+    let client = TransportStream::plain(open.add(arrival.stream));
+    let connected =
+        reactor::spawn_blocking(move || addresses.iter().find_map(|address| connect(address).ok()));
+    let Some(stream) = connected.await else {
+        return;
+    };
+    let socket = open.add(Stream::Tcp(stream));
+    // It fails only on a closed connection, which the first read reports.
+    let _ = socket.give_up_after(TCP_USER_TIMEOUT);
+    let server = TransportStream::plain(socket);
+    let _ = futures_lite::future::try_zip(copy(&client, &server), copy(&server, &client)).await;
+    drop(arrival.slot);
+}
+
+fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(address, CONNECT_TIMEOUT)?;
+    stream.set_nodelay(true)?;
+    stream.set_nonblocking(true)?;
+    Ok(stream)
+}
+
+async fn copy(from: &TransportStream, to: &TransportStream) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let count = from.read(&mut buffer).await?;
+        if count == 0 {
+            to.shutdown(Shutdown::Write);
+            return Ok(());
+        }
+        to.write_all(&buffer[..count]).await?;
+        reactor::yield_if_needed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_does_not_forward_to_itself() {
+        let urls = [
+            "http://127.0.0.1:2379",
+            "https://127.0.0.2:2379",
+            "http://127.0.0.1:2",
+        ];
+        let urls = urls.map(|url| Url::parse(url).unwrap());
+        let count = |own: &str| resolve(&urls, &[own.parse().unwrap()]).len();
+        assert_eq!(count("127.0.0.1:2379"), 2);
+        assert_eq!(count("[::]:2379"), 1);
+        assert_eq!(count("127.0.0.1:9"), 3);
+    }
+}

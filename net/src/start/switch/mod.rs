@@ -1,0 +1,256 @@
+//! Starting on the data directory of an etcd member.
+//!
+//! The member imports etcd's data and then waits in [`standby`] until a majority of the voters run Reeve, which a single member
+//! is at once. `reeve_import::election` chooses whose data the cluster continues with; `reeve_import::switch` changes the files.
+
+mod forward;
+mod standby;
+mod survey;
+
+use super::notify;
+use super::opening::OpenError;
+use crate::auth::TokenOptions;
+use crate::bootstrap::Bootstrap;
+use crate::config::Config;
+use crate::peer::http::PeerClient;
+use crate::reactor;
+use crate::tls::Credentials;
+use reeve_import::election::Stage;
+use reeve_import::failure::Failure;
+use reeve_import::layout::{Kind, Layout};
+use reeve_import::switch::Switch;
+use reeve_node::MemberRecord;
+use standby::Standby;
+use std::time::{Duration, Instant};
+use survey::Survey;
+
+/// Timeout of a request to a peer.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time between two surveys while etcd serves, and while no server does.
+const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
+const OUTAGE_INTERVAL: Duration = Duration::from_millis(50);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Why a member does not switch.
+#[derive(Debug, thiserror::Error)]
+enum SwitchError {
+    #[error(transparent)]
+    Files(#[from] Failure),
+    #[error("{0}")]
+    Setup(String),
+    #[error(
+        "member {0:x} is not a member of the cluster, which already runs Reeve: add it as a new member with an empty data directory"
+    )]
+    NotMember(u64),
+    #[error(
+        "member {0:x} has already run Reeve in the cluster that is serving, and this directory is older than that. To restore a \
+         snapshot, stop all members first. To replace this member, move its data directory away and run `reeve rebuild`"
+    )]
+    AlreadyJoined(u64),
+    #[error(
+        "--force-new-cluster: the other members are serving, and their writes would be lost. Start without the flag"
+    )]
+    StillServing,
+}
+
+/// If the data directory is etcd's, makes it Reeve's. Blocks until enough of the other members run Reeve.
+pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError> {
+    if !config.import_etcd || !matches!(layout.kind(), Kind::Etcd | Kind::Fenced) {
+        return Ok(());
+    }
+    let config = config.clone();
+    match reactor::run_interruptible(move || run(&config, layout))? {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) => Err(format!("cannot import etcd's data directory: {error}").into()),
+        Err(signal) => Err(OpenError::Stopped(signal)),
+    }
+}
+
+fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
+    let _lock = layout.lock()?;
+    if !matches!(layout.kind(), Kind::Etcd | Kind::Fenced) {
+        // Another process has just completed it.
+        return Ok(());
+    }
+    // Settings that would stop the server afterwards must stop it while etcd can still be put back.
+    config.check_bootstrap(false).map_err(SwitchError::Setup)?;
+    let tokens = TokenOptions::parse(&config.auth_token, config.auth_token_ttl);
+    tokens.map_err(|error| SwitchError::Setup(error.to_string()))?;
+    let client = PeerClient {
+        timeout: PEER_TIMEOUT,
+        credentials: Credentials::for_peers(config).map_err(SwitchError::Setup)?,
+    };
+    let standby = Standby::start(config, &client.credentials).map_err(SwitchError::Setup)?;
+    crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
+    notify::tell(notify::EXTEND_TIMEOUT);
+    let mut switch = Switch::open(layout.clone())?;
+    let peers = match elect(config, &mut switch, &standby, &client) {
+        Ok(peers) => peers,
+        Err(error) => {
+            switch.discard()?;
+            return Err(error);
+        }
+    };
+    let bootstrap = Bootstrap {
+        cluster: switch.report().cluster,
+        member: switch.report().member,
+        founders: Vec::new(),
+        peers,
+        rebuilt: None,
+        begun: true,
+    };
+    let noted = bootstrap.note(layout.member());
+    noted.map_err(|error| SwitchError::Setup(error.to_string()))?;
+    let kept = switch.install()?;
+    let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
+    crate::info!(
+        "switched from etcd; remove its original files when they are no longer needed",
+        "original-files" => kept.join(","),
+    );
+    Ok(())
+}
+
+/// Advances to [`Stage::Seed`] or [`Stage::Joins`]. Returns the members to connect to.
+fn elect(
+    config: &Config,
+    switch: &mut Switch,
+    standby: &Standby,
+    client: &PeerClient,
+) -> Result<Vec<MemberRecord>, SwitchError> {
+    let (cluster, own) = (switch.report().cluster, switch.report().member);
+    let mut members = switch.members();
+    let (mut is_imported, mut reminder) = (false, Reminder::default());
+    loop {
+        let stage = switch.report().stage;
+        if stage == Stage::Seed {
+            return Ok(switch.members());
+        }
+        let survey = Survey::take(cluster, own, &mut members, client);
+        if stage == Stage::Joins {
+            return Ok(members);
+        }
+        if config.force_new_cluster && (survey.etcd_has_quorum() || !survey.reeve.is_empty()) {
+            return Err(SwitchError::StillServing);
+        }
+        let next = if !survey.reeve.is_empty() {
+            check_may_join(own, &survey)?;
+            Some(Stage::Joins)
+        } else if !is_imported {
+            import(switch)?;
+            is_imported = true;
+            continue;
+        } else if config.force_new_cluster {
+            Some(Stage::Seed)
+        } else {
+            switch.report().next_stage(&survey.reports)
+        };
+        if let Some(next) = next {
+            switch.advance(next)?;
+            log_stage(switch);
+            standby.publish(switch.report(), &[]);
+            continue;
+        }
+        let is_forwarding = standby.publish(switch.report(), &survey.etcd_client_urls());
+        reminder.log(is_forwarding, stage, &survey);
+        std::thread::sleep(if is_forwarding {
+            STANDBY_INTERVAL
+        } else {
+            OUTAGE_INTERVAL
+        });
+    }
+}
+
+/// Joining without data is safe only for a member that has never voted or acknowledged an entry in the Reeve cluster.
+fn check_may_join(own: u64, survey: &Survey) -> Result<(), SwitchError> {
+    let records = survey.reeve.iter().flatten();
+    let records: Vec<&MemberRecord> = records.filter(|record| record.id == own).collect();
+    if records.is_empty() {
+        return Err(SwitchError::NotMember(own));
+    }
+    if records.iter().any(|record| !record.client_urls.is_empty()) {
+        return Err(SwitchError::AlreadyJoined(own));
+    }
+    Ok(())
+}
+
+fn import(switch: &Switch) -> Result<(), Failure> {
+    let (begun, total) = (Instant::now(), switch.database_bytes());
+    let (mut done, mut logged) = (0, None::<Instant>);
+    let mut progress = |bytes: u64| {
+        done += bytes;
+        if logged.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
+            logged = Some(Instant::now());
+            crate::info!("importing etcd's data", "imported-bytes" => done, "database-bytes" => total);
+            notify::tell(notify::EXTEND_TIMEOUT);
+        }
+    };
+    let Some(imported) = switch.import(&mut progress)? else {
+        return Ok(());
+    };
+    for warning in &imported.warnings {
+        crate::warn!(warning);
+    }
+    let report = switch.report();
+    crate::info!(
+        "imported etcd's data",
+        "cluster-id" => format!("{:x}", report.cluster),
+        "local-member-id" => format!("{:x}", report.member),
+        "revision" => imported.revision,
+        "wal-requests" => imported.requests as u64,
+        "last-index" => report.position.index,
+        "took" => begun.elapsed(),
+    );
+    Ok(())
+}
+
+fn log_stage(switch: &Switch) {
+    match switch.report().stage {
+        Stage::Ready => {}
+        Stage::Fenced => {
+            crate::info!("a majority runs Reeve: etcd can no longer start on this data directory")
+        }
+        Stage::Follows(member) => crate::info!(
+            "another member has the more recent etcd log",
+            "remote-member-id" => format!("{member:x}"),
+        ),
+        Stage::Seed => crate::info!("the cluster continues with this member's data"),
+        Stage::Joins => crate::info!("joining the Reeve cluster, which will send a snapshot"),
+    }
+}
+
+/// Repeats why the member is waiting.
+#[derive(Default)]
+struct Reminder(Option<(bool, Instant)>);
+
+impl Reminder {
+    fn log(&mut self, is_forwarding: bool, stage: Stage, survey: &Survey) {
+        let is_recent = |(was, when): (bool, Instant)| {
+            was == is_forwarding && when.elapsed() < REMINDER_INTERVAL
+        };
+        if self.0.is_some_and(is_recent) {
+            return;
+        }
+        self.0 = Some((is_forwarding, Instant::now()));
+        let message = if is_forwarding {
+            "forwarding clients to etcd until a majority runs Reeve; the cluster tolerates one failure fewer"
+        } else {
+            "waiting for a majority of the members to run Reeve; not serving clients"
+        };
+        crate::warn!(
+            message,
+            "stage" => format!("{stage:?}"),
+            "etcd-peers" => survey.etcd.len() as u64,
+            "reeve-peers" => survey.reports.len() as u64,
+            "unreachable" => survey.errors.join("; "),
+        );
+        // A service manager must not time out on a member that waits for the next one to be replaced.
+        notify::tell(if is_forwarding {
+            notify::READY
+        } else {
+            notify::EXTEND_TIMEOUT
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! Directories that cannot be imported get a clear error and stay as they are.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use super::{as_reeve, ctl, oracle};
+use crate::support::server::Launch;
+use crate::support::small_disk::SmallDisk;
+use crate::support::turn;
+
+/// Every path with a hash of its content.
+fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            found.extend(fingerprint(&path));
+        }
+        let content = fs::read(&path).unwrap_or_default();
+        found.insert(path, xxhash_rust::xxh3::xxh3_64(&content));
+    }
+    found
+}
+
+fn assert_refused(launch: Launch, expected: &str) {
+    let data = launch.folder().to_owned();
+    let before = fingerprint(&data);
+    let refusal = launch.refused();
+    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+    assert!(
+        refusal.stderr.contains(expected),
+        "{expected}: {}",
+        refusal.stderr
+    );
+    assert!(
+        !refusal.stderr.contains("\"level\":\"fatal\""),
+        "{}",
+        refusal.stderr
+    );
+    assert_eq!(fingerprint(&data), before, "{expected}");
+}
+
+/// Runs `check` while every `old` in the first megabyte of a file is replaced with `new`.
+fn with_replaced(path: &Path, old: &[u8], new: &[u8], check: impl FnOnce()) {
+    let mut bytes = fs::read(path).expect("a file");
+    bytes.truncate(1 << 20);
+    let offsets = (0..bytes.len()).filter(|offset| bytes[*offset..].starts_with(old));
+    let offsets: Vec<usize> = offsets.collect();
+    assert!(!offsets.is_empty(), "{old:?} is not in {}", path.display());
+    let file = fs::OpenOptions::new()
+        .write(true)
+        .open(path)
+        .expect("a file");
+    let write = |bytes: &[u8]| {
+        for offset in &offsets {
+            file.write_all_at(bytes, *offset as u64).expect("a write");
+        }
+    };
+    write(new);
+    check();
+    write(old);
+}
+
+#[test]
+fn locked_corrupt_foreign_and_newer_directories_are_refused() {
+    let _turn = turn::shared();
+    let Some(oracle) = oracle("switch::bad_input") else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    ctl(&oracle, &etcd, "put key needle");
+    let data = etcd.data_dir().to_owned();
+    let refusal = Launch::under_test().data_dir(&data).refused();
+    assert!(
+        refusal.stderr.contains("etcd is running"),
+        "{}",
+        refusal.stderr
+    );
+    // The storage version is written shortly after the start.
+    let database = data.join("member/snap/db");
+    super::await_true("the storage version", || {
+        let bytes = fs::read(&database).expect("a database");
+        bytes.windows(14).any(|window| window == b"storageVersion")
+    });
+    etcd.terminate();
+    let wal = data.join("member/wal/0000000000000000-0000000000000000.wal");
+    for (path, old, new, expected) in [
+        (&wal, &b"needle"[..], &b"noodle"[..], "WAL is corrupt"),
+        (&database, b"\xed\xda\x0c\xed", b"ELSE", "no bbolt file"),
+        (
+            &database,
+            b"storageVersion3.7",
+            b"storageVersion3.9",
+            "3.9.0 is newer",
+        ),
+        // Found only halfway through the import.
+        (&database, b"\x0a\x03key", b"\x0f\x03key", "cannot be read"),
+    ] {
+        with_replaced(path, old, new, || assert_refused(as_reeve(&etcd), expected));
+    }
+    let elsewhere = data.join("elsewhere");
+    let flag = format!("--wal-dir={}", elsewhere.display());
+    assert_refused(as_reeve(&etcd).argument(flag), "no etcd WAL here");
+    fs::write(data.join("member/reeve.pages"), "").expect("a file");
+    assert_refused(as_reeve(&etcd), "both etcd");
+    fs::remove_file(data.join("member/reeve.pages")).expect("a file");
+    assert_eq!(
+        ctl(&oracle, &as_reeve(&etcd).start(), "get key"),
+        "key\nneedle\n"
+    );
+}
+
+#[test]
+fn too_little_disk_space_is_refused() {
+    let _turn = turn::shared();
+    let test = "switch::disk_space";
+    let (Some(oracle), Some(disk)) = (oracle(test), SmallDisk::mount(test, 200)) else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd())
+        .data_dir(&disk.path().join("data"))
+        .start();
+    ctl(&oracle, &etcd, "put a 1");
+    etcd.terminate();
+    disk.leave(20);
+    assert_refused(as_reeve(&etcd), "not enough disk space");
+    disk.grow();
+    assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), "a\n1\n");
+}

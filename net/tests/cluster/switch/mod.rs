@@ -1,0 +1,99 @@
+//! Replacing the etcd binary with Reeve and nothing else, and going back.
+
+mod bad_input;
+mod rolling;
+mod single;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::support::etcdctl::{Answer, Etcdctl};
+use crate::support::http1::Http;
+use crate::support::programs::{self, Oracle};
+use crate::support::server::{Launch, Server};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// With these, etcd's database falls behind its WAL.
+const LAZY: [&str; 2] = [
+    "--backend-batch-interval=1h",
+    "--backend-batch-limit=1000000000",
+];
+
+/// etcd's programs, unless the test is skipped.
+fn oracle(test: &str) -> Option<Oracle> {
+    Oracle::find(test).filter(|_| programs::only_for_reeve(test))
+}
+
+fn try_ctl(oracle: &Oracle, server: &Server, command: &str) -> Answer {
+    let etcdctl = Etcdctl {
+        program: oracle.etcdctl(),
+        endpoint: server.endpoint(),
+    };
+    let words = command
+        .split(' ')
+        .chain(["--command-timeout=30s", "--dial-timeout=30s"]);
+    etcdctl.run(&words.map(str::to_owned).collect::<Vec<_>>(), "")
+}
+
+fn ctl(oracle: &Oracle, server: &Server, command: &str) -> String {
+    let answer = try_ctl(oracle, server, command);
+    let stderr = String::from_utf8_lossy(&answer.stderr);
+    assert_eq!(answer.code, Some(0), "{command}: {stderr}");
+    String::from_utf8(answer.stdout).expect("text")
+}
+
+/// Runs a tool. Returns whether it succeeded, and all that it printed.
+fn tool(program: &Path, arguments: &[&str]) -> (bool, String) {
+    let output = Command::new(program)
+        .args(arguments)
+        .output()
+        .expect("it runs");
+    let printed = [output.stdout, output.stderr].concat();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&printed).into_owned(),
+    )
+}
+
+fn data_flag(data: &Path) -> String {
+    format!("--data-dir={}", data.display())
+}
+
+/// The same flags, ports and directory, with Reeve.
+fn as_reeve(server: &Server) -> Launch {
+    server.launch().run_by(&programs::under_test())
+}
+
+fn await_log(server: &Server, text: &str) {
+    let found = |lines: &[String]| lines.iter().any(|line| line.contains(text));
+    let log = || server.stderr.so_far().concat();
+    assert!(
+        server.stderr.wait(TIMEOUT, found),
+        "no {text:?} in:\n{}",
+        log()
+    );
+}
+
+fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timeout: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn status_of(endpoint: &str, path: &str) -> u16 {
+    Http::connect(endpoint).ask("GET", path, &[], "").status
+}
+
+fn assert_etcd_refuses(oracle: &Oracle, launch: Launch) {
+    let refusal = launch.run_by(&oracle.etcd()).refused();
+    assert_ne!(refusal.code, Some(0));
+    assert!(
+        refusal.stderr.contains("failed to open database"),
+        "{}",
+        refusal.stderr
+    );
+}

@@ -1,0 +1,215 @@
+//! A cluster of one member.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use reeve_import::election::Stage;
+use reeve_import::layout::Layout;
+use reeve_import::switch::Switch;
+
+use super::{
+    LAZY, as_reeve, assert_etcd_refuses, await_log, ctl, data_flag, oracle, tool, try_ctl,
+};
+use crate::support::programs::{self, Oracle};
+use crate::support::server::{Launch, Server};
+use crate::support::turn;
+
+const ROOT: &str = "--user=root:secret";
+
+fn reeveutl() -> Option<PathBuf> {
+    programs::beside_the_tests("reeveutl")
+}
+
+/// Everything that a client can see. etcd and Reeve list leases in different orders, so there is one.
+fn state(oracle: &Oracle, server: &Server) -> Vec<String> {
+    let commands = [
+        "get a --from-key -w fields",
+        "get a --rev=4",
+        "endpoint hashkv -w fields",
+        "member list",
+        "lease list",
+        "user list",
+        "role get app",
+    ];
+    let outputs = commands.map(|command| ctl(oracle, server, &format!("{ROOT} {command}")));
+    let lines = outputs.iter().flat_map(|output| output.lines());
+    lines
+        .filter(|line| !line.contains("RaftTerm"))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn populate(oracle: &Oracle, server: &Server) {
+    let granted = ctl(oracle, server, "lease grant 5000");
+    let lease = granted.split(' ').nth(1).expect("an ID");
+    for command in [
+        "put a 1",
+        "put a 2",
+        "put b 1",
+        "compaction 3",
+        &format!("put leased 1 --lease={lease}"),
+        "user add root:secret",
+        "user grant-role root root",
+        "user add app:app",
+        "role add app",
+        "role grant-permission app readwrite app --prefix",
+        "user grant-role app app",
+        "auth enable",
+        &format!("{ROOT} del b"),
+        "--user=app:app put app/1 allowed",
+    ] {
+        ctl(oracle, server, command);
+    }
+    // It is in the WAL, and fails when it is applied.
+    assert_ne!(
+        try_ctl(oracle, server, "--user=app:app put denied 1").code,
+        Some(0)
+    );
+}
+
+fn has_markers(data: &Path) -> bool {
+    let wal = fs::read_dir(data.join("member/wal")).expect("a directory");
+    let mut names = wal.map(|entry| entry.expect("an entry").path());
+    data.join("member/snap/db").is_file()
+        && names.any(|name| name.extension() == Some("wal".as_ref()))
+}
+
+#[test]
+fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
+    let _turn = turn::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::killed"), reeveutl()) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a folder");
+    let wal = format!("--wal-dir={}", folder.path().join("wal").display());
+    let launch = Launch::program(oracle.etcd())
+        .argument(&wal)
+        .argument("--bcrypt-cost=4");
+    let mut etcd = launch.argument(LAZY[0]).argument(LAZY[1]).start();
+    populate(&oracle, &etcd);
+    let expected = state(&oracle, &etcd);
+    etcd.kill();
+    let data = etcd.data_dir().to_owned();
+    let original = fs::read(data.join("member/snap/db")).expect("etcd's database");
+
+    let mut reeve = as_reeve(&etcd).start();
+    assert!(
+        !reeve
+            .stderr
+            .so_far()
+            .concat()
+            .contains("\"wal-requests\":0")
+    );
+    assert_eq!(state(&oracle, &reeve), expected);
+    assert!(fs::read(data.join("member/etcd-original/snap/db")).is_ok_and(|kept| kept == original));
+    assert!(has_markers(&data));
+    ctl(&oracle, &reeve, "--user=app:app put app/2 later");
+    let expected = state(&oracle, &reeve);
+    let rollback = ["rollback", &data_flag(&data), &wal];
+    let (is_done, printed) = tool(&reeveutl, &rollback);
+    assert!(!is_done && printed.contains("running"), "{printed}");
+    reeve.kill();
+    assert_etcd_refuses(&oracle, etcd.launch());
+
+    let (is_done, printed) = tool(&reeveutl, &rollback);
+    assert!(is_done, "{printed}");
+    etcd.start_again();
+    assert_eq!(state(&oracle, &etcd), expected);
+    ctl(&oracle, &etcd, "--user=app:app put app/3 back");
+    let expected = state(&oracle, &etcd);
+    etcd.terminate();
+    assert_eq!(state(&oracle, &as_reeve(&etcd).start()), expected);
+}
+
+#[test]
+fn an_import_continues_after_a_crash_at_each_stage() {
+    let _turn = turn::shared();
+    let Some(oracle) = oracle("switch::stages") else {
+        return;
+    };
+    for stages in [&[][..], &[Stage::Fenced], &[Stage::Fenced, Stage::Seed]] {
+        let mut etcd = Launch::program(oracle.etcd()).start();
+        ctl(&oracle, &etcd, "put a 1");
+        etcd.terminate();
+        let mut switch = Switch::open(Layout::new(etcd.data_dir(), None)).expect("etcd's files");
+        switch.import(&mut |_| {}).expect("an import");
+        for stage in stages {
+            switch.advance(*stage).expect("the next stage");
+        }
+        drop(switch);
+        let mut expected = "a\n1\n";
+        if stages.is_empty() {
+            // The finished import is out of date after this.
+            etcd.start_again();
+            ctl(&oracle, &etcd, "put a 2");
+            etcd.terminate();
+            expected = "a\n2\n";
+        } else {
+            assert_etcd_refuses(&oracle, etcd.launch());
+        }
+        assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), expected);
+    }
+}
+
+#[test]
+fn a_copy_of_member_snap_db_is_restored() {
+    let _turn = turn::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::copy"), reeveutl()) else {
+        return;
+    };
+    let mut reeve = Launch::under_test().start();
+    assert!(has_markers(reeve.data_dir()));
+    ctl(&oracle, &reeve, "put a 1");
+    reeve.terminate();
+    assert_etcd_refuses(&oracle, reeve.launch());
+    let folder = tempfile::tempdir().expect("a folder");
+    let (copy, data) = (folder.path().join("db"), folder.path().join("data"));
+    fs::copy(reeve.data_dir().join("member/snap/db"), &copy).expect("a copy");
+    let (copy, data_flag) = (copy.display().to_string(), data_flag(&data));
+    let restore = [
+        "snapshot",
+        "restore",
+        &copy,
+        &data_flag,
+        "--skip-hash-check",
+    ];
+    assert!(!tool(&reeveutl, &restore[..4]).0);
+    let (is_done, printed) = tool(&reeveutl, &restore);
+    assert!(
+        is_done && printed.contains("last checkpoint, revision 2"),
+        "{printed}"
+    );
+    assert!(has_markers(&data));
+    let restored = Launch::under_test().data_dir(&data).start();
+    assert_eq!(ctl(&oracle, &restored, "get a"), "a\n1\n");
+    reeve.start_again();
+}
+
+/// The sample is a data directory of etcd 3.4 that `record` has made.
+#[test]
+fn a_directory_of_etcd_3_4_is_imported() {
+    let _turn = turn::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::old"), reeveutl()) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a folder");
+    let (data, copy) = (folder.path().join("data"), folder.path().join("copy"));
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/switch/etcd-3.4.tar.gz");
+    let packed = flate2::read::GzDecoder::new(File::open(sample).expect("the sample"));
+    tar::Archive::new(packed).unpack(&data).expect("an archive");
+    let from = format!("--from={}", data.display());
+    let (is_done, printed) = tool(&reeveutl, &["migrate", &from, &data_flag(&copy)]);
+    assert!(is_done, "{printed}");
+    for data in [&copy, &data] {
+        let reeve = Launch::under_test().data_dir(data).start();
+        assert_eq!(ctl(&oracle, &reeve, &format!("{ROOT} get k5")), "k5\n5\n");
+        // This user was added last, with the password in the clear in the WAL.
+        assert!(ctl(&oracle, &reeve, "--user=late:late user get late").contains("User: late"));
+        let members = ctl(&oracle, &reeve, &format!("{ROOT} member list"));
+        assert!(members.starts_with("8e9e05c52164694d"), "{members}");
+        if *data != copy {
+            await_log(&reeve, "v2 store has keys");
+        }
+    }
+    assert!(printed.contains("v2 store has keys"), "{printed}");
+}

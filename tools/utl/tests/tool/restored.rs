@@ -1,0 +1,84 @@
+//! Stores that were restored with `--bump-revision`, and snapshots that are taken during a downgrade.
+
+use crate::populate;
+use crate::servers::{Oracle, Program, Server, reeveutl};
+
+fn hash(server: &Server) -> String {
+    let fields = server.ctl("endpoint hashkv -w fields");
+    let line = fields.lines().find(|line| line.starts_with("\"Hash\""));
+    line.unwrap().to_owned()
+}
+
+#[test]
+fn a_bumped_revision_keeps_the_hash_of_etcd() {
+    let Some(oracle) = Oracle::find() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let text = |name: &str| path(name).display().to_string();
+    let data = |name: &str| format!("--data-dir={}", text(name));
+    let first = Server::start(&oracle, Program::Etcd, &path("first"));
+    populate(&first);
+    first.ctl(&format!("snapshot save {}", text("snapshot")));
+    drop(first);
+    let snapshot = text("snapshot");
+    let bump = [
+        "snapshot",
+        "restore",
+        &snapshot,
+        "--bump-revision=1000",
+        "--mark-compacted",
+    ];
+    assert_eq!(
+        oracle.utl(&[&bump[..], &[&data("etcd")]].concat()).code,
+        Some(0)
+    );
+    assert_eq!(
+        reeveutl(&[&bump[..], &[&data("own")]].concat()).code,
+        Some(0)
+    );
+    let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
+    let own = Server::start(&oracle, Program::Reeve, &path("own"));
+    for command in ["put later 1", "put later 2"] {
+        etcd.ctl(command);
+        own.ctl(command);
+    }
+    assert_eq!(hash(&own), hash(&etcd));
+
+    let from = format!("--from={}", etcd.url());
+    let ended = reeveutl(&["migrate", &from, &data("reeve"), "--cut-over"]);
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let reeve = Server::start(&oracle, Program::Reeve, &path("reeve"));
+    for command in ["compaction 1012", "put later 3"] {
+        etcd.ctl(command);
+        reeve.ctl(command);
+    }
+    assert_eq!(hash(&reeve), hash(&etcd));
+    // The record is in Reeve's snapshots too.
+    reeve.ctl(&format!("snapshot save {}", text("back")));
+    let theirs = oracle
+        .utl(&["hashkv", &text("back"), "-w", "fields"])
+        .stdout;
+    let number = |line: &str| line.rsplit(' ').next().unwrap().to_owned();
+    assert!(theirs.contains(&number(&hash(&etcd))), "{theirs}");
+}
+
+#[test]
+fn a_snapshot_has_the_storage_version_of_the_downgrade() {
+    let Some(oracle) = Oracle::find() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let reeve = Server::start(&oracle, Program::Reeve, &folder.path().join("data"));
+    let file = folder.path().join("snapshot").display().to_string();
+    for (command, version) in [
+        ("downgrade enable 3.6", "3.6.0"),
+        ("downgrade cancel", "3.7.0"),
+    ] {
+        reeve.ctl(command);
+        let saved = reeve.ctl(&format!("snapshot save {file}"));
+        assert!(
+            saved.ends_with(&format!("Server version {version}\n")),
+            "{saved}"
+        );
+        let status = oracle.utl(&["snapshot", "status", &file]).stdout;
+        assert!(status.ends_with(&format!(", {version}\n")), "{status}");
+    }
+}
