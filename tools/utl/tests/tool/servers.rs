@@ -144,7 +144,9 @@ impl Server {
     /// Waits until it serves.
     pub fn wait(&mut self) {
         let end = Instant::now() + PATIENCE;
-        while self.ask("endpoint health").code != Some(0) {
+        // With authentication enabled, the check needs a login.
+        let checks = ["endpoint health", "--user=root:root endpoint health"];
+        while !checks.iter().any(|check| self.ask(check).code == Some(0)) {
             let ended = self.process.try_wait().unwrap();
             assert!(ended.is_none(), "the server has ended: {ended:?}");
             assert!(Instant::now() < end, "the server does not serve");
