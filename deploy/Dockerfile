@@ -1,4 +1,4 @@
-# An image with the server and its tools. From the root of the repository: docker build --file deploy/Dockerfile --tag reeve .
+# Image with the server and its tools. Build from the repository root: docker build --file deploy/Dockerfile --tag reeve .
 FROM rust:1-bookworm AS build
 WORKDIR /build
 COPY . .
@@ -7,7 +7,7 @@ RUN cargo build --release --locked --bin reeve --bin reeveutl --bin reevectl
 FROM debian:bookworm-slim
 RUN useradd --system --home-dir /var/lib/reeve --create-home reeve
 COPY --from=build /build/target/release/reeve /build/target/release/reeveutl /build/target/release/reevectl /usr/local/bin/
-# Scripts go on with the names that they know.
+# Existing scripts can keep calling etcdctl and etcdutl.
 RUN ln -s reevectl /usr/local/bin/etcdctl && ln -s reeveutl /usr/local/bin/etcdutl
 USER reeve
 VOLUME /var/lib/reeve

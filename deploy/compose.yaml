@@ -1,6 +1,6 @@
-# Three members in containers. Docker's own seccomp profile forbids io_uring, and reeve would have threads for its disk; the one beside this
-# file lets it through and allows little else. Clients on this machine reach the members on the ports 2379,
-# 22379 and 32379; docs/operations.md tells more.
+# A three-member cluster, published on the local ports 2379, 22379 and 32379. See docs/operating/install.md.
+# Docker's default seccomp profile blocks io_uring, which makes Reeve fall back to a thread pool for disk I/O.
+# seccomp.json allows io_uring and only the other system calls that Reeve needs.
 name: reeve
 
 x-member: &member

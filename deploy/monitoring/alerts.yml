@@ -1,4 +1,4 @@
-# Alerts for a cluster that Prometheus scrapes as the job "reeve". "page": somebody has to act now; "ticket": soon.
+# Alerts for a cluster that Prometheus scrapes as the job "reeve". Severity "page" needs immediate action; "ticket" can wait.
 groups:
   - name: reeve
     rules:
@@ -7,62 +7,62 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: Half of the members or more do not answer. Nothing can be written.
+          summary: At least half of the members are down. The cluster has no quorum and cannot accept writes.
 
       - alert: ReeveMemberDown
         expr: up{job="reeve"} == 0
         for: 3m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} is down."
 
       - alert: ReeveNoLeader
         expr: etcd_server_has_leader{job="reeve"} == 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader: it serves neither writes nor linearizable reads."
+          summary: "{{ $labels.instance }} has no leader and cannot serve writes or linearizable reads."
 
       - alert: ReeveLeaderChangesOften
         expr: increase(etcd_server_leader_changes_seen_total{job="reeve"}[15m]) > 3
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} changes of the leader in 15 minutes. Look at disks and network."
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes. Check disk and network latency."
 
       - alert: ReeveAlarm
         expr: max by (job, server_id, alarm_type) (etcd_debugging_server_alarms{job="reeve"}) > 0
         labels: { severity: page }
         annotations:
-          summary: "The alarm {{ $labels.alarm_type }} is raised for member {{ $labels.server_id }}."
+          summary: "The {{ $labels.alarm_type }} alarm is active for member {{ $labels.server_id }}."
 
       - alert: ReeveSpaceRunsOut
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.8
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. At 100 % growing writes are refused."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. At 100%, writes that add data are rejected."
 
       - alert: ReeveSpaceNearlyUsedUp
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.9
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Delete something and compact, or raise the quota."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Delete keys and compact, or raise the quota."
 
       - alert: ReeveSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="reeve"}[5m])) > 0.1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "One flush of the log in a hundred takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+          summary: "The 99th percentile of WAL fsync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}."
 
       - alert: ReeveProposalsFail
         expr: rate(etcd_server_proposals_failed_total{job="reeve"}[15m]) > 0.05
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} writes a second fail at {{ $labels.instance }}."
+          summary: "{{ $value | humanize }} proposals per second are failing on {{ $labels.instance }}."
 
       - alert: ReeveCallsFail
         expr: >
@@ -71,18 +71,18 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.grpc_method }} fail at {{ $labels.instance }}."
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests are failing on {{ $labels.instance }}."
 
       - alert: ReeveSlowPeer
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job="reeve"}[5m])) > 0.15
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for answers of member {{ $labels.To }}."
+          summary: "The 99th percentile round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}."
 
       - alert: ReeveFilesRunOut
         expr: process_open_fds{job="reeve"} / process_max_fds{job="reeve"} > 0.8
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may. New connections will have to wait."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptor limit. At the limit, new connections are not accepted."

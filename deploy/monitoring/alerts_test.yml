@@ -1,4 +1,4 @@
-# What the alerts say of three members: `promtool test rules alerts_test.yml`.
+# Unit tests for the alerts. Run with `promtool test rules alerts_test.yml`.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 
@@ -15,7 +15,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: c }
-            exp_annotations: { summary: "c does not answer." }
+            exp_annotations: { summary: "c is down." }
 
   - name: two members of three are down
     interval: 1m
@@ -28,7 +28,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve }
-            exp_annotations: { summary: "Half of the members or more do not answer. Nothing can be written." }
+            exp_annotations: { summary: "At least half of the members are down. The cluster has no quorum and cannot accept writes." }
 
   - name: all members are down
     interval: 1m
@@ -38,7 +38,7 @@ tests:
       - { series: 'up{job="reeve", instance="c"}', values: "0x10" }
     alert_rule_test: *no_quorum
 
-  - name: a quota of which nearly all is used, and none
+  - name: one quota is 90% used and another is disabled
     interval: 1m
     input_series:
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="a"}', values: "90x20" }
@@ -50,10 +50,10 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: a }
-            exp_annotations: { summary: "a uses 90% of its quota. At 100 % growing writes are refused." }
+            exp_annotations: { summary: "a uses 90% of its quota. At 100%, writes that add data are rejected." }
       - { alertname: ReeveSpaceNearlyUsedUp, eval_time: 15m, exp_alerts: [] }
 
-  - name: a quota of which hardly anything is left
+  - name: the quota is 95% used
     interval: 1m
     input_series:
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="a"}', values: "95x20" }
@@ -63,4 +63,4 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve, instance: a }
-            exp_annotations: { summary: "a uses 95% of its quota. Delete something and compact, or raise the quota." }
+            exp_annotations: { summary: "a uses 95% of its quota. Delete keys and compact, or raise the quota." }

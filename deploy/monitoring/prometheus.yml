@@ -1,4 +1,4 @@
-# Scrapes the members of one cluster on their client ports and watches over them. Adapt the targets.
+# Scrapes the members of one cluster on their client ports and evaluates the alerts. Adjust the targets.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

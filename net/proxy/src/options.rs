@@ -4,7 +4,7 @@ use crate::duration::GoDuration;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-/// Proxies between clients and a cluster
+/// Proxies for Reeve and etcd clusters
 #[derive(Debug, Parser)]
 #[command(name = "reeve")]
 pub(crate) struct Options {
@@ -14,10 +14,10 @@ pub(crate) struct Options {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Pass connections on to a cluster
+    /// TCP proxy that forwards connections to cluster members
     #[command(subcommand)]
     Gateway(GatewayCommand),
-    /// Pass requests on to a cluster, fewer than clients make
+    /// gRPC proxy that caches reads and coalesces watches and lease renewals
     #[command(subcommand)]
     GrpcProxy(GrpcProxyCommand),
 }
@@ -37,16 +37,16 @@ pub(crate) enum GrpcProxyCommand {
 /// Where the cluster is.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Members {
-    /// Comma separated endpoints of the cluster
+    /// Comma-separated cluster endpoints
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub(crate) endpoints: Vec<String>,
-    /// Domain whose SRV records name the endpoints
+    /// DNS domain whose SRV records list the endpoints
     #[arg(long, default_value = "")]
     pub(crate) discovery_srv: String,
-    /// Suffix of the service's name in the records
+    /// Suffix of the SRV service name
     #[arg(long, default_value = "")]
     pub(crate) discovery_srv_name: String,
-    /// Accept SRV records of endpoints without TLS
+    /// Accept SRV records for non-TLS endpoints
     #[arg(long)]
     pub(crate) insecure_discovery: bool,
 }
@@ -59,10 +59,10 @@ pub(crate) struct Gateway {
     pub(crate) listen_addr: String,
     #[command(flatten)]
     pub(crate) members: Members,
-    /// Time after which endpoints that failed are tried again
+    /// Delay before retrying a failed endpoint
     #[arg(long, default_value = "1m0s")]
     pub(crate) retry_delay: GoDuration,
-    /// Accepted as with etcd, which does not use it either
+    /// Ignored, as in etcd
     #[arg(long, default_value = "")]
     pub(crate) trusted_ca_file: String,
     #[arg(hide = true)]
@@ -75,96 +75,96 @@ pub(crate) struct GrpcProxy {
     /// Listen address
     #[arg(long, default_value = "127.0.0.1:23790")]
     pub(crate) listen_addr: String,
-    /// URL of an additional interface for /metrics and /health
+    /// Additional URL that serves /metrics and /health
     #[arg(long, default_value = "")]
     pub(crate) metrics_addr: String,
     #[command(flatten)]
     pub(crate) members: Members,
-    /// Time between two questions for the members, as endpoints (0 to disable)
+    /// Interval for refreshing the endpoints from the member list (0 to disable)
     #[arg(long, default_value = "0s")]
     pub(crate) endpoints_auto_sync_interval: GoDuration,
-    /// Time after which a server that is silent is checked (0 to disable) [default: 30s]
+    /// Idle time after which a server connection is pinged (0 to disable) [default: 30s]
     #[arg(long)]
     pub(crate) dial_keepalive_time: Option<GoDuration>,
-    /// Time for the answer to that check
+    /// Time to wait for a ping response
     #[arg(long, default_value = "20s")]
     pub(crate) dial_keepalive_timeout: GoDuration,
-    /// Check connections to servers without requests, too
+    /// Send keepalive pings even when there are no active requests
     #[arg(long)]
     pub(crate) permit_without_stream: bool,
     /// Address to register (must be reachable by clients)
     #[arg(long, default_value = "127.0.0.1:23790")]
     pub(crate) advertise_client_url: String,
-    /// Prefix of the keys under which proxies register (the same for all of them)
+    /// Key prefix under which proxies register (must be the same on all proxies)
     #[arg(long, default_value = "")]
     pub(crate) resolver_prefix: String,
-    /// Seconds after which a proxy that has ended is no longer registered
+    /// TTL of the proxy's registration, in seconds
     #[arg(long, default_value_t = 0)]
     pub(crate) resolver_ttl: i64,
-    /// Text in front of all keys
+    /// Prefix added to all keys
     #[arg(long, default_value = "")]
     pub(crate) namespace: String,
-    /// Accepted as with etcd, without effect
+    /// Ignored; accepted for compatibility with etcd
     #[arg(long)]
     pub(crate) enable_pprof: bool,
     /// Directory for generated certificates
     #[arg(long, default_value = "default.proxy")]
     pub(crate) data_dir: String,
-    /// Largest request to a server, in bytes
+    /// Maximum size of a request sent to a server, in bytes
     #[arg(long, default_value_t = 3 << 19)]
     pub(crate) max_send_bytes: i64,
-    /// Largest answer of a server, in bytes
+    /// Maximum size of a response from a server, in bytes
     #[arg(long, default_value_t = i64::from(i32::MAX))]
     pub(crate) max_recv_bytes: i64,
-    /// Accepted as with etcd, without effect
+    /// Ignored; accepted for compatibility with etcd
     #[arg(long, default_value = "5s")]
     pub(crate) grpc_keepalive_min_time: GoDuration,
-    /// Time after which a silent connection of a client is checked (0 to disable)
+    /// Idle time after which a client connection is pinged (0 to disable)
     #[arg(long, default_value = "2h0m0s")]
     pub(crate) grpc_keepalive_interval: GoDuration,
-    /// Time for the answer to that check
+    /// Time to wait for a ping response
     #[arg(long, default_value = "20s")]
     pub(crate) grpc_keepalive_timeout: GoDuration,
-    /// Certificate to show to servers
+    /// Client certificate for connections to the cluster
     #[arg(long, default_value = "")]
     pub(crate) cert: String,
-    /// Key of that certificate
+    /// Private key for --cert
     #[arg(long, default_value = "")]
     pub(crate) key: String,
-    /// Authorities that vouch for servers
+    /// CA bundle used to verify the cluster's certificates
     #[arg(long, default_value = "")]
     pub(crate) cacert: String,
-    /// Take any certificate of a server (for tests only)
+    /// Skip TLS verification of the cluster (for testing only)
     #[arg(long)]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Certificate to show to clients
+    /// Server certificate for client connections
     #[arg(long, default_value = "")]
     pub(crate) cert_file: String,
-    /// Key of that certificate
+    /// Private key for --cert-file
     #[arg(long, default_value = "")]
     pub(crate) key_file: String,
-    /// Authorities that vouch for clients, which then have to show certificates
+    /// CA bundle used to verify clients; makes client certificates mandatory
     #[arg(long, default_value = "")]
     pub(crate) trusted_ca_file: String,
-    /// Comma separated names of the cipher suites for clients with TLS 1.2
+    /// Comma-separated TLS 1.2 cipher suites for client connections
     #[arg(long, value_delimiter = ',')]
     pub(crate) listen_cipher_suites: Vec<String>,
-    /// TLS for clients with a generated certificate
+    /// Use a generated self-signed certificate for client connections
     #[arg(long)]
     pub(crate) auto_tls: bool,
-    /// List of revoked certificates of clients
+    /// Client certificate revocation list (CRL)
     #[arg(long, default_value = "")]
     pub(crate) client_crl_file: String,
-    /// Years for which a generated certificate is valid
+    /// Validity of a generated certificate, in years
     #[arg(long, default_value_t = 1)]
     pub(crate) self_signed_cert_validity: u32,
-    /// Lowest version of TLS for clients: TLS1.2 or TLS1.3
+    /// Minimum TLS version for client connections: TLS1.2 or TLS1.3
     #[arg(long, default_value = "TLS1.2")]
     pub(crate) tls_min_version: String,
-    /// Highest version of TLS for clients: TLS1.2 or TLS1.3
+    /// Maximum TLS version for client connections: TLS1.2 or TLS1.3
     #[arg(long, default_value = "")]
     pub(crate) tls_max_version: String,
-    /// Serializable reads never go back to an older revision
+    /// Ensure that serializable reads never return an older revision than an earlier read
     #[arg(long)]
     pub(crate) experimental_serializable_ordering: bool,
     /// Not supported
@@ -173,10 +173,10 @@ pub(crate) struct GrpcProxy {
     /// Log each request
     #[arg(long)]
     pub(crate) experimental_enable_grpc_logging: bool,
-    /// Log for finding errors
+    /// Enable debug logging
     #[arg(long)]
     pub(crate) debug: bool,
-    /// Requests at a time on one connection
+    /// Maximum number of concurrent streams per client connection
     #[arg(long, default_value_t = u32::MAX)]
     pub(crate) max_concurrent_streams: u32,
     #[arg(hide = true)]

@@ -55,7 +55,7 @@ const GATES: &[Gate] = &[
     (
         "FastLeaseKeepAlive",
         Beta,
-        Some("keeping a lease alive never waits for the log"),
+        Some("lease renewals never wait for the Raft log"),
     ),
     (INITIAL_CORRUPT_CHECK, Alpha, None),
     (LEASE_CHECKPOINT, Alpha, Some(WHOLE_TIME)),
@@ -63,18 +63,18 @@ const GATES: &[Gate] = &[
     (
         "PriorityRequest",
         Alpha,
-        Some("leases end in time whatever else there is to do"),
+        Some("lease expiry is not delayed by other requests"),
     ),
     (SET_MEMBER_LOCAL_ADDRESS, Alpha, None),
     (
         "StopGRPCServiceOnDefrag",
         Alpha,
-        Some("requests are served all the while"),
+        Some("requests are served during defragmentation"),
     ),
     (
         "TxnModeWriteWithSharedBuffer",
         Beta,
-        Some("there is no such buffer"),
+        Some("Reeve has no transaction read buffer"),
     ),
 ];
 

@@ -10,10 +10,10 @@ pub(super) const USAGE: &str = "Usage:
     Start a server.
 
   reeve rebuild [flags]
-    Give a member whose data is damaged a new place in its cluster, with the flags of its start: see docs/operations.md.
+    Replace a corrupt member with a new one at the same addresses. Pass the member's usual flags. See docs/operating/recovery.md.
 
   reeve gateway start [flags], reeve grpc-proxy start [flags]
-    Stand between clients and a cluster. With --help they show their flags.
+    Start a TCP gateway or a gRPC proxy. Add --help to list their flags.
 
   reeve --version
     Show the version.
@@ -23,7 +23,7 @@ pub(super) const USAGE: &str = "Usage:
 
   reeve --config-file
     Path to the server configuration file. Note that if a configuration file is provided, other command line flags and environment variables will be ignored.
-    Durations are integers there, in nanoseconds (600000000000 for 10m).
+    In the file, durations are integers in nanoseconds (600000000000 for 10m).
 ";
 
 /// All flags with their defaults, by section.

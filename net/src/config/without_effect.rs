@@ -18,29 +18,29 @@ const REASONS: &[(&str, &str)] = &[
     ("compaction-sleep-interval", COMPACTION),
     (
         "downgrade-check-time",
-        "members of neighbouring releases run together as they are",
+        "adjacent releases interoperate without a downgrade procedure",
     ),
     (
         "max-snapshots",
-        "there are no snapshot files beside the page file",
+        "Reeve keeps no snapshot files",
     ),
     (
         "max-wals",
-        "the log is cut as soon as nobody needs its beginning",
+        "WAL segments are released as soon as they are no longer needed",
     ),
     ("raft-read-timeout", LINKS),
     ("raft-write-timeout", LINKS),
     (
         "unsafe-no-fsync",
-        "everything is flushed before it is acknowledged",
+        "every write is fsynced before it is acknowledged",
     ),
     ("v2-deprecation", "there never was an API v2"),
 ];
 
-const NO_BBOLT: &str = "Reeve does not store in bbolt";
-const NO_CALLS: &str = "the server does not call itself as a client";
-const COMPACTION: &str = "a compaction is done in short slices between requests";
-const LINKS: &str = "links between members are given up by their heartbeats";
+const NO_BBOLT: &str = "Reeve does not use bbolt";
+const NO_CALLS: &str = "the server does not connect to itself";
+const COMPACTION: &str = "compaction runs in short time slices between requests";
+const LINKS: &str = "heartbeats detect dead peer connections";
 
 /// etcd's words for flags that it will not take for ever; its tests wait for them.
 const DEPRECATED: &[(&str, &str)] = &[

@@ -41,20 +41,19 @@ const LONGEST: Duration = Duration::from_secs(2 * 3600);
 pub struct Options {
     /// A directory, or s3://BUCKET/PREFIX
     pub place: String,
-    /// Time between two backups, as 30m, 6h or 1d; without it one is made at once, and that is all
+    /// Backup interval, such as 30m, 6h or 1d [default: take one backup and exit]
     #[arg(long, value_parser = schedule::pause)]
     pub every: Option<Duration>,
-    /// How many of the newest backups are kept; without it all are
+    /// Number of most recent backups to keep [default: all]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
-    /// URL of the S3 service, if it is not Amazon's; its keys stand in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// URL of an S3-compatible service [default: Amazon S3]
     #[arg(long)]
     pub s3_endpoint: Option<String>,
     /// Region of the bucket
     #[arg(long, default_value = "us-east-1")]
     pub s3_region: String,
-    /// Directory for the snapshot on its way to S3, with room for all of it; without it one of your own below the system's for
-    /// temporary files
+    /// Staging directory for S3 uploads; needs space for one snapshot [default: a private temporary directory]
     #[arg(long)]
     pub work_dir: Option<PathBuf>,
 }

@@ -28,7 +28,7 @@ pub enum Command {
     Compare(CompareOptions),
     /// Write and read with a recorded history, and check it for linearizability and revisions
     Verify(VerifyOptions),
-    /// Print this machine's description, with a probe of the disk's flush time
+    /// Print this machine's description, including the disk's fsync latency
     Environment {
         /// Directory whose disk is probed.
         #[arg(long, default_value = ".")]
@@ -50,7 +50,7 @@ pub enum Workload {
         #[command(flatten)]
         run: RunOptions,
     },
-    /// Read a fixed interval
+    /// Read a fixed key range
     Range {
         /// How reads are answered.
         #[command(flatten)]
@@ -70,10 +70,10 @@ pub enum Workload {
         /// Keys per page
         #[arg(long, default_value_t = 500)]
         limit: i64,
-        /// Read all pages of a pass at the revision of its first
+        /// Read all pages of a pass at the revision of the first page
         #[arg(long)]
         pinned: bool,
-        /// Read at the revision that lies this many writes back
+        /// Read this many revisions behind the latest
         #[arg(long, default_value_t = 0)]
         revision_lag: i64,
         /// Run options.
@@ -145,7 +145,7 @@ pub enum Workload {
     },
     /// Compete for locks
     Lock {
-        /// Locks competed for
+        /// Number of distinct locks
         #[arg(long, default_value_t = 1)]
         names: usize,
         /// Run options.
@@ -154,7 +154,7 @@ pub enum Workload {
     },
     /// Compete in elections
     Election {
-        /// Elections competed in
+        /// Number of distinct elections
         #[arg(long, default_value_t = 1)]
         names: usize,
         /// Run options.
@@ -167,7 +167,7 @@ pub enum Workload {
     Kubernetes(RunOptions),
     /// The YCSB core workloads
     Ycsb {
-        /// Which.
+        /// Workload letter
         #[arg(value_enum)]
         workload: Ycsb,
         /// Run options.
@@ -176,7 +176,7 @@ pub enum Workload {
     },
     /// The mix of operations that a TOML file describes
     Mix {
-        /// The file.
+        /// Path to the TOML file
         file: PathBuf,
         /// Run options.
         #[command(flatten)]
@@ -215,22 +215,22 @@ pub struct RangeOptions {
     /// First key
     #[arg(value_name = "KEY")]
     pub from: String,
-    /// End of the interval, exclusive
+    /// End of the range, exclusive
     #[arg(value_name = "END")]
     pub to: Option<String>,
     /// Read all keys that begin with KEY
     #[arg(long, conflicts_with = "to")]
     pub prefix: bool,
-    /// Keys to return at most, 0 for all
+    /// Maximum number of keys to return (0 means all)
     #[arg(long, default_value_t = 0)]
     pub limit: i64,
-    /// Only count
+    /// Return only the count
     #[arg(long)]
     pub count_only: bool,
-    /// Leave values out
+    /// Return only the keys
     #[arg(long)]
     pub keys_only: bool,
-    /// Read at the revision that lies this many writes back
+    /// Read this many revisions behind the latest
     #[arg(long, default_value_t = 0)]
     pub revision_lag: i64,
 }
@@ -238,7 +238,7 @@ pub struct RangeOptions {
 /// The watchers of a fan-out.
 #[derive(Debug, Clone, Args)]
 pub struct WatchOptions {
-    /// Connections of the watchers
+    /// Number of watcher connections
     #[arg(long, default_value_t = 10)]
     pub watch_conns: usize,
     /// Watch streams per connection
@@ -259,11 +259,11 @@ pub struct RunOptions {
     /// Total number of connections
     #[arg(long, default_value_t = 1)]
     pub conns: usize,
-    /// Total number of clients, each with one request under way [default: one per connection, or 256
+    /// Total number of clients, each with one request in flight [default: one per connection, or 256
     /// in an open loop]
     #[arg(long)]
     pub clients: Option<usize>,
-    /// Threads of the generator [default: one per four processors]
+    /// Load generator threads [default: one per four processors]
     #[arg(long)]
     pub threads: Option<usize>,
     /// Total number of operations [default: as many as --duration allows]
@@ -272,7 +272,7 @@ pub struct RunOptions {
     /// How long to measure
     #[arg(long, value_parser = parse_duration, default_value = "10s")]
     pub duration: Duration,
-    /// Load before the measured time [default: 1s, or none with --total]
+    /// Warm-up time before measuring [default: 1s, or none with --total]
     #[arg(long, value_parser = parse_duration)]
     pub warm_up: Option<Duration>,
     /// Open loop: requests per second (0: closed loop); RATE,RATE,... or FROM..TO/BY for steps, each
@@ -283,10 +283,10 @@ pub struct RunOptions {
     /// Search for the highest rate whose 99th percentile stays within this latency
     #[arg(long, value_parser = parse_duration)]
     pub search_p99: Option<Duration>,
-    /// Compact the history at its current revision every so often; first after half of that time
+    /// Compact the history at its current revision at this interval, starting after half an interval
     #[arg(long, value_parser = parse_duration)]
     pub compact_every: Option<Duration>,
-    /// Longest a request may take
+    /// Request timeout
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     pub timeout: Duration,
     /// Whom to talk to.
@@ -316,10 +316,10 @@ pub struct TargetOptions {
     /// gRPC endpoints
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub endpoints: Vec<String>,
-    /// Connect only to the leader, of all endpoints
+    /// Connect only to the endpoint that is the leader
     #[arg(long)]
     pub target_leader: bool,
-    /// Time a connection may take
+    /// Dial timeout
     #[arg(long, value_parser = parse_duration, default_value = "5s")]
     pub dial_timeout: Duration,
     /// Verify certificates of HTTPS-enabled servers using this CA bundle
@@ -364,13 +364,13 @@ pub struct DataOptions {
     /// Exponent of the zipfian order, between 0 and 1
     #[arg(long, default_value_t = 0.99)]
     pub zipf_exponent: f64,
-    /// What keys begin with
+    /// Key prefix
     #[arg(long, default_value = "bench/")]
     pub key_prefix: String,
     /// Do not load missing keys before a workload that reads
     #[arg(long)]
     pub no_load: bool,
-    /// Seed of everything random
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }
@@ -388,10 +388,10 @@ pub struct OutputOptions {
     /// Write the histograms in HdrHistogram's log format
     #[arg(long)]
     pub hdr_log: Option<PathBuf>,
-    /// No live line
+    /// Do not print progress
     #[arg(long, short)]
     pub quiet: bool,
-    /// Probe the flush time of this directory's disk for the report
+    /// Measure the fsync latency of this directory's disk for the report
     #[arg(long)]
     pub probe_dir: Option<PathBuf>,
 }
@@ -423,22 +423,22 @@ pub struct VerifyOptions {
     /// Concurrent clients, each with its own connection
     #[arg(long, default_value_t = 10)]
     pub clients: usize,
-    /// Keys; few make for many conflicts
+    /// Number of keys; fewer keys cause more conflicts
     #[arg(long, default_value_t = 5)]
     pub keys: usize,
     /// How long to write and read
     #[arg(long, value_parser = parse_duration, default_value = "10s")]
     pub duration: Duration,
-    /// What keys begin with; must hold no keys of others
+    /// Key prefix; must not be used by other clients
     #[arg(long, default_value = "verify/")]
     pub key_prefix: String,
-    /// Seed of everything random
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Longest a request may take; after it, its outcome counts as unknown
+    /// Request timeout; the outcome of a timed-out request is recorded as unknown
     #[arg(long, value_parser = parse_duration, default_value = "5s")]
     pub timeout: Duration,
-    /// Write the history, one operation a line, as JSON
+    /// Write the history, one operation per line, as JSON
     #[arg(long)]
     pub history: Option<PathBuf>,
     /// Whom to talk to.

@@ -23,7 +23,7 @@ use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// A command line client for clusters of reeve and etcd.
+/// Command-line client for Reeve and etcd clusters.
 #[derive(Debug, Parser)]
 #[command(
     name = "reevectl",
@@ -52,7 +52,7 @@ const COMMAND_TIMEOUT: GoDuration = GoDuration(std::time::Duration::from_secs(5)
 
 /// The flags that go with every command.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Options of all commands")]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Globals {
     /// gRPC endpoints
     #[arg(
@@ -68,7 +68,7 @@ pub(crate) struct Globals {
     /// Print byte strings as hex encoded strings
     #[arg(long, global = true)]
     pub(crate) hex: bool,
-    /// Print the value of each of these options to the standard error
+    /// Print the effective global options to stderr
     #[arg(long, global = true)]
     pub(crate) debug: bool,
     /// Dial timeout for client connections
@@ -95,7 +95,7 @@ pub(crate) struct Globals {
     /// Skip server certificate verification
     #[arg(long, global = true)]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Domain whose SRV records name the endpoints
+    /// DNS domain whose SRV records list the endpoints
     #[arg(
         short = 'd',
         long,
@@ -104,10 +104,10 @@ pub(crate) struct Globals {
         hide_default_value = true
     )]
     pub(crate) discovery_srv: String,
-    /// What follows the name of the service in these records, for one of several clusters
+    /// Suffix of the SRV service name, to select one of several clusters
     #[arg(long, global = true, default_value = "", hide_default_value = true)]
     pub(crate) discovery_srv_name: String,
-    /// Accept records of endpoints without TLS
+    /// Accept SRV records for non-TLS endpoints
     #[arg(long, global = true, default_value = "true")]
     pub(crate) insecure_discovery: bool,
     /// Identify secure client using this TLS certificate file
@@ -122,7 +122,7 @@ pub(crate) struct Globals {
     /// JWT token used for authentication
     #[arg(long, global = true)]
     pub(crate) auth_jwt_token: Option<String>,
-    /// Name of the user, and the password behind a colon; it is asked for if it is missing
+    /// User as `name[:password]`; prompts if the password is omitted
     #[arg(long, global = true)]
     pub(crate) user: Option<String>,
     /// Password for authentication

@@ -5,7 +5,7 @@ use clap::Parser;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// Runs simulated clusters of real Reeve nodes, one from each seed, and checks what they promise.
+/// Deterministic simulator: runs one cluster of real Reeve nodes per seed, injects faults and checks invariants.
 #[derive(Debug, Parser)]
 #[command(name = "reeve-sim", version)]
 struct Arguments {
@@ -15,13 +15,13 @@ struct Arguments {
     /// How many seeds to run.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// A defect to run with (builds with the feature planted-bugs alone have any).
+    /// Enable a planted bug (requires a build with the planted-bugs feature).
     #[arg(long)]
     plant: Option<String>,
-    /// Clients have names and rights.
+    /// Enable authentication, with changing users and permissions.
     #[arg(long)]
     users: bool,
-    /// Go on after a finding.
+    /// Continue with the next seed after a failure.
     #[arg(long)]
     keep_going: bool,
 }

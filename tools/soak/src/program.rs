@@ -28,29 +28,29 @@ const HISTORY: u64 = 4;
 /// The quota of a server that is not told one.
 const LEAST_QUOTA: u64 = 2 << 30;
 
-/// Starts a server with little memory, does on it what clients do, all together, and checks every answer.
+/// Soak test: starts a memory-limited server, runs a mixed workload against it and verifies every response.
 #[derive(Debug, Parser)]
 #[command(name = "reeve-soak", version, max_term_width = 100)]
 struct Options {
-    /// How long to go on once the store is filled: 60s, 10m, 1h
+    /// Run time after the store is loaded, such as 60s, 10m or 1h
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     duration: Duration,
-    /// Decides what is done; a random one by default
+    /// Seed for the workload [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Connections, each with a worker
+    /// Number of workers, each with its own connection
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=99))]
     workers: u16,
-    /// Memory that the server is told to have; its cache takes three eighths of it, but 32 MiB at least
+    /// Memory limit of the server; its page cache uses 3/8 of it (at least 32 MiB)
     #[arg(long, value_name = "MIB", default_value_t = 160)]
     memory: u64,
-    /// Size of the store, of keys with their values: by default four times the cache
+    /// Total size of keys and values; the default is four times the page cache
     #[arg(long, value_name = "MIB", default_value_t = 240)]
     store: u64,
-    /// The server to start; by default the `reeve` beside this program
+    /// Server binary [default: `reeve` in this program's directory]
     #[arg(long)]
     server: Option<PathBuf>,
-    /// A new folder for data and log, removed when all was well
+    /// Directory to create for the server's data and log; removed on success
     #[arg(long, default_value = "soak.reeve")]
     folder: PathBuf,
 }

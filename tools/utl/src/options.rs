@@ -7,7 +7,7 @@ use reeve_utl::Shell;
 use reeve_utl::client::{Connection, ask_password, login};
 use std::path::{Path, PathBuf};
 
-/// An administrative command line tool for the files of reeve and etcd.
+/// Offline administration tool for Reeve and etcd data directories and snapshots.
 #[derive(Debug, Parser)]
 #[command(
     name = "reeveutl",
@@ -19,7 +19,7 @@ pub(crate) struct Options {
     /// Set the output format.
     #[arg(short = 'w', long, global = true, value_enum, default_value = "simple")]
     pub(crate) write_out: Format,
-    /// Accepted as with etcdutl: a directory in use is refused at once.
+    /// Ignored; a data directory that is in use is rejected immediately.
     #[arg(long, global = true, default_value = "10s")]
     pub(crate) timeout: String,
     #[command(subcommand)]
@@ -38,45 +38,45 @@ pub(crate) enum Format {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Looks at snapshots and restores them.
+    /// Inspects and restores snapshots.
     Snapshot {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Prints the hash of the history in a snapshot, or in the file `member/snap/db` of etcd.
+    /// Prints the KV history hash of a snapshot or of etcd's `member/snap/db`.
     Hashkv {
-        /// The file.
+        /// Path to the snapshot file.
         file: PathBuf,
-        /// The last revision that counts; 0 for all.
+        /// Maximum revision to hash (0 means the latest).
         #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
         rev: i64,
     },
-    /// Gives back the space that the page file of a stopped member does not need.
+    /// Defragments the page file of a stopped member.
     Defrag {
-        /// The data directory of reeve.
+        /// Path to the Reeve data directory.
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where its log is, if it lies elsewhere.
+        /// Path to the WAL directory, if the member uses a dedicated one.
         #[arg(long)]
         wal_dir: Option<PathBuf>,
     },
-    /// Makes a data directory of reeve from that of a stopped etcd 3.4 to 3.7, or follows a running one until it is given up.
+    /// Creates a Reeve data directory from a stopped etcd 3.4 to 3.7, or replicates a running etcd until cut-over.
     Migrate(Migrate),
-    /// Checks every page and every record of the log of a stopped member.
+    /// Verifies the checksum of every page and WAL record of a stopped member.
     Verify {
-        /// The data directory of reeve.
+        /// Path to the Reeve data directory.
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where its log is, if it lies elsewhere.
+        /// Path to the WAL directory, if the member uses a dedicated one.
         #[arg(long)]
         wal_dir: Option<PathBuf>,
     },
-    /// Prints what the files of a stopped member hold, for people who debug. Values are left out.
+    /// Dumps the files of a stopped member for debugging. Values are omitted.
     Dump {
         #[command(subcommand)]
         command: DumpCommand,
     },
-    /// Prints the script that completes commands in a shell.
+    /// Prints a shell completion script.
     Completion {
         /// The shell.
         #[arg(value_enum)]
@@ -88,46 +88,46 @@ pub(crate) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Checks a snapshot and tells what is in it.
+    /// Verifies a snapshot and prints its hash, revision, key count and size.
     Status {
-        /// The file.
+        /// Path to the snapshot file.
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Makes a data directory of reeve from a snapshot of reeve or etcd.
+    /// Restores a Reeve or etcd snapshot into a new Reeve data directory.
     Restore(Restore),
 }
 
 /// The files of a stopped member.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MemberDirectory {
-    /// The data directory of reeve.
+    /// Path to the Reeve data directory.
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
-    /// Where its log is, if it lies elsewhere.
+    /// Path to the WAL directory, if the member uses a dedicated one.
     #[arg(long)]
     pub(crate) wal_dir: Option<PathBuf>,
-    /// An object of JSON for each line.
+    /// Print one JSON object per line.
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DumpCommand {
-    /// The records of the log.
+    /// Dumps the WAL records.
     Log {
         #[command(flatten)]
         files: MemberDirectory,
-        /// The first entry that is shown.
+        /// Index of the first entry to print.
         #[arg(long, default_value_t = 0)]
         from: u64,
     },
-    /// The pages of all trees, at the newest checkpoint.
+    /// Dumps the pages of all trees at the latest checkpoint.
     Pages {
         #[command(flatten)]
         files: MemberDirectory,
     },
-    /// The records of one tree, at the newest checkpoint.
+    /// Dumps the rows of one tree at the latest checkpoint.
     Tree {
         #[command(flatten)]
         files: MemberDirectory,
@@ -152,21 +152,21 @@ impl DumpCommand {
 pub(crate) enum TreeName {
     /// The current state of each key.
     Keys,
-    /// All changes that are retained.
+    /// The retained revisions.
     Revisions,
     /// Leases.
     Leases,
-    /// Which keys hang on which lease.
+    /// The keys attached to each lease.
     LeaseKeys,
     /// Users and roles.
     Auth,
     /// Members of the cluster.
     Members,
-    /// Single facts.
+    /// Store metadata.
     Meta,
-    /// Which changes may go.
+    /// Superseded revisions that compaction can remove.
     Dead,
-    /// What puts change of the keys in a large store.
+    /// Key metadata (revisions, version, lease) in a large store.
     Facts,
 }
 
@@ -195,10 +195,10 @@ pub(crate) struct Membership {
     /// The members of the new cluster.
     #[arg(long, default_value = "default=http://localhost:2380")]
     pub(crate) initial_cluster: String,
-    /// Keeps clusters apart that begin with the same addresses.
+    /// Bootstrap token that distinguishes clusters with the same initial membership.
     #[arg(long, default_value = "etcd-cluster")]
     pub(crate) initial_cluster_token: String,
-    /// The URLs under which the others reach this member.
+    /// Peer URLs of this member.
     #[arg(long, default_value = "http://localhost:2380")]
     pub(crate) initial_advertise_peer_urls: String,
 }
@@ -242,51 +242,51 @@ pub(crate) struct Restore {
     /// The snapshot.
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// The data directory that is made; `<name>.etcd` without it.
+    /// Path to the data directory to create [default: `<name>.etcd`].
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where the log is to be, if not in the data directory.
+    /// Path to a dedicated WAL directory.
     #[arg(long)]
     pub(crate) wal_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) membership: Membership,
-    /// Takes a file without a checksum, such as etcd's `member/snap/db`.
+    /// Accept a file without an integrity hash, such as etcd's `member/snap/db`.
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
-    /// Accepted as with etcdutl; without effect.
+    /// Ignored; accepted for compatibility with etcdutl.
     #[arg(long, default_value_t = 0)]
     pub(crate) initial_memory_map_size: u64,
-    /// Raises the revision by so much, so that clients never see it fall.
+    /// Increase the revision by this amount, so that clients never see it decrease.
     #[arg(long, default_value_t = 0)]
     pub(crate) bump_revision: u64,
-    /// Counts everything up to the new revision as compacted; goes with --bump-revision.
+    /// Mark all revisions up to the new one as compacted (required with --bump-revision).
     #[arg(long)]
     pub(crate) mark_compacted: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Migrate {
-    /// The data directory of a stopped etcd, which is left as it is; or the URLs of a running one, separated by commas.
+    /// Data directory of a stopped etcd (not modified), or comma-separated client URLs of a running etcd.
     #[arg(long, value_name = "DIR|URL,...")]
     pub(crate) from: Option<PathBuf>,
-    /// The data directory of reeve that is made.
+    /// Path to the Reeve data directory to create.
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
-    /// Where the log is to be, if not in the data directory.
+    /// Path to a dedicated WAL directory.
     #[arg(long)]
     pub(crate) wal_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) membership: Membership,
-    /// Ends as soon as the running etcd takes no more writes and both sides are equal. Without it, etcd is followed until Ctrl-C,
-    /// and the same command goes on later.
+    /// Finish once the running etcd receives no more writes and both hashes match. Without this flag, replication runs until
+    /// Ctrl-C, and the same command resumes it.
     #[arg(long)]
     pub(crate) cut_over: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectionFlags,
-    /// Accepted as with etcdutl: files of reeve are the same for all versions of etcd's API.
+    /// Accepted for compatibility with etcdutl; Reeve's files do not depend on the etcd version.
     #[arg(long, conflicts_with = "from")]
     pub(crate) target_version: Option<String>,
-    /// Accepted as with etcdutl.
+    /// Accepted for compatibility with etcdutl.
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -294,19 +294,19 @@ pub(crate) struct Migrate {
 /// How the running etcd is reached, with etcdctl's flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct ConnectionFlags {
-    /// The certificate to show to etcd.
+    /// Client certificate for connections to etcd.
     #[arg(long, requires = "key")]
     pub(crate) cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --cert.
     #[arg(long, requires = "cert")]
     pub(crate) key: Option<PathBuf>,
-    /// The authorities that etcd's certificate is checked with; those of the system without it.
+    /// CA bundle used to verify etcd's certificate [default: the system's CAs].
     #[arg(long)]
     pub(crate) cacert: Option<PathBuf>,
-    /// The user root, and the password behind a colon; it is asked for if it is missing.
+    /// User with the root role, as `name[:password]`; prompts if the password is omitted.
     #[arg(long)]
     pub(crate) user: Option<String>,
-    /// The password.
+    /// Password for --user.
     #[arg(long)]
     pub(crate) password: Option<String>,
 }

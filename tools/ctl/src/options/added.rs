@@ -6,58 +6,58 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Write to this file; it appears when it is whole [default: the standard output]
+    /// Output file, created atomically [default: stdout]
     #[arg(short, long)]
     pub(crate) output: Option<PathBuf>,
-    /// The revision to read [default: the newest]
+    /// Revision to export (0 means the latest)
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Keys that begin like this; all without it
+    /// Key prefix [default: all keys]
     pub(crate) prefix: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// Lines to pass over, as an import that was interrupted says
+    /// Number of lines to skip, to resume an interrupted import
     #[arg(long, default_value_t = 0)]
     pub(crate) skip: u64,
-    /// Keys that are written at once; the server's own --max-txn-ops is the bound
+    /// Keys per transaction; must not exceed the server's --max-txn-ops
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) max_txn_ops: u64,
-    /// A file that `export` has written, or lines like them [default: the standard input]
+    /// File in the format of `export` [default: stdin]
     pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Copy {
-    /// Take all keys that begin like FROM; their names then begin like TO
+    /// Treat FROM and TO as key prefixes
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// Replace keys that are there with another value
+    /// Overwrite destination keys that have a different value
     #[arg(long)]
     pub(crate) overwrite: bool,
     /// Only show what would be done
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// The key, or how keys begin
+    /// Source key or prefix
     pub(crate) from: String,
-    /// The new name, or how new names begin
+    /// Destination key or prefix
     pub(crate) to: String,
 }
 
 /// How keys are put together under the prefixes that they share.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Grouping {
-    /// Parts of a name that make a line of their own
+    /// Number of key segments to group by
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
     pub(crate) depth: u64,
-    /// What stands between the parts of a name
+    /// Separator between key segments
     #[arg(long, default_value = "/")]
     pub(crate) separator: char,
-    /// Lines at most; what is left over is summed up in one more
+    /// Maximum number of rows; the remainder is summed in one extra row
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(crate) limit: u64,
-    /// Keys that begin like this; all without it
+    /// Key prefix [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
 }
@@ -66,20 +66,20 @@ pub(crate) struct Grouping {
 pub(crate) struct Top {
     #[command(flatten)]
     pub(crate) grouping: Grouping,
-    /// Time that is counted together
+    /// Sampling interval
     #[arg(long, default_value = "2s")]
     pub(crate) interval: GoDuration,
-    /// End after so many intervals [default: go on until interrupted]
+    /// Stop after this many intervals [default: run until interrupted]
     #[arg(short = 'n', long, default_value_t = 0, hide_default_value = true)]
     pub(crate) rounds: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Replace {
-    /// Comma separated peer URLs of the new member
+    /// Comma-separated peer URLs of the new member
     #[arg(long)]
     pub(crate) peer_urls: String,
-    /// Name or id of the member that is to go
+    /// Name or ID of the member to replace
     pub(crate) old: String,
     /// Name of the new member
     pub(crate) name: String,
@@ -87,7 +87,7 @@ pub(crate) struct Replace {
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Also write an archive for a bug report, without keys, values and passwords
+    /// Also write a diagnostics archive (contains no keys, values or passwords)
     #[arg(long, value_name = "FILE")]
     pub(crate) bundle: Option<PathBuf>,
 }

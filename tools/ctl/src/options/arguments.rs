@@ -66,7 +66,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Makes backups: one, or on a schedule
+    /// Takes verified backups, once or on a schedule
     Backup(reeve_backup::Options),
     /// Transfers leadership to another etcd cluster member
     MoveLeader { words: Vec<String> },
@@ -111,23 +111,23 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: CheckCommand,
     },
-    /// Writes keys and values as lines of JSON
+    /// Exports keys and values as JSON Lines
     Export(Export),
-    /// Puts the keys of such lines into the store
+    /// Imports keys and values from JSON Lines
     Import(Import),
-    /// Shows what fills the store: keys, bytes and versions by prefix
+    /// Shows space usage by prefix: keys, bytes and versions
     Du(Grouping),
-    /// Shows where the store is written to: changes a second by prefix
+    /// Shows the write rate by prefix
     Top(Top),
-    /// Shows all versions of a key that are still there, and what has changed between them
+    /// Shows the uncompacted versions of a key and the differences between them
     History { words: Vec<String> },
-    /// Looks at all members, says what is wrong and what to do
+    /// Checks all members for problems and suggests fixes
     Doctor(Doctor),
-    /// Copies a key, or all keys with a prefix, to other names
+    /// Copies a key or all keys with a prefix
     Cp(Copy),
-    /// Gives a key, or all keys with a prefix, other names
+    /// Renames a key or all keys with a prefix
     Mv(Copy),
-    /// Prints the script that completes commands in a shell
+    /// Prints a shell completion script
     Completion {
         /// The shell
         #[arg(value_enum)]
@@ -135,17 +135,17 @@ pub(crate) enum Command {
     },
     /// Writes the manual pages of all commands to a directory
     ManPages {
-        /// The directory; it is made if it is missing
+        /// Output directory, created if missing
         directory: std::path::PathBuf,
     },
-    /// Shows the options of all commands
+    /// Shows the global options
     Options {
         #[arg(hide = true)]
         words: Vec<String>,
     },
     /// Prints the help of a command
     Help {
-        /// The words that lead to the command
+        /// The command and its subcommands
         #[arg(value_name = "COMMAND")]
         words: Vec<String>,
     },
@@ -203,7 +203,7 @@ pub(crate) struct Get {
     /// Use the RangeStream RPC
     #[arg(long)]
     pub(crate) stream: bool,
-    /// Key, and the end of the range
+    /// Key and optional range end
     pub(crate) words: Vec<String>,
 }
 
@@ -212,7 +212,7 @@ pub(crate) struct Put {
     /// Lease ID (in hexadecimal) to attach to the key
     #[arg(long, default_value = "0")]
     pub(crate) lease: String,
-    /// Grant a lease for this time, such as 30s, and attach the key to it
+    /// Grant a lease with this TTL, such as 30s, and attach the key to it
     #[arg(long, conflicts_with_all = ["lease", "ignore_lease"])]
     pub(crate) ttl: Option<Seconds>,
     /// Return the previous key-value pair before modification
@@ -224,7 +224,7 @@ pub(crate) struct Put {
     /// Updates the key using its current lease
     #[arg(long)]
     pub(crate) ignore_lease: bool,
-    /// Key and value; without a value it is read from the standard input
+    /// Key and value; the value is read from stdin if omitted
     pub(crate) words: Vec<String>,
 }
 
@@ -245,10 +245,10 @@ pub(crate) struct Delete {
     /// Only show the keys that would be deleted
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask before many keys are deleted from a terminal
+    /// Do not prompt before deleting many keys
     #[arg(short, long)]
     pub(crate) yes: bool,
-    /// Key, and the end of the range
+    /// Key and optional range end
     pub(crate) words: Vec<String>,
 }
 
@@ -269,9 +269,9 @@ pub(crate) struct Watch {
     /// Get periodic watch progress notification from server
     #[arg(long)]
     pub(crate) progress_notify: bool,
-    /// Key, and the end of the range
+    /// Key and optional range end
     pub(crate) words: Vec<String>,
-    /// What is run for each event
+    /// Command to run for each event
     #[arg(last = true)]
     pub(crate) command: Vec<String>,
 }
@@ -332,7 +332,7 @@ pub(crate) enum MemberCommand {
         #[arg(hide = true)]
         words: Vec<String>,
     },
-    /// Replaces a member: adds a learner, waits until it has everything, promotes it and removes the old one
+    /// Replaces a member: adds a learner, waits for it to catch up, promotes it and removes the old member
     Replace(Replace),
     /// Promotes a non-voting member in the cluster
     Promote { words: Vec<String> },
@@ -470,18 +470,18 @@ pub(crate) enum RoleCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {
-    /// Checks for a minute whether the cluster bears a load of writes
+    /// Checks write performance with a 60-second load
     Perf(Check),
-    /// Checks how much memory a server takes for more data
+    /// Checks the server's memory usage for a given amount of data
     Datascale(Check),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Check {
-    /// How much is written: s(small), m(medium), l(large), xl(xLarge)
+    /// Workload size: s(small), m(medium), l(large), xl(xLarge)
     #[arg(long, default_value = "s")]
     pub(crate) load: String,
-    /// What the keys begin with; there must be none yet, and all are deleted in the end
+    /// Prefix for the test keys; must be unused, and is deleted afterwards
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Compact the store afterwards
@@ -523,13 +523,13 @@ pub(crate) struct Mirror {
     /// Disable transport security for client connections
     #[arg(long, default_value = "true")]
     pub(crate) dest_insecure_transport: bool,
-    /// Name of the user at the destination, and the password behind a colon
+    /// Destination user as `name[:password]`
     #[arg(long)]
     pub(crate) dest_user: Option<String>,
     /// Destination password for authentication
     #[arg(long)]
     pub(crate) dest_password: Option<String>,
-    /// Time between two lines that tell how many changes were mirrored
+    /// Interval between progress reports
     #[arg(long, default_value = "30s", hide = true)]
     pub(crate) report_interval: GoDuration,
     /// The destination

@@ -156,7 +156,7 @@ const SHORT: &[(&str, &[&str])] = &[
 pub(super) fn completed(program: clap::Command) -> clap::Command {
     let program = below(program, "");
     program.after_help(
-        "Use \"reevectl help COMMAND\" for an example of each, and \"reevectl options\" for the options of all commands.",
+        "Use \"reevectl help COMMAND\" for details and an example, and \"reevectl options\" for the global options.",
     )
 }
 
@@ -167,7 +167,7 @@ fn below(command: clap::Command, path: &str) -> clap::Command {
         let mut command = below(command, path);
         if let Some((_, example)) = EXAMPLES.iter().find(|(known, _)| *known == path) {
             command = command.after_help(format!(
-                "Example:\n  {example}\n\nUse \"reevectl options\" for the options of all commands."
+                "Example:\n  {example}\n\nUse \"reevectl options\" for the global options."
             ));
         }
         if let Some((_, arguments)) = ARGUMENTS.iter().find(|(known, _)| *known == path) {
