@@ -59,7 +59,7 @@ pub(crate) fn note_applied(operation: &str, is_success: bool, count: u64, each: 
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let name = "etcd_server_apply_duration_seconds";
     let help =
-        "How long committed changes took to be applied; what was applied together, on average.";
+        "Apply latency of committed entries, averaged over each batch.";
     to.family(Kind::Histogram, name, help);
     for (place, cells) in sums.applied().chunks_exact(EACH).enumerate() {
         let Some((sum, buckets)) = cells.split_last() else {

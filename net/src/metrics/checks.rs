@@ -34,7 +34,7 @@ pub(super) fn write(to: &mut Exposition) {
     to.family(
         Kind::Gauge,
         name,
-        "What each check of /livez and /readyz said last.",
+        "Latest result of each /livez and /readyz check.",
     );
     for ((path, check), found) in &all {
         let labels = [("name", *check), ("type", *path)];
@@ -44,7 +44,7 @@ pub(super) fn write(to: &mut Exposition) {
     to.family(
         Kind::Counter,
         name,
-        "Checks of /livez and /readyz, by what they said.",
+        "Checks of /livez and /readyz, by result.",
     );
     for ((path, check), found) in &all {
         for (status, count) in [("success", found.successes), ("error", found.errors)] {

@@ -57,7 +57,7 @@ fn meet(version: &str) -> usize {
 
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let name = "etcd_server_client_requests_total";
-    let help = "Calls and streams by the version of the API that the client speaks.";
+    let help = "Requests and streams, by client API version.";
     to.family(Kind::Counter, name, help);
     let all = VERSIONS
         .lock()

@@ -159,7 +159,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     to.family(
         Kind::Counter,
         name,
-        "Calls that have ended, by their outcome.",
+        "RPCs completed, by status code.",
     );
     for (method, cells) in rows() {
         for (code, count) in CODES.iter().zip(cells.iter().skip(HANDLED)) {
@@ -177,7 +177,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
         ("grpc_server_msg_sent_total", "Messages sent.", SENT),
         (
             "grpc_server_started_total",
-            "Calls that have begun.",
+            "RPCs started.",
             STARTED,
         ),
     ] {
@@ -189,7 +189,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     }
     if IS_TIMED.load(Ordering::Relaxed) {
         let name = "grpc_server_handling_seconds";
-        to.family(Kind::Histogram, name, "How long calls took.");
+        to.family(Kind::Histogram, name, "RPC latency.");
         for (method, cells) in rows() {
             let buckets = cells.get(TOOK..TOOK_IN_ALL).unwrap_or_default();
             let sum = cells.get(TOOK_IN_ALL).copied().unwrap_or_default();

@@ -107,7 +107,7 @@ pub(super) fn write(to: &mut Exposition) {
         ),
         (
             "etcd_network_peer_received_failures_total",
-            "Links that were ended because what a peer sent made no sense.",
+            "Peer connections closed because of a malformed message.",
             "From",
             |it| &it.received_failures,
         ),
@@ -132,7 +132,7 @@ pub(super) fn write(to: &mut Exposition) {
         }
     }
     let name = "etcd_network_peer_round_trip_time_seconds";
-    let help = "How long a sign of life takes to a peer and back.";
+    let help = "Round-trip time to a peer.";
     to.family(Kind::Histogram, name, help);
     let bounds = ROUND_TRIP.all();
     for (id, counts) in &peers {

@@ -82,18 +82,18 @@ pub(super) fn write(to: &mut Exposition) {
     let most = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
     let (open, limit) = (open_files() as f64, open_file_limit() as f64);
     for (kind, name, help, value) in [
-        (Kind::Counter, "process_cpu_seconds_total", "Processor time that the process has used, in seconds.", used),
-        (Kind::Gauge, "process_max_fds", "Files that the process may open.", limit),
-        (Kind::Counter, "process_network_receive_bytes_total", "Bytes that have come over the process's network.", received as f64),
-        (Kind::Counter, "process_network_transmit_bytes_total", "Bytes that have gone over the process's network.", sent as f64),
-        (Kind::Gauge, "process_open_fds", "Files that the process has open.", open),
-        (Kind::Gauge, "process_resident_memory_bytes", "Memory that the process has, in bytes.", resident as f64),
-        (Kind::Gauge, "process_start_time_seconds", "When the process started, in seconds since 1970.", started),
+        (Kind::Counter, "process_cpu_seconds_total", "CPU time used, in seconds.", used),
+        (Kind::Gauge, "process_max_fds", "File descriptor limit.", limit),
+        (Kind::Counter, "process_network_receive_bytes_total", "Bytes received in the process's network namespace.", received as f64),
+        (Kind::Counter, "process_network_transmit_bytes_total", "Bytes sent in the process's network namespace.", sent as f64),
+        (Kind::Gauge, "process_open_fds", "Open file descriptors.", open),
+        (Kind::Gauge, "process_resident_memory_bytes", "Resident memory, in bytes.", resident as f64),
+        (Kind::Gauge, "process_start_time_seconds", "Unix time at which the process started.", started),
         (Kind::Gauge, "process_threads", "Threads of the process.", threads as f64),
-        (Kind::Gauge, "process_virtual_memory_bytes", "Address space of the process, in bytes.", virtual_bytes as f64),
-        (Kind::Gauge, "process_virtual_memory_max_bytes", "Address space that the process may have, in bytes.", most as f64),
-        (Kind::Gauge, "os_fd_limit", "Files that the process may open.", limit),
-        (Kind::Gauge, "os_fd_used", "Files that the process has open.", open),
+        (Kind::Gauge, "process_virtual_memory_bytes", "Virtual memory size, in bytes.", virtual_bytes as f64),
+        (Kind::Gauge, "process_virtual_memory_max_bytes", "Virtual memory limit, in bytes.", most as f64),
+        (Kind::Gauge, "os_fd_limit", "File descriptor limit.", limit),
+        (Kind::Gauge, "os_fd_used", "Open file descriptors.", open),
     ] {
         to.single(kind, name, help, value);
     }

@@ -17,7 +17,7 @@ pub(crate) fn note_failed_promotion(reason: &str) {
 
 pub(super) fn write(to: &mut Exposition) {
     let name = "etcd_server_learner_promote_failures";
-    let help = "Learners that this member refused a vote, by the reason.";
+    let help = "Learner promotions that failed, by reason.";
     to.family(Kind::Counter, name, help);
     let all = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
     for (reason, count) in &*all {

@@ -89,14 +89,14 @@ fn add(start: usize, bounds: &Bounds, took: Duration) {
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let (all, ranges) = sums.requests().split_at(RANGES);
     let name = "etcd_server_request_duration_seconds";
-    let help = "How long requests took, from their arrival to the answer.";
+    let help = "Request latency, from arrival to response.";
     to.family(Kind::Histogram, name, help);
     for (place, cells) in all.chunks_exact(EACH).enumerate() {
         let kind = KINDS.get(place / 2).map_or("", |(_, kind)| kind);
         histogram(name, &[("type", kind)], place % 2, &BOUNDS, cells, to);
     }
     let name = "etcd_server_range_duration_seconds";
-    let help = "How long ranges took, from their arrival to the answer.";
+    let help = "Range latency, from arrival to response.";
     to.family(Kind::Histogram, name, help);
     for (outcome, cells) in ranges.chunks_exact(RANGE_EACH).enumerate() {
         histogram(name, &[], outcome, &RANGE_BOUNDS, cells, to);

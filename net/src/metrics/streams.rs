@@ -17,7 +17,7 @@ pub(crate) fn note_failed_stream(streams: &'static str) {
 
 pub(super) fn write(to: &mut Exposition) {
     let name = "etcd_network_server_stream_failures_total";
-    let help = "Streams that ended because a message of the client could not be read.";
+    let help = "Streams that failed because a client message could not be read.";
     to.family(Kind::Counter, name, help);
     let all = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
     for (streams, count) in &*all {

@@ -27,7 +27,7 @@ pub(super) async fn take(gate: &Gate) -> String {
     }
     if let Ok(alarms) = alarm::raised(gate).await {
         let name = "etcd_debugging_server_alarms";
-        to.family(Kind::Gauge, name, "Alarms that are raised, by member.");
+        to.family(Kind::Gauge, name, "Active alarms, by member.");
         for raised in alarms {
             let member = format!("{:x}", raised.member);
             let kind = i32::try_from(raised.kind).map(AlarmType::try_from);
@@ -56,13 +56,13 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
     let leader = published.leader();
     let long_reads = published.hashes.load(Ordering::Relaxed) + published.snapshots.load(Ordering::Relaxed);
     for (name, help, value) in [
-        ("etcd_server_has_leader", "Whether this member knows a leader.", truth(leader != 0)),
-        ("etcd_server_is_leader", "Whether this member leads.", truth(leader == own)),
-        ("etcd_server_is_learner", "Whether this member has no vote.", truth(published.is_learner())),
-        ("etcd_server_proposals_committed_total", "Entries of the log that are committed.", published.committed() as f64),
-        ("etcd_server_proposals_applied_total", "Entries of the log that this member has applied.", published.applied() as f64),
-        ("etcd_server_quota_backend_bytes", "Size of the data at which growing requests are refused, in bytes.", published.shown_quota() as f64),
-        ("etcd_mvcc_db_open_read_transactions", "Snapshots and hashes that are being made: the pages that they read cannot be used again.", f64::from(long_reads)),
+        ("etcd_server_has_leader", "Whether this member has a leader.", truth(leader != 0)),
+        ("etcd_server_is_leader", "Whether this member is the leader.", truth(leader == own)),
+        ("etcd_server_is_learner", "Whether this member is a learner.", truth(published.is_learner())),
+        ("etcd_server_proposals_committed_total", "Raft entries committed.", published.committed() as f64),
+        ("etcd_server_proposals_applied_total", "Raft entries applied by this member.", published.applied() as f64),
+        ("etcd_server_quota_backend_bytes", "Storage quota, in bytes.", published.shown_quota() as f64),
+        ("etcd_mvcc_db_open_read_transactions", "Snapshots and hashes in progress; the pages they pin cannot be reused.", f64::from(long_reads)),
         ("etcd_mvcc_db_total_size_in_bytes", "Size of the page file, in bytes.", published.file_bytes() as f64),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the page file that are in use.", published.used_bytes() as f64),
     ] {
@@ -71,8 +71,8 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
     let id = format!("{own:x}");
     let agreed = published.is_version_settled().then_some(short(CLUSTER_VERSION));
     for (name, help, label, value) in [
-        ("etcd_server_id", "The id of this member.", "server_id", Some(id.as_str())),
-        ("etcd_server_version", "The etcd version that this server equals.", "server_version", Some(ETCD_VERSION)),
+        ("etcd_server_id", "The ID of this member.", "server_id", Some(id.as_str())),
+        ("etcd_server_version", "The etcd version that this server is compatible with.", "server_version", Some(ETCD_VERSION)),
         ("etcd_cluster_version", "The version that the cluster has agreed on.", "cluster_version", agreed),
         ("reeve_version", "The version of Reeve.", "version", Some(REEVE_VERSION)),
     ] {
@@ -87,8 +87,8 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
     let own = format!("{own:x}");
     let peers = published.activity.all();
     for (name, help, counts_all) in [
-        ("etcd_network_active_peers", "Peers in reach.", false),
-        ("etcd_network_known_peers", "Peers.", true),
+        ("etcd_network_active_peers", "Peers that are connected.", false),
+        ("etcd_network_known_peers", "Peers that this member knows.", true),
     ] {
         to.family(Kind::Gauge, name, help);
         for (peer, is_active) in &peers {
@@ -98,7 +98,7 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
         }
     }
     let name = "etcd_network_disconnected_peers_total";
-    to.family(Kind::Counter, name, "Links to peers that have ended.");
+    to.family(Kind::Counter, name, "Peer disconnections.");
     for (peer, _) in &peers {
         let ended = metrics::peer(*peer).disconnections();
         let peer = format!("{peer:x}");
@@ -112,7 +112,7 @@ fn store(state: &State, auth: &AuthState, keys: u64, to: &mut Exposition) {
     for (name, help, value) in [
         ("etcd_debugging_mvcc_current_revision", "The revision of the store.", state.revision),
         ("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", state.compacted),
-        ("etcd_debugging_mvcc_keys_total", "Keys.", i64::try_from(keys).unwrap_or(i64::MAX)),
+        ("etcd_debugging_mvcc_keys_total", "Number of keys.", i64::try_from(keys).unwrap_or(i64::MAX)),
         ("etcd_debugging_auth_revision", "The revision of users and roles.", i64::try_from(auth.revision).unwrap_or(i64::MAX)),
     ] {
         to.single(Kind::Gauge, name, help, value as f64);
