@@ -20,10 +20,7 @@ const REASONS: &[(&str, &str)] = &[
         "downgrade-check-time",
         "adjacent releases interoperate without a downgrade procedure",
     ),
-    (
-        "max-snapshots",
-        "Reeve keeps no snapshot files",
-    ),
+    ("max-snapshots", "Reeve keeps no snapshot files"),
     (
         "max-wals",
         "WAL segments are released as soon as they are no longer needed",

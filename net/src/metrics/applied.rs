@@ -58,8 +58,7 @@ pub(crate) fn note_applied(operation: &str, is_success: bool, count: u64, each: 
 /// Writes what has been applied.
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let name = "etcd_server_apply_duration_seconds";
-    let help =
-        "Apply latency of committed entries, averaged over each batch.";
+    let help = "Apply latency of committed entries, averaged over each batch.";
     to.family(Kind::Histogram, name, help);
     for (place, cells) in sums.applied().chunks_exact(EACH).enumerate() {
         let Some((sum, buckets)) = cells.split_last() else {

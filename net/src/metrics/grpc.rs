@@ -156,11 +156,7 @@ fn labels(method: &'static Method) -> [(&'static str, &'static str); 3] {
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let rows = || METHODS.iter().zip(sums.grpc().chunks_exact(EACH));
     let name = "grpc_server_handled_total";
-    to.family(
-        Kind::Counter,
-        name,
-        "RPCs completed, by status code.",
-    );
+    to.family(Kind::Counter, name, "RPCs completed, by status code.");
     for (method, cells) in rows() {
         for (code, count) in CODES.iter().zip(cells.iter().skip(HANDLED)) {
             let [method, service, kind] = labels(method);
@@ -175,11 +171,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
             RECEIVED,
         ),
         ("grpc_server_msg_sent_total", "Messages sent.", SENT),
-        (
-            "grpc_server_started_total",
-            "RPCs started.",
-            STARTED,
-        ),
+        ("grpc_server_started_total", "RPCs started.", STARTED),
     ] {
         to.family(Kind::Counter, name, help);
         for (method, cells) in rows() {

@@ -87,8 +87,16 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
     let own = format!("{own:x}");
     let peers = published.activity.all();
     for (name, help, counts_all) in [
-        ("etcd_network_active_peers", "Peers that are connected.", false),
-        ("etcd_network_known_peers", "Peers that this member knows.", true),
+        (
+            "etcd_network_active_peers",
+            "Peers that are connected.",
+            false,
+        ),
+        (
+            "etcd_network_known_peers",
+            "Peers that this member knows.",
+            true,
+        ),
     ] {
         to.family(Kind::Gauge, name, help);
         for (peer, is_active) in &peers {
