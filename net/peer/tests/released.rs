@@ -20,7 +20,10 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RELEASES: [(&str, &str); 1] = [("694e89e", include_str!("released/694e89e"))];
+const RELEASES: [(&str, &str); 2] = [
+    ("694e89e", include_str!("released/694e89e")),
+    ("c491ea5", include_str!("released/c491ea5")),
+];
 
 /// Something that members say to each other.
 #[derive(Clone, Debug, PartialEq)]

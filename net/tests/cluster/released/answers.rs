@@ -4,9 +4,11 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
-    HashKvRequest, HashKvResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
-    cluster_methods, kv_methods, lease_methods, maintenance_methods,
+    AuthRoleGetRequest, AuthRoleGetResponse, AuthUserGetRequest, AuthUserGetResponse,
+    AuthUserListRequest, AuthUserListResponse, HashKvRequest, HashKvResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, MemberListRequest,
+    MemberListResponse, RangeRequest, RangeResponse, auth_methods, cluster_methods, kv_methods,
+    lease_methods, maintenance_methods,
 };
 use reeve_api::mvccpb::KeyValue;
 use tonic::Status;
@@ -28,7 +30,9 @@ pub async fn ask(endpoint: &str) -> String {
         .as_ref()
         .map_or(0, |header| header.cluster_id);
     let _ = writeln!(text, "cluster {cluster:x} revision {revision}");
-    for pair in &present.kvs {
+    // These are too many to list; the checksums below cover them.
+    let is_listed = |pair: &&KeyValue| !pair.key.starts_with(super::large::PREFIX.as_bytes());
+    for pair in present.kvs.iter().filter(is_listed) {
         let _ = writeln!(text, "key {}", shown(pair));
     }
     let compacted = hash(&mut client, 0).await.expect("a hash").compact_revision;
@@ -55,7 +59,31 @@ pub async fn ask(endpoint: &str) -> String {
         };
         let _ = writeln!(text, "at {revision}: {listed}; hash {hashed}");
     }
-    text + &leases(&mut client).await + &members(&mut client).await
+    text + &leases(&mut client).await + &members(&mut client).await + &users(&mut client).await
+}
+
+async fn users(client: &mut Client) -> String {
+    let request = AuthUserListRequest {};
+    let listed = client.call(auth_methods::USER_LIST, &request).await;
+    let listed: AuthUserListResponse = listed.expect("a list of users");
+    let mut text = String::new();
+    for name in listed.users {
+        let request = AuthUserGetRequest { name };
+        let user = client.call(auth_methods::USER_GET, &request).await;
+        let user: AuthUserGetResponse = user.expect("a user");
+        for role in user.roles {
+            let _ = write!(text, "user {} role {role}:", request.name);
+            let request = AuthRoleGetRequest { role };
+            let role = client.call(auth_methods::ROLE_GET, &request).await;
+            let role: AuthRoleGetResponse = role.expect("a role");
+            for permission in role.perm {
+                let (key, end) = (brief(&permission.key), brief(&permission.range_end));
+                let _ = write!(text, " {} from {key} to {end}", permission.perm_type);
+            }
+            text.push('\n');
+        }
+    }
+    text
 }
 
 async fn range(client: &mut Client, revision: i64) -> Result<RangeResponse, Status> {

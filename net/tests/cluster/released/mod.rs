@@ -4,6 +4,7 @@
 //! answered about them. `released/build` builds such a release, `released/record` makes the folder.
 
 mod answers;
+mod large;
 mod past;
 
 use std::fs::{self, File};
@@ -21,10 +22,13 @@ use crate::support::random::Random;
 use crate::support::server::{Launch, Membership};
 use crate::support::{notice, programs, run, turn};
 
-const RELEASES: [&str; 1] = ["694e89e"];
+/// Each release with its fixtures. The first one had no separate layout for large stores.
+const RELEASES: [(&str, &[(&str, usize)]); 2] =
+    [("694e89e", KEPT.split_at(3).0), ("c491ea5", &KEPT)];
 
-/// One member that was stopped, one that was killed, and three of which one was stopped and two were killed.
-const KEPT: [(&str, usize); 3] = [("stopped", 1), ("killed", 1), ("three", 3)];
+/// Fixtures and their member counts: a stopped member, a killed one, three of which one was stopped and two were killed, and a
+/// killed member with the layout of a large store.
+const KEPT: [(&str, usize); 4] = [("stopped", 1), ("killed", 1), ("three", 3), ("large", 1)];
 
 /// The peer ports of the members whose data is kept, which they know each other by. Nobody else gets these: they lie between
 /// those that tests take and those that the kernel gives out.
@@ -72,23 +76,32 @@ fn what_a_release_wrote_opens_whole() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    for release in RELEASES {
-        for (kept, members) in KEPT {
+    for (release, fixtures) in RELEASES {
+        for &(kept, members) in fixtures {
             let folder = temporary();
             let packed = kept_in().join(release).join(format!("{kept}.tar.gz"));
             let packed = File::open(&packed).expect("data that is kept");
             let unpacked = tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path());
             unpacked.expect("it is whole");
             let answers = kept_in().join(release).join(format!("{kept}.answers"));
-            let expected = fs::read_to_string(answers).expect("answers that are kept");
+            let mut expected = fs::read_to_string(answers).expect("answers that are kept");
+            assert!(kept != "large" || large::has_layout(&folder.path().join(name(0))));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
             let mut cluster = Cluster::start(program, launches, None);
-            // Once as it was left, and once as this build has left it.
-            for time in ["first", "second"] {
+            // As the release left it, as this build left it, and after this build has written to it.
+            for time in ["first", "second", "third"] {
                 for endpoint in cluster.endpoints() {
                     let what = format!("{release}, {kept}, {time} start");
                     assert_same(&run(answers::ask(&endpoint)), &expected, &what);
+                }
+                if time == "third" {
+                    break;
+                }
+                if time == "second" {
+                    let first = cluster.endpoints().remove(0);
+                    run(past::resume(&first));
+                    expected = run(answers::ask(&first));
                 }
                 for member in 0..members {
                     cluster.members[member].terminate();
@@ -114,6 +127,12 @@ fn record() {
         let launches = launches(&program, &folder.join(kept), members);
         let mut cluster = Cluster::start(program, launches, None);
         let first = cluster.endpoints().remove(0);
+        if kept == "large" {
+            run(large::grow_and_shrink(
+                &first,
+                cluster.members[0].data_dir(),
+            ));
+        }
         run(past::happen(&first));
         let answers: Vec<String> = cluster
             .endpoints()
@@ -123,9 +142,10 @@ fn record() {
         assert!(answers.iter().all(|answer| *answer == answers[0]));
         fs::write(folder.join(format!("{kept}.answers")), &answers[0]).expect("a file");
         for member in 0..members {
-            match kept != "killed" && member == 0 {
-                true => cluster.members[member].terminate(),
-                false => cluster.members[member].kill(),
+            if matches!(kept, "stopped" | "three") && member == 0 {
+                cluster.members[member].terminate();
+            } else {
+                cluster.members[member].kill();
             }
         }
     }
@@ -142,7 +162,7 @@ fn a_release_is_upgraded_member_by_member() {
     if !programs::only_for_reeve(test) || !forms_clusters(test) {
         return;
     }
-    for release in RELEASES {
+    for (release, _) in RELEASES {
         let older = Path::new(env!("CARGO_TARGET_TMPDIR"))
             .with_file_name("released")
             .join(release)

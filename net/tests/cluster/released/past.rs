@@ -1,11 +1,16 @@
-//! What clients have done to the servers whose data is kept: a bit of everything that leaves something behind.
+//! The workload behind the fixtures: a little of everything that is stored. The first release's fixtures have neither users nor
+//! values of medium size.
 
 use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::authpb::Permission;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
-    LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, PutRequest,
-    PutResponse, RequestOp, TxnRequest, TxnResponse, kv_methods, lease_methods,
+    AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
+    AuthUserGrantRoleRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest,
+    DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, PutRequest, PutResponse, RequestOp, TxnRequest, TxnResponse, auth_methods,
+    kv_methods, lease_methods,
 };
 
 use crate::support::grpc::Client;
@@ -15,7 +20,12 @@ const TTL: i64 = 4_000_000_000;
 const LEASES: std::ops::Range<i64> = 1000..1006;
 const KEYS: u64 = 150;
 
-fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> PutRequest {
+/// Value sizes of Kubernetes objects, and those around the size of a page.
+const MEDIUM_SIZES: [usize; 9] = [
+    2000, 3000, 4096, 8000, 8192, 16_384, 33_000, 65_536, 100_000,
+];
+
+pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> PutRequest {
     PutRequest {
         key: key.into(),
         value: value.into(),
@@ -24,7 +34,7 @@ fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> PutRequest
     }
 }
 
-fn delete(key: &str, end: &str) -> DeleteRangeRequest {
+pub fn delete(key: &str, end: &str) -> DeleteRangeRequest {
     DeleteRangeRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         range_end: Bytes::copy_from_slice(end.as_bytes()),
@@ -42,9 +52,54 @@ pub async fn happen(endpoint: &str) {
     }
     for round in 0..4 {
         write(&mut client, round).await;
+        add_user(&mut client, round).await;
         if round == 2 {
-            compact(&mut client).await;
+            compact(&mut client, 60).await;
         }
+    }
+}
+
+/// Overwrites part of what a release has stored, and compacts the history.
+pub async fn resume(endpoint: &str) {
+    let mut client = Client::connect(endpoint).await;
+    write(&mut client, 5).await;
+    compact(&mut client, 20).await;
+    for size in MEDIUM_SIZES.into_iter().step_by(2) {
+        let found = client.get(format!("medium/{size}").as_bytes()).await;
+        assert!(found.expect("a get").kvs[0].value == medium_value(size, 5));
+    }
+}
+
+/// Compresses well, yet differs between offsets, sizes and rounds.
+fn medium_value(size: usize, round: u64) -> Vec<u8> {
+    let byte = |offset: usize| ((offset + size + round as usize) % 251) as u8;
+    (0..size).map(byte).collect()
+}
+
+async fn add_user(client: &mut Client, round: u64) {
+    let (user, role) = (format!("user{round}"), format!("role{round}"));
+    let add_user = AuthUserAddRequest {
+        name: user.clone(),
+        password: "password".to_owned(),
+        ..AuthUserAddRequest::default()
+    };
+    let add_role = AuthRoleAddRequest { name: role.clone() };
+    let permit = AuthRoleGrantPermissionRequest {
+        name: role.clone(),
+        perm: Some(Permission {
+            perm_type: round as i32 % 3,
+            key: format!("key/{round}").into(),
+            range_end: "key0".into(),
+        }),
+    };
+    let grant = AuthUserGrantRoleRequest { user, role };
+    for (path, request) in [
+        (auth_methods::USER_ADD, add_user.encode_to_vec()),
+        (auth_methods::ROLE_ADD, add_role.encode_to_vec()),
+        (auth_methods::ROLE_GRANT_PERMISSION, permit.encode_to_vec()),
+        (auth_methods::USER_GRANT_ROLE, grant.encode_to_vec()),
+    ] {
+        client.call_raw(path, request.into()).await.expect(path);
     }
 }
 
@@ -64,6 +119,11 @@ async fn write(client: &mut Client, round: u64) {
     puts.push(put("large", vec![b'a' + round as u8; 700_000], 0));
     puts.push(put("larger than a page", vec![round as u8; 20_000], 0));
     puts.push(put(vec![0, round as u8, 255], vec![255, 0], 0));
+    // Every other size is written only once, so that its value outlives the compaction of its revision.
+    let sizes = MEDIUM_SIZES
+        .into_iter()
+        .step_by(if round == 0 { 1 } else { 2 });
+    puts.extend(sizes.map(|size| put(format!("medium/{size}"), medium_value(size, round), 0)));
     for request in &puts {
         let written = client.call(kv_methods::PUT, request).await;
         let _: PutResponse = written.expect("a put");
@@ -99,8 +159,9 @@ async fn write(client: &mut Client, round: u64) {
     }
 }
 
-async fn compact(client: &mut Client) {
-    let revision = client.put(b"txn/a", b"last").await.expect("a put") - 60;
+/// Compacts all but the last `kept` revisions.
+pub async fn compact(client: &mut Client, kept: i64) {
+    let revision = client.put(b"txn/a", b"last").await.expect("a put") - kept;
     let request = CompactionRequest {
         revision,
         physical: true,
