@@ -14,6 +14,7 @@ mod planted;
 pub mod rows;
 pub mod snapshot;
 mod sync;
+pub mod value;
 pub mod wal;
 
 #[cfg(feature = "planted-bugs")]

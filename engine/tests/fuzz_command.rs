@@ -15,7 +15,7 @@ use reeve_engine::command::{
     AlarmChange, AuthCommand, Body, ClusterVersion, Command, CommandError, Compact, Compare,
     CompareTarget, DeleteRange, Downgrade, Encoder, Header, LeaseGrant, LeaseRevoke,
     MemberAttributes, Operation, Put, RangeRequest, Relation, RequestId, SortOrder, SortTarget,
-    Txn, check, size,
+    Txn, ValueEncoding, check, size,
 };
 use reeve_engine::mvcc::prefetch_keys;
 use reeve_random::SplitMix64;
@@ -142,7 +142,15 @@ fn corpus() -> Vec<Vec<u8>> {
     };
     let mut encoder = Encoder::new();
     let mut encode = |body| encoder.encode(&header, body).unwrap().to_vec();
-    bodies().iter().map(&mut encode).collect()
+    let mut commands: Vec<_> = bodies().iter().map(&mut encode).collect();
+    let large = Body::Put(Put {
+        key: b"key",
+        value: &[b'v'; 1000],
+        ..Put::default()
+    });
+    let compressed = Encoder::new().encode_as(&header, &large, ValueEncoding::Compressed);
+    commands.push(compressed.unwrap().to_vec());
+    commands
 }
 
 /// Values at which lengths, offsets and counts go wrong.

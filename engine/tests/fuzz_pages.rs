@@ -13,6 +13,7 @@ use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Reader, TreeId, View};
 use reeve_engine::command::{
     Body, Compact, DeleteRange, Encoder, Header, Interval, LeaseGrant, Put, RangeRequest,
+    ValueEncoding,
 };
 use reeve_engine::disk::SimulatedMedium;
 use reeve_engine::lease::LeaseKeysTask;
@@ -36,7 +37,14 @@ fn sample(puts: u8) -> Vec<u8> {
     let (mut encoder, mut events, mut index) = (Encoder::new(), Events::new(), 0);
     let mut apply = |rig: &mut Rig, body: &Body<'_>| {
         index += 1;
-        let command = encoder.encode(&Header::default(), body).unwrap();
+        // Large values are stored in each of their forms.
+        let encoding = [
+            ValueEncoding::Plain,
+            ValueEncoding::Packed,
+            ValueEncoding::Compressed,
+        ];
+        let command = encoder.encode_as(&Header::default(), body, encoding[index as usize % 3]);
+        let command = command.unwrap();
         let mut task = ApplyTask::new(index, 1, &command, Answer::Unwanted).unwrap();
         let budget = &mut Budget::unlimited();
         rig.write(|store| task.step(&mut applier, store, budget, &mut events))
@@ -45,7 +53,7 @@ fn sample(puts: u8) -> Vec<u8> {
     };
     apply(&mut rig, &Body::LeaseGrant(LeaseGrant { id: 7, ttl: 60 }));
     for number in 0..puts {
-        let length = if number % 64 == 20 {
+        let length = if (20..23).contains(&(number % 64)) {
             5000
         } else {
             [3, 64, 90, 300][usize::from(number) % 4]

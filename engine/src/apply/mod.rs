@@ -17,7 +17,7 @@ use crate::auth::{AuthChange, AuthState, Permits};
 use crate::btree::{TreeId, View};
 use crate::command::{
     AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseGrant, LeaseRevoke, Put,
-    RequestId,
+    RequestId, has_packed_values,
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
@@ -26,6 +26,7 @@ use crate::mvcc::{
 };
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
+use crate::value::StoredValue;
 use auth::Trial;
 use deletes::Deletes;
 use outcome::mix_outcome;
@@ -129,6 +130,7 @@ pub(crate) struct Context<'a, W> {
     pub(crate) answer: &'a mut AnswerRoom,
     pub(crate) budget: &'a mut Budget,
     pub(crate) events: &'a mut Events,
+    has_packed_values: bool,
 }
 
 impl<W: Writer> Context<'_, W> {
@@ -157,14 +159,20 @@ impl<W: Writer> Context<'_, W> {
         let revision = self.next_revision();
         let wanted = put.prev_kv && self.answer.is_wanted();
         let mut previous = wanted.then(KeyValues::default);
+        let value = if self.has_packed_values {
+            let value = StoredValue::from_packed(put.value);
+            value.unwrap_or_else(|| unreachable!("parsing the command has checked the header"))
+        } else {
+            StoredValue::Plain(put.value)
+        };
         let new = NewValue {
             key: put.key,
-            value: (!put.ignore_value).then_some(put.value),
+            value: (!put.ignore_value).then_some(value),
             lease: (!put.ignore_lease).then_some(put.lease),
         };
         self.change().put(revision, new, previous.as_mut())?;
         *self.changes += 1;
-        self.applier.put_bytes += (put.key.len() + put.value.len()) as u64;
+        self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.answer.take(bytes_of(previous.as_ref()));
         Ok((revision.main, previous))
     }
@@ -202,6 +210,7 @@ pub struct ApplyTask {
     trial: Option<Trial>,
     /// Changes made so far; also the sub revision of the next one.
     changes: i64,
+    has_packed_values: bool,
 }
 
 #[derive(Debug)]
@@ -287,6 +296,7 @@ impl ApplyTask {
             effect,
             trial: Some(Trial::new(command)),
             changes: 0,
+            has_packed_values: has_packed_values(command),
         })
     }
 
@@ -378,6 +388,7 @@ impl ApplyTask {
             answer: &mut self.answer,
             budget,
             events,
+            has_packed_values: self.has_packed_values,
         };
         match &mut self.work {
             Work::Put(put) => put.step(&mut context),

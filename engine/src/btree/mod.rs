@@ -15,6 +15,7 @@ mod fill_up;
 mod fill_up_test;
 mod insert;
 mod inspect;
+mod lent;
 mod reader;
 mod record;
 mod remove;
@@ -29,6 +30,7 @@ mod split;
 mod stem_test;
 mod store;
 mod store_upkeep;
+mod tree_end;
 mod verify;
 mod view;
 
@@ -45,6 +47,7 @@ pub use view::View;
 
 pub(crate) use crate::pages::stem::STEM_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
+pub(crate) use tree_end::TreeEnd;
 
 #[cfg(test)]
 pub(crate) use {root::TreeRoot, view::sealed::Rooted};

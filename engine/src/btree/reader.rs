@@ -1,5 +1,6 @@
 //! Reading published roots, on any thread.
 
+use super::lent::LentValues;
 use super::root::{Root, TreeRoot};
 use super::view::View;
 use super::view::sealed::Rooted;
@@ -43,6 +44,7 @@ impl Reader {
             epoch,
             root,
             space: &self.shared.space,
+            lent: LentValues::default(),
         }
     }
 
@@ -87,6 +89,7 @@ impl Reader {
             epoch,
             root: pinned.root.clone(),
             space: &self.shared.space,
+            lent: LentValues::default(),
         })
     }
 
@@ -103,6 +106,7 @@ pub struct ReadView<'a> {
     epoch: EpochGuard<'a>,
     root: Root,
     space: &'a PageSpace,
+    lent: LentValues,
 }
 
 impl ReadView<'_> {
@@ -124,6 +128,14 @@ impl Rooted for ReadView<'_> {
 
     fn has_stems(&self) -> bool {
         self.root.has_stems
+    }
+
+    fn has_packed_values(&self) -> bool {
+        self.root.has_packed_values
+    }
+
+    fn lend(&self, value: Vec<u8>) -> &[u8] {
+        self.lent.keep(value)
     }
 }
 

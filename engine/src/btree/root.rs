@@ -27,6 +27,8 @@ pub(crate) struct Root {
     /// Leaves of `keys` get stems. That begins with the first row of `facts`: the store is large then, and early releases, to which
     /// a small one may go back, refuse it anyway.
     pub(crate) has_stems: bool,
+    /// A packed value has been stored, so releases that cannot read one must refuse the file.
+    pub(crate) has_packed_values: bool,
 }
 
 impl Root {

@@ -48,6 +48,12 @@ pub(crate) fn blob_pages(key: usize, length: usize) -> u32 {
     bytes.div_ceil(PAGE_BYTES) as u32
 }
 
+/// The most of `length` bytes that fill a run to its last byte, for an owner whose key has `key` bytes; 0 if that is less than a page.
+pub(crate) fn whole_page_bytes(key: usize, length: usize) -> usize {
+    let start = contents_start(key.min(HINT_LIMIT));
+    ((start + length) / PAGE_BYTES * PAGE_BYTES).saturating_sub(start)
+}
+
 /// Fills a run's memory, which has number and birth and is zeros else.
 pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &[u8]) {
     let pages = bytes.len() / PAGE_BYTES;

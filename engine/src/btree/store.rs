@@ -2,6 +2,7 @@
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
+use super::lent::LentValues;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
 use super::view::View;
@@ -58,6 +59,7 @@ pub struct Store {
     last_inserts: [LastInsert; TreeId::COUNT],
     use_reserve: bool,
     shared: Arc<Shared>,
+    lent: LentValues,
 }
 
 impl Store {
@@ -89,6 +91,7 @@ impl Store {
         let mut root = Root {
             stamp: opened.meta.stamp,
             has_stems: opened.meta.has_stems,
+            has_packed_values: opened.meta.has_packed_values,
             ..Root::default()
         };
         for (tree, (reference, level)) in root.trees.iter_mut().zip(opened.meta.roots) {
@@ -131,6 +134,7 @@ impl Store {
             scratch: Scratch::default(),
             last_inserts: [LastInsert::default(); TreeId::COUNT],
             use_reserve: false,
+            lent: LentValues::default(),
         }
     }
 
@@ -213,9 +217,15 @@ impl Store {
         self.editor(tree).pack(key)
     }
 
+    /// Marks the page file as one with packed values, from the next checkpoint on.
+    pub(crate) fn note_packed_value(&mut self) {
+        self.root.has_packed_values = true;
+    }
+
     /// Makes the working root the published one: all changes since the last call become visible
     /// to readers together. Costs about a microsecond; each page is copied at most once between two calls.
     pub fn publish(&mut self) {
+        self.lent = LentValues::default();
         let (root, shared) = (&mut self.root, &self.shared);
         self.workspace.publish(|stamp, write_outs, guard| {
             (root.stamp, root.write_outs) = (stamp, write_outs);
@@ -252,6 +262,14 @@ impl Rooted for Store {
 
     fn has_stems(&self) -> bool {
         self.root.has_stems
+    }
+
+    fn has_packed_values(&self) -> bool {
+        self.root.has_packed_values
+    }
+
+    fn lend(&self, value: Vec<u8>) -> &[u8] {
+        self.lent.keep(value)
     }
 }
 

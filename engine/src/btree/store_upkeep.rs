@@ -30,6 +30,7 @@ impl Store {
         let mut meta = Meta {
             summary,
             has_stems: self.root.has_stems,
+            has_packed_values: self.root.has_packed_values,
             ..Meta::default()
         };
         for (place, tree) in meta.roots.iter_mut().zip(&self.root.trees) {

@@ -20,6 +20,10 @@ pub(crate) mod sealed {
         fn tree_root(&self, tree: TreeId) -> TreeRoot;
         #[doc(hidden)]
         fn has_stems(&self) -> bool;
+        #[doc(hidden)]
+        fn has_packed_values(&self) -> bool;
+        #[doc(hidden)]
+        fn lend(&self, value: Vec<u8>) -> &[u8];
     }
 }
 

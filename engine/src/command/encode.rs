@@ -12,8 +12,9 @@ use super::schema::{
 use super::{
     AlarmCause, AlarmChange, Body, ClusterVersion, CommandError, Compact, Compare, CompareTarget,
     DeleteRange, Downgrade, Header, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes,
-    Operation, Put, RangeRequest, Relation, SortOrder, SortTarget, Txn, auth,
+    Operation, Put, RangeRequest, Relation, SortOrder, SortTarget, Txn, ValueEncoding, auth,
 };
+use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
 /// The buffer that an encoder keeps between commands.
 const KEPT_BYTES: usize = 4 << 10;
@@ -32,6 +33,9 @@ type Tables = WIPOffset<Vector<'static, ForwardsUOffset<TableFinishedWIPOffset>>
 /// allocation, its own. Every reactor has one.
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
+    packer: Packer,
+    /// Set while a command with packed values is written: the bytes that it may still compress.
+    allowance: Option<usize>,
 }
 
 impl std::fmt::Debug for Encoder {
@@ -52,15 +56,35 @@ impl Encoder {
     pub fn new() -> Self {
         Self {
             builder: FlatBufferBuilder::with_capacity(KEPT_BYTES),
+            packer: Packer::default(),
+            allowance: None,
         }
     }
 
-    /// Encodes one command.
+    /// Encodes one command with plain values.
     ///
     /// # Errors
     /// [`CommandError::TooDeep`] if transactions are nested too deep; nothing else.
     pub fn encode(&mut self, header: &Header<'_>, body: &Body<'_>) -> Result<Bytes, CommandError> {
-        self.make_room(body);
+        self.encode_as(header, body, ValueEncoding::Plain)
+    }
+
+    /// Encodes one command. One without a large value has plain values whatever `encoding` says.
+    ///
+    /// # Errors
+    /// As [`Encoder::encode`].
+    pub fn encode_as(
+        &mut self,
+        header: &Header<'_>,
+        body: &Body<'_>,
+        encoding: ValueEncoding,
+    ) -> Result<Bytes, CommandError> {
+        let is_large = |put: &Put<'_>| put.value.len() >= MIN_PACKED_BYTES;
+        self.allowance = match encoding {
+            ValueEncoding::Plain => None,
+            ValueEncoding::Packed => body.find_put(&is_large).map(|_| 0),
+            ValueEncoding::Compressed => body.find_put(&is_large).map(|_| MAX_COMPRESSED_BYTES),
+        };
         let (member, body) = match self.write_body(body) {
             Ok(written) => written,
             Err(error) => {
@@ -71,20 +95,12 @@ impl Encoder {
         Ok(self.finish(header, member, body))
     }
 
-    /// A large value gets a buffer of its size at once, instead of one that doubles its way up.
-    fn make_room(&mut self, body: &Body<'_>) {
-        if let Body::Put(put) = body {
-            let length = put.key.len() + put.value.len() + FRAME_BYTES;
-            if length >= HAND_OUT_BYTES {
-                self.builder = FlatBufferBuilder::with_capacity(length);
-            }
-        }
-    }
-
     fn finish(&mut self, header: &Header<'_>, member: u8, body: Table) -> Bytes {
         let builder = &mut self.builder;
         let user = (!header.user.is_empty()).then(|| builder.create_byte_string(header.user));
         let start = builder.start_table();
+        let must_understand = self.allowance.map_or(0, |_| command::PACKED_VALUES);
+        builder.push_slot(command::MUST_UNDERSTAND, must_understand, 0);
         builder.push_slot(command::MEMBER, header.request.member, 0);
         builder.push_slot(command::SEQUENCE, header.request.sequence, 0);
         builder.push_slot(command::AUTH_REVISION, header.auth_revision, 0);
@@ -138,8 +154,24 @@ impl Encoder {
         (!bytes.is_empty()).then(|| self.builder.create_byte_string(bytes))
     }
 
+    fn write_value(&mut self, put: &Put<'_>) -> Option<WIPOffset<&'static [u8]>> {
+        let value = match &mut self.allowance {
+            _ if put.value.is_empty() => return None,
+            Some(allowance) => self.packer.pack(put.value, allowance),
+            None => put.value,
+        };
+        // A large first value gets a buffer of its size at once, instead of one that doubles its way up.
+        let length = put.key.len() + value.len() + FRAME_BYTES;
+        if length >= HAND_OUT_BYTES && self.builder.unfinished_data().is_empty() {
+            self.builder = FlatBufferBuilder::with_capacity(length);
+        }
+        let written = self.builder.create_byte_string(value);
+        self.packer.release_buffer();
+        Some(written)
+    }
+
     fn write_put(&mut self, body: &Put<'_>) -> Table {
-        let value = self.write_optional_bytes(body.value);
+        let value = self.write_value(body);
         let key = self.builder.create_byte_string(body.key);
         let flags = flag(body.prev_kv, put::PREV_KV)
             | flag(body.ignore_value, put::IGNORE_VALUE)

@@ -35,7 +35,7 @@ pub use alarm::{Alarm, AlarmCause};
 pub use auth::AuthCommand;
 pub use encode::Encoder;
 pub use interval::Interval;
-pub use parse::CommandError;
+pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
 
 pub(crate) use glance::note_lengths;
@@ -50,8 +50,8 @@ pub const MAX_TXN_DEPTH: usize = 256;
 /// older release would stop at gets a higher number, and is proposed only when the committed cluster
 /// version covers that number: then every member reads it.
 ///
-/// 1: everything but what is named below. 2: alarms. 3: authorization. 4: downgrades.
-pub const COMMAND_FORMAT: u64 = 4;
+/// 1: everything but what is named below. 2: alarms. 3: authorization. 4: downgrades. 5: packed values.
+pub const COMMAND_FORMAT: u64 = 5;
 
 /// The format from which on alarms are proposed.
 pub const ALARM_FORMAT: u64 = 2;
@@ -61,6 +61,21 @@ pub const AUTH_FORMAT: u64 = 3;
 
 /// The format from which on a downgrade is noted.
 pub const DOWNGRADE_FORMAT: u64 = 4;
+
+/// The format from which on values may be packed.
+pub const PACKED_VALUE_FORMAT: u64 = 5;
+
+/// How an [`Encoder`] writes large values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ValueEncoding {
+    /// As the client sent them. Every release reads this.
+    #[default]
+    Plain,
+    /// Packed but never compressed. Only where [`PACKED_VALUE_FORMAT`] is agreed.
+    Packed,
+    /// Packed, and compressed where that pays. Only where [`PACKED_VALUE_FORMAT`] is agreed.
+    Compressed,
+}
 
 /// Names one request for ever: who proposed it, and which of its requests it was.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -124,7 +139,7 @@ pub enum Body<'a> {
 pub struct Put<'a> {
     /// The key; never empty in a checked request.
     pub key: &'a [u8],
-    /// The new value.
+    /// The new value. In a parsed command for which [`has_packed_values`] holds, it is in packed form (see [`crate::value`]).
     pub value: &'a [u8],
     /// The lease that the key is attached to from now on; 0 for none.
     pub lease: i64,
@@ -405,7 +420,27 @@ impl<'a> Compare<'a> {
     }
 }
 
-impl Txn<'_> {
+impl<'a> Body<'a> {
+    /// The first put, in any branch and at any depth, for which `matches` holds.
+    fn find_put(&self, matches: &impl Fn(&Put<'a>) -> bool) -> Option<&Put<'a>> {
+        match self {
+            Body::Put(put) => matches(put).then_some(put),
+            Body::Txn(txn) => txn.find_put(matches),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Txn<'a> {
+    fn find_put(&self, matches: &impl Fn(&Put<'a>) -> bool) -> Option<&Put<'a>> {
+        let mut all = self.success.iter().chain(&self.failure);
+        all.find_map(|operation| match operation {
+            Operation::Put(put) => matches(put).then_some(put),
+            Operation::Txn(txn) => txn.find_put(matches),
+            _ => None,
+        })
+    }
+
     /// Whether both branches hold ranges alone. Such a transaction does not pass through Raft; a
     /// nested transaction, even one that only reads, makes it a write (as in etcd).
     #[must_use]

@@ -2,6 +2,8 @@
 
 use flatbuffers::InvalidFlatbuffer;
 
+use crate::value::StoredValue;
+
 use super::schema::{
     self, Node, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
     lease_grant, lease_revoke, member_attributes, operation, put, range, txn,
@@ -12,8 +14,8 @@ use super::{
     Operation, Put, RangeRequest, Relation, RequestId, SortOrder, SortTarget, Txn, auth,
 };
 
-/// The must-understand bits that this version understands: none is given out yet.
-const UNDERSTOOD: u64 = 0;
+/// The must-understand bits that this version understands.
+const UNDERSTOOD: u64 = command::PACKED_VALUES;
 
 /// Why bytes are not a command that this version can carry out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,8 +82,21 @@ impl<'a> Command<'a> {
             auth_revision: root.unsigned(command::AUTH_REVISION),
         };
         let body = read_body(root)?;
+        if root.unsigned(command::MUST_UNDERSTAND) & command::PACKED_VALUES != 0
+            && let Some(put) = body.find_put(&|put| StoredValue::from_packed(put.value).is_none())
+        {
+            let codec = put.value.first().copied().unwrap_or(0);
+            return Err(unknown("the codec or header of Put.value", codec));
+        }
         Ok(Self { header, body })
     }
+}
+
+/// Whether the values of the command's puts are packed. It has to be a command that [`Command::parse`] accepts.
+#[must_use]
+pub fn has_packed_values(command: &[u8]) -> bool {
+    super::quick_put::must_understand(command)
+        .is_some_and(|bits| bits & command::PACKED_VALUES != 0)
 }
 
 fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {

@@ -5,6 +5,7 @@
 
 use super::schema::{IDENTIFIER, command, put};
 use super::{Body, Command, Header, Put, RequestId};
+use crate::value::StoredValue;
 
 /// The verifier allows a table for so many bytes, and a put has two.
 const LEAST_BYTES: usize = 16;
@@ -67,6 +68,11 @@ impl<'a> Table<'a> {
     }
 }
 
+/// The must-understand bits of any command.
+pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
+    Table::open(buffer, 0)?.unsigned(command::MUST_UNDERSTAND)
+}
+
 /// The command, if it is a put that nothing is wrong with.
 #[inline]
 pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
@@ -74,9 +80,8 @@ pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
         return None;
     }
     let root = Table::open(buffer, 0)?;
-    if root.number(command::BODY_TYPE)? != [command::PUT]
-        || root.unsigned(command::MUST_UNDERSTAND)? != 0
-    {
+    let bits = root.unsigned(command::MUST_UNDERSTAND)?;
+    if root.number(command::BODY_TYPE)? != [command::PUT] || bits & !command::PACKED_VALUES != 0 {
         return None;
     }
     let body = Table::open(buffer, root.place(command::BODY)?)?;
@@ -94,9 +99,13 @@ pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
         user: root.bytes(command::USER)?,
         auth_revision: root.unsigned(command::AUTH_REVISION)?,
     };
+    let value = body.bytes(put::VALUE)?;
+    if bits != 0 {
+        StoredValue::from_packed(value)?;
+    }
     let body = Body::Put(Put {
         key: body.bytes(put::KEY)?,
-        value: body.bytes(put::VALUE)?,
+        value,
         lease: i64::from_le_bytes(body.number(put::LEASE)?),
         prev_kv: flags & put::PREV_KV != 0,
         ignore_value: flags & put::IGNORE_VALUE != 0,
@@ -108,7 +117,7 @@ pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Encoder;
+    use crate::command::{Encoder, ValueEncoding};
     use reeve_random::SplitMix64;
 
     /// Puts with and without each field.
@@ -132,7 +141,10 @@ mod tests {
                 ignore_value: has(5),
                 ignore_lease: has(6),
             };
-            let command = Encoder::new().encode(&header, &Body::Put(put));
+            let large = [b'v'; 1000];
+            let value = if fields % 9 == 4 { &large } else { put.value };
+            let body = Body::Put(Put { value, ..put });
+            let command = Encoder::new().encode_as(&header, &body, ValueEncoding::Compressed);
             command.unwrap().to_vec()
         })
     }

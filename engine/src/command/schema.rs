@@ -189,6 +189,7 @@ pub(super) mod downgrade {
 pub(super) mod command {
     use super::{VOffsetT, slot};
     pub(in super::super) const MUST_UNDERSTAND: VOffsetT = slot(0);
+    pub(in super::super) const PACKED_VALUES: u64 = 1;
     pub(in super::super) const MEMBER: VOffsetT = slot(1);
     pub(in super::super) const SEQUENCE: VOffsetT = slot(2);
     pub(in super::super) const USER: VOffsetT = slot(3);

@@ -100,7 +100,7 @@ fn holds<'v, V: View>(
         CompareTarget::Mod(operand) => number(|v| v.modified.main).cmp(&operand),
         CompareTarget::Lease(operand) => number(|v| v.lease).cmp(&operand),
         CompareTarget::Value(operand) => match version {
-            Some(version) => version.value(view)?.cmp(operand),
+            Some(version) => (*version.value(view)?).cmp(operand),
             None => return Ok(false),
         },
         CompareTarget::Unknown => Ordering::Equal,

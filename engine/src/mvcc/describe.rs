@@ -2,6 +2,7 @@
 
 use super::Revision;
 use super::key_row::{KeyRow, place_alone};
+use super::pieces::is_piece;
 use super::revision_row::{ChangeKind, RevisionRow};
 use crate::btree::TreeId;
 use crate::rows::RowReader;
@@ -33,6 +34,14 @@ pub fn describe_row(
     let id = |key: &[u8]| Some(Field::Id(i64::from_be_bytes(*key.first_chunk()?)));
     Some(match tree {
         TreeId::Keys => key_fields(key, inline)?,
+        TreeId::Revisions if is_piece(key) => {
+            let (&number, revision) = key.split_last()?;
+            vec![
+                ("revision", Field::Revision(Revision::from_key(revision)?)),
+                ("piece", Field::Number(number.into())),
+                ("bytes", Field::Number(blob)),
+            ]
+        }
         TreeId::Revisions => change_fields(key, inline, blob)?,
         TreeId::Leases => {
             let mut reader = RowReader::new(inline);
@@ -99,7 +108,10 @@ fn change_fields(key: &[u8], inline: &[u8], blob: i64) -> Option<Vec<(&'static s
     }
     if row.kind != ChangeKind::Delete {
         fields.push(("version", Field::Number(row.version)));
-        fields.push(("value_bytes", Field::Number(value)));
+        let length = row.packed.map_or(value, |packed| packed.value as i64);
+        fields.push(("value_bytes", Field::Number(length)));
+        let stored = row.packed.map(|packed| Field::Number(packed.stored as i64));
+        fields.extend(stored.map(|stored| ("stored_bytes", stored)));
     }
     if row.lease != 0 {
         fields.push(("lease", Field::Id(row.lease)));

@@ -5,6 +5,7 @@ use super::hash::{revision_of, stays};
 use super::history::{changed_key, decode_revision_row, made_version};
 use super::key_value::KeyValue;
 use super::overtaken::Overtaken;
+use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::state::State;
@@ -62,7 +63,7 @@ impl EtcdRecordsTask {
             return Ok(Step::Yield);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
-        let mut entry = cursor.seek(&self.next.key())?;
+        let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(here) = entry {
             if !budget.take() {
                 return Ok(Step::Yield);
@@ -76,6 +77,7 @@ impl EtcdRecordsTask {
             if counts {
                 let key = changed_key(revision, record, &change)?;
                 let version = made_version(revision, record, &change);
+                let value;
                 let mut pair = KeyValue {
                     key,
                     ..KeyValue::default()
@@ -83,10 +85,10 @@ impl EtcdRecordsTask {
                 if let Some(version) = &version {
                     pair = version.pair(key);
                     if self.reads_values {
-                        let value = version.value(view);
-                        pair.value = value.map_err(|stop| {
+                        value = version.value(view).map_err(|stop| {
                             with_blobs_ahead(cursor.clone(), stop, &mut |_| true)
                         })?;
+                        pair.value = &value;
                     }
                 }
                 goes_on = sink(EtcdRecord {
@@ -99,7 +101,7 @@ impl EtcdRecordsTask {
             if !goes_on {
                 return Ok(Step::Yield);
             }
-            entry = cursor.next()?;
+            entry = next_change(&mut cursor)?;
         }
         Ok(Step::Done(()))
     }

@@ -1,4 +1,6 @@
-//! What watchers are told: the changes of a batch, each encoded once.
+//! Watch events: the changes of one batch of commands, each encoded once for all watchers.
+//!
+//! The sequencer records a compressed value as it is. The first reader of the batch decompresses all of them, on its own thread.
 
 use super::Version;
 use super::history::{self, version_from};
@@ -9,10 +11,17 @@ use super::state::State;
 use crate::btree::View;
 use crate::pages::Outcome;
 use crate::rows::{put_varint, varint_length};
+use crate::value::{PackedValue, StoredValue};
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::OnceLock;
 
 /// Events of one revision that take more than this are not kept: watchers read them back from the
 /// store, slice by slice.
 const REVISION_BYTES_LIMIT: usize = 16 << 20;
+
+/// The compressed values of one batch may decompress to this many bytes. Further revisions with such values are not kept.
+const DEFERRED_BYTES_LIMIT: usize = 16 << 20;
 
 /// Field `type` of `mvccpb.Event` with the number of DELETE; PUT is 0 and left out.
 const TYPE_DELETE: [u8; 2] = [1 << 3, 1];
@@ -22,6 +31,9 @@ const KV: u8 = 2 << 3 | 2;
 
 /// Tag of field `prev_kv` of `mvccpb.Event`.
 const PREV_KV: u8 = 3 << 3 | 2;
+
+/// The most that the tag and the length of a field take.
+const FIELD_HEAD_BYTES: usize = 6;
 
 /// One change, as watchers need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +75,7 @@ pub(crate) fn encode_event(
     into: &mut Vec<u8>,
     kind: ChangeKind,
     pair: &KeyValue<'_>,
-) -> std::ops::Range<usize> {
+) -> Range<usize> {
     if kind == ChangeKind::Delete {
         into.extend_from_slice(&TYPE_DELETE);
     }
@@ -77,17 +89,52 @@ pub(crate) fn encode_event(
 
 /// Appends a pair as the field `prev_kv` of an event's message.
 pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
+    into.reserve(pair.encoded_length() as usize + FIELD_HEAD_BYTES);
     into.push(PREV_KV);
     put_varint(into, pair.encoded_length());
     pair.encode(into);
 }
 
-/// The pair as it was before the event: its version at the main revision before. `None` for a
-/// create, if the key did not exist then, and if that revision is compacted. Look it up in a view
-/// that holds the event.
+/// Calls `read` with the key-value as it was at the main revision before the event. `None` for a create, if the key did not exist
+/// then, and if that revision is compacted. `view` has to contain the event.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop).
+pub fn with_previous_pair<V: View, T>(
+    view: &V,
+    state: &State,
+    event: &Event<'_>,
+    read: impl FnOnce(&KeyValue<'_>) -> T,
+) -> Outcome<Option<T>> {
+    let version = previous_version(view, state, event.revision, event.kind, event.previous)?;
+    let Some(version) = version else {
+        return Ok(None);
+    };
+    let value = &version.value(view)?;
+    Ok(Some(read(&KeyValue {
+        value,
+        ..version.pair(event.key)
+    })))
+}
+
+/// Appends the event's field `prev_kv`, if it has one (see [`with_previous_pair`]).
+///
+/// # Errors
+/// [`Stop`](crate::pages::Stop), having appended nothing.
+pub fn append_previous_pair(
+    view: &impl View,
+    state: &State,
+    event: &Event<'_>,
+    into: &mut Vec<u8>,
+) -> Outcome<()> {
+    with_previous_pair(view, state, event, |pair| append_previous(into, pair)).map(drop)
+}
+
+/// As [`with_previous_pair`], but a decompressed value stays in memory for as long as the view.
+///
+/// # Errors
+/// [`Stop`](crate::pages::Stop).
+#[deprecated(note = "use `with_previous_pair`, which frees a decompressed value at once")]
 pub fn previous_pair<'v, V: View>(
     view: &'v V,
     state: &State,
@@ -98,7 +145,10 @@ pub fn previous_pair<'v, V: View>(
         return Ok(None);
     };
     let mut pair = version.pair(event.key);
-    pair.value = version.value(view)?;
+    pair.value = match version.value(view)? {
+        Cow::Borrowed(value) => value,
+        Cow::Owned(value) => view.lend(value),
+    };
     Ok(Some(pair))
 }
 
@@ -137,6 +187,19 @@ pub struct Events {
     is_unwanted: bool,
     /// Something has happened that is not among the events, as nobody wanted them.
     has_gap: bool,
+    /// Bytes that the compressed values will take when they are decompressed.
+    deferred_bytes: usize,
+    decompressed: OnceLock<Decompressed>,
+}
+
+/// The events whose values were compressed, as watchers get them.
+#[derive(Debug, Default)]
+struct Decompressed {
+    bytes: Vec<u8>,
+    /// Key and message of each in `bytes`; `None` if its value is corrupt.
+    messages: Vec<Option<[Range<usize>; 2]>>,
+    /// The oversized revisions and those with a corrupt value.
+    not_kept: Vec<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -144,6 +207,7 @@ struct Mark {
     main: i64,
     bytes: usize,
     places: usize,
+    deferred_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -151,8 +215,10 @@ struct Place {
     revision: Revision,
     kind: ChangeKind,
     previous: Option<Revision>,
-    key: std::ops::Range<usize>,
-    message: std::ops::Range<usize>,
+    key: Range<usize>,
+    message: Range<usize>,
+    /// The message holds a packed value in place of the real one.
+    is_compressed: bool,
 }
 
 impl Events {
@@ -169,6 +235,8 @@ impl Events {
         self.oversized.clear();
         self.revision_start = Mark::default();
         self.has_gap = false;
+        self.deferred_bytes = 0;
+        self.decompressed.take();
     }
 
     /// Whether anybody wants what happens from now on. Otherwise it costs nothing to note it, and leaves a gap.
@@ -194,39 +262,84 @@ impl Events {
         self.places.is_empty() && self.oversized.is_empty()
     }
 
-    /// Main revisions that hold too much to be kept here; watchers read them from the store.
+    /// Main revisions whose events are not all here, because they hold too much or a value does not decompress. Watchers read
+    /// them from the store, so check this before [`Events::iter`].
     #[must_use]
     pub fn oversized(&self) -> &[i64] {
-        &self.oversized
+        self.decompressed()
+            .map_or(&self.oversized, |decompressed| &decompressed.not_kept)
     }
 
-    /// Bytes that the messages take.
+    /// Bytes that the messages take, once all values are decompressed.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.deferred_bytes
     }
 
     /// The events, in the order of their revisions.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Event<'_>> {
-        let bytes = |place: &std::ops::Range<usize>| {
-            let slice = self.bytes.get(place.clone());
-            slice.unwrap_or_else(|| unreachable!("places lie in the buffer"))
-        };
-        self.places.iter().map(move |place| Event {
-            revision: place.revision,
-            kind: place.kind,
-            previous: place.previous,
-            key: bytes(&place.key),
-            message: bytes(&place.message),
+        let mut messages = self.decompressed().into_iter().flat_map(|decompressed| {
+            let messages = decompressed.messages.iter();
+            messages.map(|message| Some((&decompressed.bytes, message.clone()?)))
+        });
+        self.places.iter().map(move |place| {
+            let stored = self.stored_event(place);
+            let decompressed = place.is_compressed.then(|| messages.next()?).flatten();
+            decompressed.map_or(stored, |(bytes, [key, message])| Event {
+                key: &bytes[key],
+                message: &bytes[message],
+                ..stored
+            })
         })
     }
 
-    /// Notes that a pair was put; `created` if it did not exist.
+    fn stored_event(&self, place: &Place) -> Event<'_> {
+        Event {
+            revision: place.revision,
+            kind: place.kind,
+            previous: place.previous,
+            key: &self.bytes[place.key.clone()],
+            message: &self.bytes[place.message.clone()],
+        }
+    }
+
+    /// `None` if no value is compressed.
+    fn decompressed(&self) -> Option<&Decompressed> {
+        (self.deferred_bytes > 0).then(|| self.decompressed.get_or_init(|| self.decompress()))
+    }
+
+    fn decompress(&self) -> Decompressed {
+        let mut all = Decompressed {
+            bytes: Vec::with_capacity(self.deferred_bytes),
+            messages: Vec::new(),
+            not_kept: self.oversized.clone(),
+        };
+        for place in self.places.iter().filter(|place| place.is_compressed) {
+            let stored = self.stored_event(place).key_value();
+            let Some(value) = PackedValue::parse(stored.value).and_then(|packed| packed.unpack())
+            else {
+                all.messages.push(None);
+                all.not_kept.push(place.revision.main);
+                continue;
+            };
+            let pair = KeyValue {
+                value: &value,
+                value_length: value.len() as u64,
+                ..stored
+            };
+            let start = all.bytes.len();
+            let key = encode_event(&mut all.bytes, place.kind, &pair);
+            all.messages.push(Some([key, start..all.bytes.len()]));
+        }
+        all
+    }
+
+    /// Records a change. `pair` has all but the value.
     pub(crate) fn put(
         &mut self,
         revision: Revision,
         kind: ChangeKind,
-        pair: &KeyValue<'_>,
+        (pair, value): (&KeyValue<'_>, StoredValue<'_>),
         previous: Option<Revision>,
     ) {
         if self.is_unwanted {
@@ -237,20 +350,36 @@ impl Events {
         if self.oversized.last() == Some(&revision.main) {
             return;
         }
-        let start = self.bytes.len();
-        let key = encode_event(&mut self.bytes, kind, pair);
+        self.decompressed.take();
+        let (start, is_compressed) = (self.bytes.len(), value.uncompressed().is_none());
+        let bytes = value.uncompressed().unwrap_or(value.bytes());
+        let pair = KeyValue {
+            value: bytes,
+            value_length: bytes.len() as u64,
+            ..*pair
+        };
+        let key = encode_event(&mut self.bytes, kind, &pair);
         self.places.push(Place {
             revision,
             kind,
             previous,
             key,
             message: start..self.bytes.len(),
+            is_compressed,
         });
-        if self.bytes.len() - self.revision_start.bytes > REVISION_BYTES_LIMIT {
+        if is_compressed {
+            // The lengths in the message may each grow by a byte or two.
+            let frame = self.bytes.len() - start - bytes.len() + FIELD_HEAD_BYTES;
+            self.deferred_bytes += frame + value.length();
+        }
+        if self.bytes.len() - self.revision_start.bytes > REVISION_BYTES_LIMIT
+            || self.deferred_bytes > DEFERRED_BYTES_LIMIT
+        {
             self.bytes.truncate(self.revision_start.bytes);
             self.bytes.shrink_to(REVISION_BYTES_LIMIT);
             self.places.truncate(self.revision_start.places);
             self.places.shrink_to(1024);
+            self.deferred_bytes = self.revision_start.deferred_bytes;
             self.oversized.push(revision.main);
         }
     }
@@ -262,7 +391,8 @@ impl Events {
             mod_revision: revision.main,
             ..KeyValue::default()
         };
-        self.put(revision, ChangeKind::Delete, &pair, previous);
+        let value = StoredValue::Plain(&[]);
+        self.put(revision, ChangeKind::Delete, (&pair, value), previous);
     }
 
     fn begin(&mut self, main: i64) {
@@ -271,6 +401,7 @@ impl Events {
                 main,
                 bytes: self.bytes.len(),
                 places: self.places.len(),
+                deferred_bytes: self.deferred_bytes,
             };
         }
     }

@@ -16,6 +16,7 @@ use super::history::{
 };
 use super::key_value::KeyValue;
 use super::overtaken::Overtaken;
+use super::pieces::{is_piece, next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
@@ -25,6 +26,7 @@ use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, bad_record};
+use std::borrow::Cow;
 
 /// The interval of all keys.
 const EVERYTHING: Interval<'static> = Interval::From(&[0]);
@@ -144,7 +146,7 @@ impl HashKvTask {
             return Ok(false);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
-        let mut entry = cursor.seek(&self.next.key())?;
+        let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(here) = entry {
             let key = &*here.key()?;
             let revision = revision_of(key)?;
@@ -167,7 +169,7 @@ impl HashKvTask {
                 written.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
-            entry = cursor.next()?;
+            entry = next_change(&mut cursor)?;
         }
         Ok(true)
     }
@@ -182,9 +184,10 @@ impl HashKvTask {
     ) -> Outcome<()> {
         let key = changed_key(revision, record, change)?;
         let version = made_version(revision, record, change);
+        let value = version.map(|version| version.value(view)).transpose()?;
         let pair = match &version {
             Some(version) => KeyValue {
-                value: version.value(view)?,
+                value: value.as_deref().unwrap_or_default(),
                 ..version.pair(key)
             },
             None => KeyValue {
@@ -303,15 +306,13 @@ impl HashTask {
                 return Ok(false);
             }
             let record = here.record();
-            let is_dead = tree == TreeId::Revisions && self.dead.contains(view, key)?;
-            if !is_dead && (settled || is_common(view, tree, key, record, state, &self.overtaken)?)
+            let is_skipped =
+                tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
+            if !is_skipped
+                && (settled || is_common(view, tree, key, record, state, &self.overtaken)?)
             {
-                let blob = record.blob()?;
-                let inline = match tree {
-                    TreeId::Keys => common_key_row(view, key, record)?,
-                    _ => record.inline().into(),
-                };
-                for part in [key, &inline, blob.unwrap_or_default()] {
+                let [inline, blob] = hashed_form(view, tree, key, record)?;
+                for part in [key, &inline, &blob] {
                     self.crc.write(&(part.len() as u64).to_le_bytes());
                     self.crc.write(part);
                 }
@@ -323,6 +324,34 @@ impl HashTask {
         }
         Ok(true)
     }
+}
+
+/// The inline part and the blob of a record, independent of how this member stores them.
+fn hashed_form<'v, V: View>(
+    view: &'v V,
+    tree: TreeId,
+    key: &[u8],
+    record: Record<'v>,
+) -> Outcome<[Cow<'v, [u8]>; 2]> {
+    if tree == TreeId::Revisions && RevisionRow::is_packed(record.inline()) {
+        let revision = revision_of(key)?;
+        let change = decode_revision_row(revision, record)?;
+        let version = made_version(revision, record, &change);
+        if let Some((version, packed)) = version.zip(change.packed) {
+            let mut blob = version.value(view)?;
+            if change.key.is_none() {
+                blob = [changed_key(revision, record, &change)?, &blob]
+                    .concat()
+                    .into();
+            }
+            return Ok([RevisionRow::as_plain(record.inline(), packed).into(), blob]);
+        }
+    }
+    let inline = match tree {
+        TreeId::Keys => common_key_row(view, key, record)?,
+        _ => record.inline().into(),
+    };
+    Ok([inline, record.blob()?.unwrap_or_default().into()])
 }
 
 /// Whether a row will stay when the space of compacted history has been given back.

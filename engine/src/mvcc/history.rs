@@ -3,11 +3,13 @@
 use super::facts;
 use super::key_row::{KeyRow, place_alone, without_place};
 use super::key_value::KeyValue;
+use super::pieces;
 use super::revision::Revision;
-use super::revision_row::{ChangeKind, RevisionRow};
+use super::revision_row::{ChangeKind, PackedLengths, RevisionRow};
 use crate::btree::{Record, TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{bad_record, bad_record_error};
+use crate::value::PackedValue;
 use std::borrow::Cow;
 
 /// What a read goes by: the newest and the oldest revision that it may ask for.
@@ -34,13 +36,58 @@ pub(crate) struct Version<'v> {
 #[derive(Clone, Copy, Debug)]
 enum ValuePlace<'v> {
     Here(&'v [u8]),
-    InRevisions {
-        length: u64,
-    },
-    Behind {
-        record: Record<'v>,
-        key_length: usize,
-    },
+    InRevisions { length: u64 },
+    Behind(Blob<'v>),
+}
+
+/// A value in the blob of a change's row.
+#[derive(Clone, Copy, Debug)]
+struct Blob<'v> {
+    record: Record<'v>,
+    /// Bytes of the user key before the value.
+    key_length: usize,
+    packed: Option<PackedLengths>,
+}
+
+impl<'v> Blob<'v> {
+    fn of(record: Record<'v>, change: &RevisionRow<'v>) -> Self {
+        Blob {
+            record,
+            key_length: change.key.map_or(change.key_length, |_| 0),
+            packed: change.packed,
+        }
+    }
+
+    fn read<V: View>(&self, view: &'v V, revision: Revision) -> Outcome<StoredBytes<'v>> {
+        let blob = self.record.blob()?.unwrap_or_default();
+        let Some(first) = blob.get(self.key_length..) else {
+            return bad_record(TreeId::Revisions, &revision.key(), "its blob is cut short");
+        };
+        let bytes = match self.packed {
+            Some(packed) => pieces::join(view, revision, first, packed.stored)?,
+            None => Cow::Borrowed(first),
+        };
+        let is_packed = self.packed.is_some();
+        Ok(StoredBytes { bytes, is_packed })
+    }
+}
+
+/// A value as it was read from the trees.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredBytes<'v> {
+    pub(crate) bytes: Cow<'v, [u8]>,
+    pub(crate) is_packed: bool,
+}
+
+impl<'v> StoredBytes<'v> {
+    /// `None` if a packed value is corrupt.
+    fn unpack(self) -> Option<Cow<'v, [u8]>> {
+        match self.bytes {
+            bytes if !self.is_packed => Some(bytes),
+            Cow::Borrowed(bytes) => PackedValue::parse(bytes)?.unpack(),
+            Cow::Owned(bytes) => Some(PackedValue::parse(&bytes)?.unpack()?.into_owned().into()),
+        }
+    }
 }
 
 impl<'v> Version<'v> {
@@ -49,22 +96,48 @@ impl<'v> Version<'v> {
         match self.value {
             ValuePlace::Here(value) => value.len() as u64,
             ValuePlace::InRevisions { length } => length,
-            ValuePlace::Behind { record, key_length } => {
-                let blob = record.blob_length().unwrap_or(0);
-                blob.saturating_sub(key_length as u64)
+            ValuePlace::Behind(Blob {
+                packed: Some(packed),
+                ..
+            }) => packed.value as u64,
+            ValuePlace::Behind(blob) => {
+                let length = blob.record.blob_length().unwrap_or(0);
+                length.saturating_sub(blob.key_length as u64)
             }
         }
     }
 
-    /// The value.
-    pub(crate) fn value<V: View>(&self, view: &'v V) -> Outcome<&'v [u8]> {
-        match self.value {
-            ValuePlace::Here(value) => Ok(value),
-            ValuePlace::InRevisions { .. } => value_of(view, self.modified),
-            ValuePlace::Behind { record, key_length } => {
-                value_behind(self.modified, record, key_length)
+    /// The value that the client sent.
+    pub(crate) fn value<V: View>(&self, view: &'v V) -> Outcome<Cow<'v, [u8]>> {
+        let stored = self.stored(view)?;
+        if !stored.is_packed {
+            return Ok(stored.bytes);
+        }
+        match stored.unpack() {
+            Some(value) if value.len() as u64 == self.value_length() => Ok(value),
+            _ => {
+                let what = "its value does not decompress to its length and checksum";
+                bad_record(TreeId::Revisions, &self.modified.key(), what)
             }
         }
+    }
+
+    /// The value as it is stored. It needs the same pages as [`Version::value`].
+    pub(crate) fn stored<V: View>(&self, view: &'v V) -> Outcome<StoredBytes<'v>> {
+        let blob = match self.value {
+            ValuePlace::Here(value) => {
+                return Ok(StoredBytes {
+                    bytes: Cow::Borrowed(value),
+                    is_packed: false,
+                });
+            }
+            ValuePlace::InRevisions { .. } => {
+                let (record, change) = needed_revision(view, self.modified)?;
+                Blob::of(record, &change)
+            }
+            ValuePlace::Behind(blob) => blob,
+        };
+        blob.read(view, self.modified)
     }
 
     /// The pair without its value, but with the value's length.
@@ -243,16 +316,12 @@ pub(crate) fn made_version<'v>(
     record: Record<'v>,
     change: &RevisionRow<'v>,
 ) -> Option<Version<'v>> {
-    let key_length = match change.key {
-        Some(_) => 0,
-        None => change.key_length,
-    };
     (change.kind != ChangeKind::Delete).then_some(Version {
         modified: revision,
         create: change.create,
         version: change.version,
         lease: change.lease,
-        value: ValuePlace::Behind { record, key_length },
+        value: ValuePlace::Behind(Blob::of(record, change)),
     })
 }
 
@@ -281,28 +350,6 @@ fn needed_revision<V: View>(
 ) -> Outcome<(Record<'_>, RevisionRow<'_>)> {
     let row = revision_row(view, revision)?;
     row.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "it is missing"))
-}
-
-/// The value that the change `revision` put.
-fn value_of<V: View>(view: &V, revision: Revision) -> Outcome<&[u8]> {
-    let (record, change) = needed_revision(view, revision)?;
-    let key_length = match change.key {
-        Some(_) => 0,
-        None => change.key_length,
-    };
-    value_behind(revision, record, key_length)
-}
-
-fn value_behind<'v>(
-    revision: Revision,
-    record: Record<'v>,
-    key_length: usize,
-) -> Outcome<&'v [u8]> {
-    let blob = record.blob()?.unwrap_or_default();
-    let value = blob.get(key_length..);
-    value.ok_or_else(|| {
-        bad_record_error(TreeId::Revisions, &revision.key(), "its blob is cut short")
-    })
 }
 
 /// The user key of a change. Only a long one may need pages.

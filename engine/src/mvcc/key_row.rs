@@ -27,6 +27,7 @@ use super::VALUE_INLINE_LIMIT;
 use super::revision::Revision;
 use super::spine::{OlderTrees, VersionTree};
 use crate::rows::{RowReader, put_varint};
+use crate::value::StoredValue;
 use std::borrow::Cow;
 
 const DELETED: u8 = 1;
@@ -171,7 +172,7 @@ pub(crate) struct NewPair<'a> {
     pub(crate) create: i64,
     pub(crate) version: i64,
     pub(crate) lease: i64,
-    pub(crate) value: &'a [u8],
+    pub(crate) value: StoredValue<'a>,
 }
 
 impl NewKeyRow<'_> {
@@ -179,7 +180,8 @@ impl NewKeyRow<'_> {
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let lease = self.pair.map_or(0, |pair| pair.lease);
         let value = self.pair.map(|pair| pair.value);
-        let here = value.filter(|value| value.len() <= VALUE_INLINE_LIMIT);
+        let here = value.and_then(|value| value.uncompressed());
+        let here = here.filter(|value| value.len() <= VALUE_INLINE_LIMIT);
         let has_spine = self.rank > 1 || !self.older.is_empty();
         into.push(
             flag(self.pair.is_none(), DELETED)
@@ -210,7 +212,7 @@ impl NewKeyRow<'_> {
             into.extend_from_slice(self.older);
         }
         if let Some(value) = value {
-            put_varint(into, value.len() as u64);
+            put_varint(into, value.length() as u64);
         }
         if let Some(here) = here {
             into.extend_from_slice(here);

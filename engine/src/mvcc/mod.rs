@@ -25,6 +25,7 @@ mod history;
 mod key_row;
 mod key_value;
 mod overtaken;
+mod pieces;
 mod prefetch;
 mod range;
 mod revision;
@@ -43,6 +44,8 @@ mod write;
 #[cfg(test)]
 mod model_test;
 #[cfg(test)]
+mod pieces_test;
+#[cfg(test)]
 mod row_test;
 
 pub use crate::rows::{Budget, Refusal, Step, Writer};
@@ -51,7 +54,9 @@ pub use compact::{CompactTask, Thoroughness};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
 pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
-pub use events::{Event, Events, append_previous, previous_pair};
+#[allow(deprecated)]
+pub use events::previous_pair;
+pub use events::{Event, Events, append_previous, append_previous_pair, with_previous_pair};
 pub use hash::{HashKvTask, HashTask, KvHash};
 pub use key_value::{KeyValue, KeyValues};
 pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
@@ -69,6 +74,7 @@ pub(crate) use answer::AnswerRoom;
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
+pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use txn::{Flat, TxnProgress};
 pub(crate) use write::{Change, NewValue, Scratch, refuse_put};
 

@@ -6,6 +6,7 @@
 
 use super::hash::revision_of;
 use super::history::decode_revision_row;
+use super::pieces::{next_change, seek_change};
 use super::revision::Revision;
 use super::revision_row::ChangeKind;
 use super::state::{CompactionProgress, State};
@@ -49,7 +50,7 @@ impl Overtaken {
         };
         self.next = Some(next);
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
-        let mut entry = cursor.seek(&next.key())?;
+        let mut entry = seek_change(&mut cursor, next)?;
         while let Some(here) = entry {
             let revision = revision_of(&here.key()?)?;
             if revision.main > up_to {
@@ -67,7 +68,7 @@ impl Overtaken {
                 }
             }
             self.next = Some(Revision::new(revision.main, revision.sub + 1));
-            entry = cursor.next()?;
+            entry = next_change(&mut cursor)?;
         }
         self.is_whole = true;
         Ok(true)

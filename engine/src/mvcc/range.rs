@@ -216,7 +216,7 @@ impl RangeProgress {
         if let Some(version) = &version
             && request.passes_filters(version.create, version.modified.main)
         {
-            sink(answer_pair(view, request, self.values, key, version)?);
+            answer_pair(view, request, self.values, key, version, sink)?;
         }
         Ok(Step::Done(RangeSummary {
             count: i64::from(version.is_some()),
@@ -333,7 +333,7 @@ fn hand_out<V: View>(
                 found.cut = true;
                 return Ok(Flow::Stop);
             }
-            sink(answer_pair(view, request, values, key, &version)?);
+            answer_pair(view, request, values, key, &version, sink)?;
             found.matched += 1;
         }
         found.visited += 1;
@@ -365,7 +365,7 @@ fn with_values_ahead<V: View>(
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
         // Where the walk itself comes to a missing page, it ends.
         let _ = ahead.step(view, course, &mut budget, &mut |view, _, version| {
-            note(version.value(view), faults);
+            note(version.stored(view), faults);
             Ok(match are_enough(faults) {
                 true => Flow::Stop,
                 false => Flow::Continue,
@@ -374,21 +374,25 @@ fn with_values_ahead<V: View>(
     })
 }
 
-/// The pair as the request wants it.
-pub(crate) fn answer_pair<'a, 'v: 'a, V: View>(
+/// Passes the key-value to `sink` in the form that the request asks for.
+pub(crate) fn answer_pair<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
     values: Values,
-    key: &'a [u8],
+    key: &[u8],
     version: &Version<'v>,
-) -> Outcome<KeyValue<'a>> {
+    sink: &mut dyn FnMut(KeyValue<'_>),
+) -> Outcome<()> {
+    let value;
     let mut pair = version.pair(key);
     if request.keys_only {
         pair.value_length = 0;
     } else if values == Values::Loaded {
-        pair.value = version.value(view)?;
+        value = version.value(view)?;
+        pair.value = &value;
     }
-    Ok(pair)
+    sink(pair);
+    Ok(())
 }
 
 /// The version that was found at a revision, in a later slice.

@@ -8,7 +8,7 @@
 //! offset  field
 //! 0       flags: the kind in the two low bits (1 create, 2 put, 3 delete), 4 attached to a lease,
 //!         8 there is a previous change of the key, 16 there is a jump pointer,
-//!         32 the user key stands at the beginning of the blob
+//!         32 the user key is at the start of the blob, 64 the value is packed
 //! 1       length of the user key (varint)
 //! ..      the user key                                          unless flag 32
 //! ..      main revision less create revision (varint)           only kind put
@@ -17,21 +17,27 @@
 //! ..      previous change: main revision less its main (varint), its sub (varint)
 //!                                                               only with flag 8
 //! ..      jump pointer, likewise                                only with flag 16
+//! ..      length of the value, length of its packed form (varints)
+//!                                                               only with flag 64
 //! ```
+//!
+//! A packed value ([`crate::value`]) may continue in further rows ([`super::pieces`]).
 //!
 //! A previous change before the compacted revision that is not there means that there is none; one
 //! after it means damage.
 
 use super::KEY_INLINE_LIMIT;
 use super::revision::Revision;
-use crate::rows::{RowReader, put_varint};
+use crate::rows::{RowReader, put_varint, varint_length};
+use crate::value::StoredValue;
 
 const KIND: u8 = 3;
 const LEASED: u8 = 4;
 const HAS_PREVIOUS: u8 = 8;
 const HAS_JUMP: u8 = 16;
 const KEY_IN_BLOB: u8 = 32;
-const KNOWN: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB;
+const PACKED: u8 = 64;
+const KNOWN: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB | PACKED;
 
 /// What a change did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +49,15 @@ pub enum ChangeKind {
     Put = 2,
     /// Deleted a key.
     Delete = 3,
+}
+
+/// The lengths of a packed value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PackedLengths {
+    /// Of the value that the client sent.
+    pub(crate) value: usize,
+    /// Of its packed form, all pieces together.
+    pub(crate) stored: usize,
 }
 
 /// One change of a key, as far as it lies in the leaf.
@@ -57,9 +72,28 @@ pub(crate) struct RevisionRow<'a> {
     pub(crate) lease: i64,
     pub(crate) previous: Option<Revision>,
     pub(crate) jump: Option<Revision>,
+    pub(crate) packed: Option<PackedLengths>,
 }
 
 impl<'a> RevisionRow<'a> {
+    /// Whether the row's value is packed, by the first byte alone.
+    pub(crate) fn is_packed(row: &[u8]) -> bool {
+        row.first().is_some_and(|flags| flags & PACKED != 0)
+    }
+
+    /// Whether the user key is in the row's blob, by the first byte alone.
+    pub(crate) fn has_key_in_blob(row: &[u8]) -> bool {
+        row.first().is_some_and(|flags| flags & KEY_IN_BLOB != 0)
+    }
+
+    /// What `row`, whose value is packed with these lengths, would be with a plain value.
+    pub(crate) fn as_plain(row: &[u8], packed: PackedLengths) -> Vec<u8> {
+        let lengths = varint_length(packed.value as u64) + varint_length(packed.stored as u64);
+        let mut plain = row[..row.len() - lengths].to_vec();
+        plain[0] &= !PACKED;
+        plain
+    }
+
     /// Whether the change neither created nor deleted its key, told by the first byte alone. False
     /// for a row that is malformed.
     pub(crate) fn is_plain_put(row: &[u8]) -> bool {
@@ -106,6 +140,14 @@ impl<'a> RevisionRow<'a> {
         };
         let previous = pointer(HAS_PREVIOUS)?;
         let jump = pointer(HAS_JUMP)?;
+        let packed = match flags & PACKED {
+            0 => None,
+            _ if kind == ChangeKind::Delete => return None,
+            _ => Some(PackedLengths {
+                value: reader.length()?,
+                stored: reader.length()?,
+            }),
+        };
         let descending = previous.is_none_or(|previous| previous < revision)
             && jump.is_none_or(|jump| jump < revision);
         (reader.is_empty() && descending).then_some(Self {
@@ -117,6 +159,7 @@ impl<'a> RevisionRow<'a> {
             lease,
             previous,
             jump,
+            packed,
         })
     }
 }
@@ -140,15 +183,17 @@ impl NewRevisionRow<'_> {
         self.key.len() > KEY_INLINE_LIMIT
     }
 
-    /// Appends the row.
-    pub(crate) fn encode(&self, into: &mut Vec<u8>) {
+    /// Appends the row, for a change that stores `value`.
+    pub(crate) fn encode(&self, value: StoredValue<'_>, into: &mut Vec<u8>) {
+        let is_packed = matches!(value, StoredValue::Packed(_));
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         into.push(
             self.kind as u8
                 | flag(self.lease != 0, LEASED)
                 | flag(self.previous.is_some(), HAS_PREVIOUS)
                 | flag(self.jump.is_some(), HAS_JUMP)
-                | flag(self.key_in_blob(), KEY_IN_BLOB),
+                | flag(self.key_in_blob(), KEY_IN_BLOB)
+                | flag(is_packed, PACKED),
         );
         put_varint(into, self.key.len() as u64);
         if !self.key_in_blob() {
@@ -164,6 +209,10 @@ impl NewRevisionRow<'_> {
         for pointer in [self.previous, self.jump].into_iter().flatten() {
             put_varint(into, self.revision.main.abs_diff(pointer.main));
             put_varint(into, pointer.sub.unsigned_abs());
+        }
+        if is_packed {
+            put_varint(into, value.length() as u64);
+            put_varint(into, value.bytes().len() as u64);
         }
     }
 }

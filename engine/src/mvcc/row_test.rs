@@ -7,6 +7,7 @@ use super::revision::Revision;
 use super::revision_row::{NewRevisionRow, RevisionRow};
 use super::spine::{self, OlderTrees, VersionTree};
 use crate::rows::{RowReader, put_varint, varint_length};
+use crate::value::StoredValue;
 
 #[test]
 fn numbers_come_back_in_as_many_bytes_as_announced() {
@@ -56,7 +57,7 @@ fn key_rows_come_back() {
                 create: 5,
                 version: 300,
                 lease,
-                value,
+                value: StoredValue::Plain(value),
             };
             let new = NewKeyRow {
                 modified: Revision::new(1000, sub),
@@ -141,7 +142,7 @@ fn revision_rows_come_back() {
                 jump: Some(Revision::new(1, 0)),
             };
             let mut bytes = Vec::new();
-            new.encode(&mut bytes);
+            new.encode(StoredValue::Plain(b"value"), &mut bytes);
             let row = RevisionRow::decode(new.revision, &bytes).unwrap();
             assert_eq!(row.kind, kind);
             assert_eq!(row.key, (key.len() <= 1024).then_some(key));

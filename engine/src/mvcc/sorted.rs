@@ -129,13 +129,7 @@ impl Sorted {
                 return Ok(Step::Yield);
             }
             let version = found_version(view, candidate.modified, compacted)?;
-            sink(answer_pair(
-                view,
-                request,
-                values,
-                &candidate.key,
-                &version,
-            )?);
+            answer_pair(view, request, values, &candidate.key, &version, sink)?;
             self.next += 1;
         }
         Ok(Step::Done(Flow::Continue))

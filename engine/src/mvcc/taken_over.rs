@@ -9,6 +9,7 @@ use super::write::{Change, Scratch};
 use super::{Digest, NEVER_COMPACTED};
 use crate::pages::Outcome;
 use crate::rows::Writer;
+use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
 
 /// Where the other store stood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub struct TakenOverState {
 #[derive(Debug)]
 pub struct TakeOver {
     scratch: Scratch,
+    packer: Packer,
     compacted: i64,
 }
 
@@ -35,6 +37,7 @@ impl TakeOver {
     pub fn new(compacted: i64) -> Self {
         Self {
             scratch: Scratch::default(),
+            packer: Packer::default(),
             compacted,
         }
     }
@@ -52,14 +55,19 @@ impl TakeOver {
     /// # Errors
     /// [`Stop`](crate::pages::Stop); repeat it then. A bad record if the change is out of order.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
+        let mut events = Events::new();
+        events.want(false);
         let mut change = Change {
             store,
             scratch: &mut self.scratch,
-            // Nobody watches.
-            events: &mut Events::new(),
+            events: &mut events,
             compacted: self.compacted,
         };
-        change.take_over(record)
+        let (value, mut allowance) = (record.pair.value, usize::MAX);
+        let packed =
+            (value.len() >= MIN_PACKED_BYTES).then(|| self.packer.pack(value, &mut allowance));
+        let packed = packed.and_then(StoredValue::from_packed);
+        change.take_over(record, packed.unwrap_or(StoredValue::Plain(value)))
     }
 
     /// Writes down how far the other store has come since: its current revision, with all its changes, and its last compaction.

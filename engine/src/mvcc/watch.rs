@@ -3,6 +3,7 @@
 use super::events::{Event, encode_event};
 use super::history::{changed_key, decode_revision_row, made_version};
 use super::key_value::KeyValue;
+use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::state::State;
@@ -80,7 +81,7 @@ impl<'r> WatchScan<'r> {
     }
 
     /// Goes on, and hands events to `sink` in order, each once. It is refused if the next revision
-    /// lies before the compacted one. For `prev_kv` call [`super::previous_pair`].
+    /// lies before the compacted one. For `prev_kv` call [`super::with_previous_pair`].
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -111,7 +112,7 @@ impl<'r> WatchScan<'r> {
         }
         let last = self.last.min(state.revision);
         let mut cursor = view.cursor(TreeId::Revisions);
-        let mut entry = cursor.seek(&self.next.key())?;
+        let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(here) = entry {
             let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
@@ -135,7 +136,7 @@ impl<'r> WatchScan<'r> {
                 with_blobs_ahead(cursor.clone(), stop, &mut |next| self.wants(next, observer))
             })?;
             self.next = Revision::new(revision.main, revision.sub + 1);
-            entry = cursor.next()?;
+            entry = next_change(&mut cursor)?;
         }
         // Never backwards: a start in the future stays there.
         let next = last.saturating_add(1).max(self.next.main);
@@ -169,11 +170,12 @@ impl<'r> WatchScan<'r> {
         if !self.interval.contains(key) || !observer.wants(key) {
             return Ok(());
         }
+        let value;
         let pair = match made_version(revision, record, &change) {
             Some(version) => {
-                let value = version.value(view)?;
+                value = version.value(view)?;
                 KeyValue {
-                    value,
+                    value: &value,
                     ..version.pair(key)
                 }
             }

@@ -13,6 +13,7 @@ use super::facts;
 use super::history::{current_version, is_seen, key_row, stored_key_row};
 use super::key_row::{KeyRow, NewKeyRow, NewPair, encode_place};
 use super::key_value::{KeyValue, KeyValues};
+use super::pieces::append_packed;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, NewRevisionRow};
 use super::spine::{self, Pushed};
@@ -21,6 +22,7 @@ use crate::command::Put;
 use crate::lease::{lease_key, load_lease};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Writer, bad_record};
+use crate::value::{PackedValue, StoredValue};
 
 /// Buffers in which rows are put together. They are kept, so that a put allocates nothing.
 #[derive(Debug, Default)]
@@ -28,7 +30,9 @@ pub(crate) struct Scratch {
     row: Vec<u8>,
     spine: Vec<u8>,
     blob: Vec<u8>,
+    /// The value that a put with `ignore_value` keeps, and its packed form if it has one.
     value: Vec<u8>,
+    packed: Vec<u8>,
     lease_key: Vec<u8>,
     facts: Vec<u8>,
     /// The changes of the present command, for the digest of the history.
@@ -49,7 +53,7 @@ pub(crate) struct Change<'a, W> {
 pub(crate) struct NewValue<'a> {
     pub(crate) key: &'a [u8],
     /// `None` keeps the value that is there.
-    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) value: Option<StoredValue<'a>>,
     /// `None` keeps the lease that is there.
     pub(crate) lease: Option<i64>,
 }
@@ -144,7 +148,15 @@ impl<W: Writer> Change<'_, W> {
         let start = self.read(revision, new.key, keep_value, previous)?;
         let live = start.live();
         let kept = std::mem::take(&mut self.scratch.value);
-        let value = new.value.unwrap_or(&kept);
+        let kept_packed = std::mem::take(&mut self.scratch.packed);
+        let (value, digested) = match new.value {
+            // Every member has the same compressed bytes from the command, so none needs to decompress them.
+            Some(value) => (value, value.uncompressed().unwrap_or(value.bytes())),
+            None => {
+                let packed = PackedValue::parse(&kept_packed).map(StoredValue::Packed);
+                (packed.unwrap_or(StoredValue::Plain(&kept)), &kept[..])
+            }
+        };
         let old_lease = live.map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,
@@ -161,7 +173,10 @@ impl<W: Writer> Change<'_, W> {
             jump: start.pushed.jump,
         };
         let outcome = self.write_put(&change, value, &start, old_lease);
-        self.scratch.value = kept;
+        if outcome.is_ok() {
+            self.note(&change, digested);
+        }
+        (self.scratch.value, self.scratch.packed) = (kept, kept_packed);
         outcome
     }
 
@@ -169,7 +184,7 @@ impl<W: Writer> Change<'_, W> {
     fn write_put(
         &mut self,
         change: &NewRevisionRow<'_>,
-        value: &[u8],
+        value: StoredValue<'_>,
         start: &Start,
         old_lease: i64,
     ) -> Outcome<()> {
@@ -191,12 +206,14 @@ impl<W: Writer> Change<'_, W> {
             mod_revision: change.revision.main,
             version: change.version,
             lease: change.lease,
-            value,
-            value_length: value.len() as u64,
+            ..KeyValue::default()
         };
-        self.events
-            .put(change.revision, change.kind, &pair, change.previous);
-        self.note(change, value);
+        self.events.put(
+            change.revision,
+            change.kind,
+            (&pair, value),
+            change.previous,
+        );
         Ok(())
     }
 
@@ -220,7 +237,7 @@ impl<W: Writer> Change<'_, W> {
             previous: Some(before.modified),
             jump: start.pushed.jump,
         };
-        self.write_revision(&change, &[])?;
+        self.write_revision(&change, StoredValue::Plain(&[]))?;
         self.detach(before.lease, key)?;
         self.write_key(revision, key, &start, None)?;
         self.events.delete(revision, key, change.previous);
@@ -253,6 +270,7 @@ impl<W: Writer> Change<'_, W> {
     ) -> Outcome<Start> {
         self.scratch.spine.clear();
         self.scratch.value.clear();
+        self.scratch.packed.clear();
         let first = Pushed {
             rank: 1,
             jump: None,
@@ -275,11 +293,18 @@ impl<W: Writer> Change<'_, W> {
         {
             let value = version.value(store)?;
             if keep_value {
-                self.scratch.value.extend_from_slice(value);
+                self.scratch.value.extend_from_slice(&value);
+                let stored = version.stored(store)?;
+                if stored.is_packed {
+                    self.scratch.packed.extend_from_slice(&stored.bytes);
+                }
             }
             if let Some(previous) = previous {
                 let pair = version.pair(key);
-                previous.push(&KeyValue { value, ..pair });
+                previous.push(&KeyValue {
+                    value: &value,
+                    ..pair
+                });
             }
         }
         let mut older = row.older_trees();
@@ -301,23 +326,30 @@ impl<W: Writer> Change<'_, W> {
         })
     }
 
-    fn write_revision(&mut self, change: &NewRevisionRow<'_>, value: &[u8]) -> Outcome<()> {
+    fn write_revision(
+        &mut self,
+        change: &NewRevisionRow<'_>,
+        value: StoredValue<'_>,
+    ) -> Outcome<()> {
         let row = &mut self.scratch.row;
         row.clear();
-        change.encode(row);
+        change.encode(value, row);
         let blob = if change.key_in_blob() {
             let blob = &mut self.scratch.blob;
             blob.clear();
             blob.extend_from_slice(change.key);
-            blob.extend_from_slice(value);
+            blob.extend_from_slice(value.bytes());
             &blob[..]
         } else {
-            value
+            value.bytes()
         };
+        // An update is left out of the tree's counts, so that counting keys at a past revision can skip it.
+        let counts = change.kind != ChangeKind::Put;
+        if let StoredValue::Packed(_) = value {
+            return append_packed(self.store, change.revision, (row, counts), blob);
+        }
         let blob = (!blob.is_empty()).then_some(blob);
         let key = change.revision.key();
-        // What only changes a value is left out of the tree's counts: who counts keys in the past skips it.
-        let counts = change.kind != ChangeKind::Put;
         self.store
             .insert(TreeId::Revisions, &key, row, blob, counts)
     }

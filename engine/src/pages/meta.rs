@@ -5,7 +5,8 @@
 //!    32  8 bytes  "reevepgs"
 //!    40  u32  format version
 //!    44  u32  bytes of a page
-//!    48  u64  features that a reader must understand: bit 0, the tree `facts` is not empty; bit 1, leaves may have stems
+//!    48  u64  features that a reader must understand: bit 0, the tree `dead` or `facts` is not empty; bit 1, leaves may
+//!               have a common key prefix; bit 2, values may be packed
 //!    56  u32  cipher; 0: none
 //!    60  u32  zero
 //!    64  2 u64  identity: cluster and member
@@ -33,12 +34,16 @@ use xxhash_rust::xxh3::xxh3_64;
 const MAGIC: [u8; 8] = *b"reevepgs";
 /// The version of the file's layout.
 pub const FORMAT_VERSION: u32 = 1;
-/// A tree that early releases cannot do without, but do not know: they must not open the file while it has a root.
-const FACTS_ROOT: usize = TreeId::Facts as usize;
-/// The feature that stands for it.
-const FACTS: u64 = 1;
-/// The feature of leaves with stems, whose keys early releases would take for damaged.
+/// The trees that the first release knows. It would drop the roots of the others.
+const FIRST_RELEASE_TREES: usize = TreeId::Dead as usize;
+/// One of those others is in use. They share a bit because every release that accepts it knows both.
+const LATER_TREES: u64 = 1;
+/// Leaves may have a common key prefix, which the first release would take for corruption.
 const STEMS: u64 = 2;
+/// Values may be compressed and cut into pieces.
+const PACKED_VALUES: u64 = 4;
+const KNOWN_FEATURES: u64 = LATER_TREES | STEMS | PACKED_VALUES;
+const _: () = assert!(TreeId::COUNT == 9, "a new tree needs a new feature bit");
 /// Roots of trees that a meta page has room for.
 pub(crate) const ROOT_LIMIT: usize = 16;
 /// Directories that a meta page has room for.
@@ -125,6 +130,8 @@ pub(crate) struct Meta {
     pub(crate) roots: [(Reference, u8); ROOT_LIMIT],
     /// Leaves may have stems.
     pub(crate) has_stems: bool,
+    /// Values may be packed.
+    pub(crate) has_packed_values: bool,
     pub(crate) directories: Vec<Option<Place>>,
 }
 
@@ -187,9 +194,11 @@ impl Meta {
         put(AT_MAGIC, &MAGIC);
         put(AT_VERSION, &FORMAT_VERSION.to_le_bytes());
         put(AT_PAGE_BYTES, &(PAGE_BYTES as u32).to_le_bytes());
-        let has_facts = self.roots[FACTS_ROOT].0.page != PageNumber::NONE;
+        let has_later_trees = is_any_used(&self.roots[FIRST_RELEASE_TREES..]);
         let feature = |is_used, bit| if is_used { bit } else { 0 };
-        let features = feature(has_facts, FACTS) | feature(self.has_stems, STEMS);
+        let features = feature(has_later_trees, LATER_TREES)
+            | feature(self.has_stems, STEMS)
+            | feature(self.has_packed_values, PACKED_VALUES);
         put(AT_FEATURES, &features.to_le_bytes());
         put(AT_IDENTITY, &self.summary.identity[0].to_le_bytes());
         put(AT_IDENTITY + 8, &self.summary.identity[1].to_le_bytes());
@@ -228,7 +237,7 @@ impl Meta {
         }
         let (version, features) = (u32_at(page, AT_VERSION), u64_at(page, AT_FEATURES));
         let cipher = u32_at(page, AT_CIPHER);
-        if version != FORMAT_VERSION || features & !(FACTS | STEMS) != 0 || cipher != 0 {
+        if version != FORMAT_VERSION || features & !KNOWN_FEATURES != 0 || cipher != 0 {
             return Err(MetaError::Unknown {
                 version,
                 features,
@@ -254,6 +263,7 @@ impl Meta {
             pages: u64_at(page, AT_PAGES),
             roots: decode_roots(page)?,
             has_stems: features & STEMS != 0,
+            has_packed_values: features & PACKED_VALUES != 0,
             directories: decode_directories(page)?,
         })
     }
@@ -273,7 +283,14 @@ fn decode_roots(page: &PageBytes) -> Result<[(Reference, u8); ROOT_LIMIT], MetaE
             return Err(MetaError::Malformed("a root that was never completed"));
         }
     }
+    if is_any_used(&roots[TreeId::COUNT..]) {
+        return Err(MetaError::Malformed("a root of an unknown tree"));
+    }
     Ok(roots)
+}
+
+fn is_any_used(roots: &[(Reference, u8)]) -> bool {
+    roots.iter().any(|(root, _)| root.page != PageNumber::NONE)
 }
 
 fn decode_directories(page: &PageBytes) -> Result<Vec<Option<Place>>, MetaError> {
@@ -289,4 +306,53 @@ fn decode_directories(page: &PageBytes) -> Result<Vec<Option<Place>>, MetaError>
         directories.push(decode_place(&bytes).ok_or(MetaError::Malformed("a directory's place"))?);
     }
     Ok(directories)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(meta: &Meta) -> Box<PageBytes> {
+        let mut page = Box::new([0; PAGE_BYTES]);
+        meta.encode(0, &mut page);
+        page
+    }
+
+    fn with_root(tree: usize) -> Meta {
+        let mut meta = Meta::default();
+        meta.roots[tree].0 = Reference {
+            page: PageNumber(9),
+            generation: Generation(1),
+            checksum: 1,
+            amount: 0,
+        };
+        meta
+    }
+
+    /// The first release refuses any feature bit; the second one accepts bits 0 and 1.
+    #[test]
+    fn a_release_that_would_misread_a_file_refuses_it() {
+        let features = |meta: &Meta| u64_at(&encoded(meta), AT_FEATURES);
+        for tree in TreeId::ALL {
+            let is_later = matches!(tree, TreeId::Dead | TreeId::Facts);
+            let meta = with_root(tree as usize);
+            assert_eq!(features(&meta), u64::from(is_later), "{tree:?}");
+            assert_eq!(Meta::decode(0, &encoded(&meta)), Ok(meta));
+        }
+        let packed = Meta {
+            has_packed_values: true,
+            ..Meta::default()
+        };
+        assert_eq!(features(&packed), 4);
+        assert_eq!(Meta::decode(0, &encoded(&packed)), Ok(packed));
+    }
+
+    #[test]
+    fn the_root_of_an_unknown_tree_is_refused_and_not_dropped() {
+        let decoded = Meta::decode(0, &encoded(&with_root(TreeId::COUNT)));
+        assert_eq!(
+            decoded,
+            Err(MetaError::Malformed("a root of an unknown tree"))
+        );
+    }
 }

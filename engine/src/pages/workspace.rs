@@ -287,7 +287,10 @@ impl Workspace {
     /// A new run of `count` pages; `fill` gets its bytes, zeros but for number and birth.
     pub(crate) fn create_run(&mut self, count: u16, fill: impl FnOnce(&mut [u8])) -> PageNumber {
         let page = self.take_run(u32::from(count));
-        let mut image = Image::zeroed(count);
+        let mut image = match count {
+            1 => self.pool.zeroed(),
+            _ => Image::zeroed(count),
+        };
         header::set_number_raw(image.page_mut(), page.0);
         header::set_born(image.page_mut(), self.stamp);
         fill(image.bytes_mut());

@@ -42,6 +42,9 @@ pub trait Writer: View {
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()>;
+
+    /// Marks the page file as one with packed values, which earlier releases must refuse.
+    fn note_packed_value(&mut self);
 }
 
 impl Writer for Store {
@@ -62,5 +65,9 @@ impl Writer for Store {
 
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         Store::pack(self, tree, key)
+    }
+
+    fn note_packed_value(&mut self) {
+        Store::note_packed_value(self);
     }
 }

@@ -6,7 +6,7 @@ use crate::btree::{Store, StoreOptions, TreeId};
 use crate::disk::{
     AlignedBuffer, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation, Outcome,
 };
-use crate::mvcc::State;
+use crate::mvcc::{State, append_whole};
 use crate::pages::{CheckpointJob, EmptyFile, PageSource, Progress, SpaceRequest, Stop, WritePlan};
 use bytes::{Buf, BytesMut};
 use std::io;
@@ -396,7 +396,11 @@ impl SnapshotBuilder {
                 inline,
                 blob,
             } = record;
-            if let Err(stop) = store.insert(tree, key, inline, blob, live) {
+            let inserted = match tree {
+                TreeId::Revisions => append_whole(store, key, (inline, live), blob),
+                _ => store.insert(tree, key, inline, blob, live),
+            };
+            if let Err(stop) = inserted {
                 resolve(store, stop).map_err(|stop| BuildError::Stopped {
                     path: self.path.clone(),
                     stop,

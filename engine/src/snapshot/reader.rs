@@ -3,7 +3,7 @@
 use super::record::StreamRecord;
 use super::{StreamSummary, Tally};
 use crate::btree::{TreeId, View};
-use crate::mvcc::{DeadRowLookup, SeparateTask, common_key_row};
+use crate::mvcc::{DeadRowLookup, SeparateTask, common_key_row, is_piece, whole_blob};
 use crate::pages::Outcome;
 
 /// Walks over all trees of one root, in slices.
@@ -42,7 +42,7 @@ impl SnapshotReader {
                 let (key, record) = (&*here.key()?, here.record());
                 let travels = match tree {
                     // The receiver would never learn that they are dead.
-                    TreeId::Revisions => !self.dead.contains(view, key)?,
+                    TreeId::Revisions => !is_piece(key) && !self.dead.contains(view, key)?,
                     TreeId::Meta => !SeparateTask::is_progress(key),
                     _ => true,
                 };
@@ -52,12 +52,16 @@ impl SnapshotReader {
                         TreeId::Keys => common_key_row(view, key, record)?,
                         _ => record.inline().into(),
                     };
+                    let blob = match tree {
+                        TreeId::Revisions => whole_blob(view, key, record)?,
+                        _ => record.blob()?.map(Into::into),
+                    };
                     let record = StreamRecord {
                         tree,
                         live: record.live(),
                         key,
                         inline: &inline,
-                        blob: record.blob()?,
+                        blob: blob.as_deref(),
                     };
                     record.encode(into);
                     self.tally.add(tree, &into[start..]);

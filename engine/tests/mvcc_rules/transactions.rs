@@ -4,7 +4,7 @@ use super::server::*;
 use reeve_engine::command::{
     Compare, CompareTarget, Operation, Put, RangeRequest, Refusal, Relation, Txn,
 };
-use reeve_engine::mvcc::{Budget, OperationResult, ReadTxnTask, previous_pair};
+use reeve_engine::mvcc::{Budget, OperationResult, ReadTxnTask, with_previous_pair};
 
 #[test]
 fn every_target_and_relation_compares() {
@@ -258,8 +258,10 @@ fn a_key_can_change_twice_in_one_revision() {
     let (view, state) = (reader.view(), server.applier.state());
     // Both events have the pair of the revision before.
     for event in server.events.iter() {
-        let previous = previous_pair(&view, &state, &event).unwrap().unwrap();
-        assert_eq!((previous.value, previous.mod_revision), (&b"0"[..], 3));
+        let previous = with_previous_pair(&view, &state, &event, |pair| {
+            (pair.value.to_vec(), pair.mod_revision)
+        });
+        assert_eq!(previous.unwrap(), Some((b"0".to_vec(), 3)));
     }
     drop(view);
     let (_, result) = server.then(vec![delete("a", "\0"), put("a", "2")]).unwrap();

@@ -198,6 +198,8 @@ pub struct Config {
     pub reactors: usize,
     /// How the disk is reached.
     pub io: Io,
+    /// `--compress-values`.
+    pub compress_values: bool,
     /// Whether the log tells of the stages of puts.
     pub trace_puts: bool,
     /// Bytes of changed pages after which a checkpoint begins; zero for a part of the memory.
@@ -294,6 +296,7 @@ impl Default for Config {
             log_rotation_config_json: DEFAULT_LOG_ROTATION.to_owned(),
             reactors: 0,
             io: Io::default(),
+            compress_values: true,
             trace_puts: false,
             checkpoint_bytes: 0,
             given: BTreeSet::new(),

@@ -288,6 +288,7 @@ const REEVE: &[Flag] = &[
     Flag::new("reactors", "0", number!(reactors), "Number of reactors (threads); 0 for one per core that the process may use."),
     Flag::new("io", "auto", text!(io, str::parse), "How the server reaches its disk: 'uring', 'epoll' for threads in place of io_uring, or 'auto' for io_uring unless this host forbids it."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log how long each stage of a put takes while one client writes: medians and 99th percentiles of 500 puts, or of 10 s."),
+    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Stored values stay readable either way."),
     Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of changed pages in memory after which a checkpoint begins; up to three times as many are kept. 0: a sixteenth of the memory, 32 MiB to 1 GiB."),
 ];
 

@@ -12,7 +12,9 @@ use crate::metrics::{Count, Level, count, shift};
 use crate::reactor::{self, Full, MailboxSender, Priority};
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
-use reeve_engine::command::{Body, Encoder, Header, Refusal, RequestId, check, size};
+use reeve_engine::command::{
+    Body, Encoder, Header, PACKED_VALUE_FORMAT, Refusal, RequestId, ValueEncoding, check, size,
+};
 use reeve_engine::pages::{Outcome as PageOutcome, Stop};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -39,6 +41,8 @@ pub(crate) struct RequestSettings {
     pub(crate) txn_operations: usize,
     /// `--max-request-bytes`.
     pub(crate) request_bytes: usize,
+    /// `--compress-values`.
+    pub(crate) compress_values: bool,
     /// How long a proposal may wait: 5 s and two election timeouts.
     pub(crate) patience: Duration,
     /// `--election-timeout`.
@@ -166,7 +170,8 @@ impl Gate {
             user: &caller.user,
             auth_revision: caller.revision,
         };
-        let encoded = self.encoder.borrow_mut().encode(&header, body);
+        let encoding = self.value_encoding();
+        let encoded = self.encoder.borrow_mut().encode_as(&header, body, encoding);
         let failure = match encoded {
             Ok(command) => match self
                 .sequencer
@@ -178,6 +183,17 @@ impl Gate {
             Err(_) => Failure::Refused(Refusal::TooManyOperations),
         };
         self.abandon(ticket, failure);
+    }
+
+    /// Values stay plain until every member can read packed ones, so that a rolling upgrade can be rolled back.
+    fn value_encoding(&self) -> ValueEncoding {
+        if self.published.agreed_format() < PACKED_VALUE_FORMAT {
+            ValueEncoding::Plain
+        } else if self.settings.compress_values {
+            ValueEncoding::Compressed
+        } else {
+            ValueEncoding::Packed
+        }
     }
 
     /// Checks and proposes a command, and waits for the outcome.

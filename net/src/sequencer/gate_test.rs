@@ -36,6 +36,7 @@ fn gate(store: &Store, replacements: &Arc<Replacements>) -> (Gate, MailboxReceiv
     let settings = RequestSettings {
         txn_operations: 128,
         request_bytes: 1 << 20,
+        compress_values: true,
         patience: PATIENCE,
         election: Duration::from_secs(1),
         minimum_lease_ttl: 2,

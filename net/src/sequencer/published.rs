@@ -43,6 +43,8 @@ pub(crate) struct Published {
     learner: AtomicBool,
     /// The cluster version is committed.
     version_settled: AtomicBool,
+    /// The highest command format that every member reads.
+    agreed_format: AtomicU64,
     /// The revision of users and roles, twice; and one more if authorization is on.
     auth: AtomicU64,
     /// Hashes over all that is stored that are being computed. (Not the sequencer's business: its reactors see to it.)
@@ -75,6 +77,7 @@ pub(crate) struct Progress {
     pub(crate) defragmenting: bool,
     pub(crate) learner: bool,
     pub(crate) version_settled: bool,
+    pub(crate) agreed_format: u64,
     pub(crate) auth: AuthState,
 }
 
@@ -102,6 +105,7 @@ impl Published {
             defragmenting: AtomicBool::default(),
             learner: AtomicBool::default(),
             version_settled: AtomicBool::default(),
+            agreed_format: AtomicU64::default(),
             auth: AtomicU64::default(),
             hashes: AtomicU32::default(),
             snapshots: AtomicU32::default(),
@@ -142,6 +146,8 @@ impl Published {
         self.learner.store(progress.learner, Ordering::Relaxed);
         self.version_settled
             .store(progress.version_settled, Ordering::Relaxed);
+        self.agreed_format
+            .store(progress.agreed_format, Ordering::Relaxed);
         let auth = progress.auth.revision << 1 | u64::from(progress.auth.enabled);
         self.auth.store(auth, Ordering::Release);
         self.linearizable
@@ -265,6 +271,10 @@ impl Published {
     /// Whether the members have agreed on a cluster version.
     pub(crate) fn is_version_settled(&self) -> bool {
         self.version_settled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn agreed_format(&self) -> u64 {
+        self.agreed_format.load(Ordering::Relaxed)
     }
 
     /// Whether authorization is on, and of which revision users and roles are. Whoever reads goes by the root that answers.

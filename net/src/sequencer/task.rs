@@ -468,6 +468,7 @@ impl Sequencer {
             defragmenting: self.node.is_defragmenting(),
             learner: status.learner,
             version_settled: status.version_settled,
+            agreed_format: self.node.agreed_format(),
             auth: status.auth,
         }
     }

@@ -118,6 +118,7 @@ impl Member {
         let settings = RequestSettings {
             txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
             request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
+            compress_values: config.compress_values,
             patience: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),
             election: Duration::from_millis(config.election_timeout),
             minimum_lease_ttl: minimum_ttl(config.heartbeat_interval, config.election_timeout),

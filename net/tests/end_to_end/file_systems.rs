@@ -1,5 +1,6 @@
 //! The server on file systems that differ from the usual one, and with writes that outlive their process.
 
+use crate::support::random::Random;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,7 +51,7 @@ impl Drop for Mounted {
 const KEYS: u64 = 300;
 
 fn value(number: u64) -> Vec<u8> {
-    number.to_string().repeat(700).into_bytes()
+    Random::new(number).bytes(700 * number.to_string().len())
 }
 
 async fn write(server: &Server, from: u64) {

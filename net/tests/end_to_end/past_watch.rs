@@ -1,5 +1,6 @@
 //! Watches from the first revision on a store that is larger than what is kept in memory of it.
 
+use crate::support::random::incompressible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ fn a_watch_of_the_past_gets_through_a_store_larger_than_memory() {
     let server = Launch::under_test().memory(MEMORY).start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let value = vec![b'v'; VALUE];
+        let value = incompressible(VALUE);
         client.put(b"small", b"first").await.expect("a put");
         for number in 0..LARGE_VALUES {
             let key = format!("large {number:04}");

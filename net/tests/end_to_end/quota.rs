@@ -1,6 +1,7 @@
 //! The space quota: while it is used up every place where an operator looks says so, and there is a way back that needs
 //! neither a defragmentation nor `alarm disarm`. And the end of the file, which a defragmentation gives back.
 
+use crate::support::random::incompressible;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -60,7 +61,7 @@ async fn alarm(client: &mut Client, request: AlarmRequest) -> Vec<(u64, i32)> {
 async fn fill(client: &mut Client) {
     for number in 0..2 * QUOTA / VALUE {
         let key = format!("key {number}");
-        if let Err(status) = client.put(key.as_bytes(), &vec![b'v'; VALUE]).await {
+        if let Err(status) = client.put(key.as_bytes(), &incompressible(VALUE)).await {
             assert_eq!(
                 status.message(),
                 "etcdserver: mvcc: database space exceeded"
@@ -194,7 +195,7 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..600 {
             client
-                .put(format!("a {number}").as_bytes(), &vec![b'v'; VALUE])
+                .put(format!("a {number}").as_bytes(), &incompressible(VALUE))
                 .await
                 .unwrap();
         }
@@ -251,7 +252,7 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
         assert_eq!(client.get(b"c 199").await.unwrap().count, 1);
         for number in 0..40 {
             let key = format!("d {number}");
-            let value = vec![b'v'; VALUE];
+            let value = incompressible(VALUE);
             client.put(key.as_bytes(), &value).await.expect("a put");
         }
         empty(&mut client).await;

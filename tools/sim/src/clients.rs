@@ -11,7 +11,8 @@ use reeve_engine::apply::Applied;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret};
 use reeve_engine::command::{
     AUTH_FORMAT, AuthCommand, Body, Compact, Compare, CompareTarget, DeleteRange, Encoder,
-    LeaseGrant, Operation, Put, RangeRequest, Refusal, Relation, RequestId, Txn,
+    LeaseGrant, Operation, PACKED_VALUE_FORMAT, Put, RangeRequest, Refusal, Relation, RequestId,
+    Txn, ValueEncoding,
 };
 use reeve_engine::mvcc::{KeyValues, OperationResult};
 use reeve_node::{Answered, LeaseAnswer, LeaseQuestion};
@@ -118,7 +119,12 @@ impl World {
                 }
                 let asked = &mut self.clients.requests[number as usize - 1];
                 asked.is_guests = auth.enabled && users::is_guests(kind, number);
-                let command = encode(&mut self.clients.encoder, request, kind, &auth)?;
+                let encoding = if running.node.agreed_format() >= PACKED_VALUE_FORMAT {
+                    ValueEncoding::Compressed
+                } else {
+                    ValueEncoding::Plain
+                };
+                let command = encode((&mut self.clients.encoder, encoding), request, kind, &auth)?;
                 return Ok(running.node.propose(command).is_ok());
             }
         };
@@ -420,7 +426,7 @@ fn put_if<'a>(key: &'a [u8], expected: i64, put: Put<'a>) -> Body<'a> {
 }
 
 fn encode(
-    encoder: &mut Encoder,
+    (encoder, encoding): (&mut Encoder, ValueEncoding),
     request: RequestId,
     kind: &Kind,
     auth: &AuthState,
@@ -471,10 +477,10 @@ fn encode(
         Kind::Administer => Body::Auth(users::change(request.sequence, &name, auth)),
         Kind::LogIn => Body::Auth(AuthCommand::Authenticate {
             user: users::GUEST,
-            token: Secret(&values[0]),
+            token: Secret(&name),
         }),
     };
     let header = users::header(request, kind, auth);
-    let encoded = encoder.encode(&header, &body);
+    let encoded = encoder.encode_as(&header, &body, encoding);
     encoded.map_err(|error| finding!("a command cannot be encoded: {error}"))
 }

@@ -9,6 +9,7 @@ use super::log::{Change, History};
 use super::member::Found;
 use super::{Checked, finding};
 use reeve_raft::MemberId;
+use reeve_random::SplitMix64;
 use std::collections::BTreeMap;
 
 /// What a client asks for. The value that a request writes is its number, so it is unique.
@@ -74,9 +75,23 @@ impl Kind {
     }
 }
 
-/// The values that a request writes.
+/// The values that a request writes. One request in eight has large ones, of which half are compressible.
 pub(crate) fn values_of(number: u64) -> [Vec<u8>; 2] {
-    [number.to_string(), format!("{number} too")].map(String::into_bytes)
+    let mut random = SplitMix64::new(number);
+    [number.to_string(), format!("{number} too")].map(|text| {
+        let mut value = text.into_bytes();
+        if number.is_multiple_of(8) {
+            let words = 100 + random.draw() % 1200;
+            let mask = if number.is_multiple_of(16) {
+                u64::MAX
+            } else {
+                0xffff
+            };
+            value.push(b' ');
+            value.extend((0..words).flat_map(|_| (random.draw() & mask).to_le_bytes()));
+        }
+        value
+    })
 }
 
 /// What the client was told.
@@ -192,7 +207,8 @@ fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
             .filter_map(|change| change.value.clone())
         {
             if let Some(first) = written.insert(value.clone(), revision) {
-                let value = String::from_utf8_lossy(&value).into_owned();
+                let number = value.split(|byte| *byte == b' ').next().unwrap_or_default();
+                let value = String::from_utf8_lossy(number);
                 return Err(finding!(
                     "request {value} was carried out twice, at {first} and {revision}"
                 ));

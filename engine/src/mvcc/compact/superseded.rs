@@ -10,10 +10,11 @@
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_noted, row_bytes};
-use crate::btree::{TreeId, View};
+use crate::btree::{Record, TreeId, View};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
+use crate::mvcc::pieces::{next_change, remove_change, seek_change};
 use crate::mvcc::prefetch::{also_missing, note_missing};
-use crate::mvcc::revision_row::ChangeKind;
+use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
 use crate::mvcc::{Revision, facts};
 use crate::pages::{Outcome, PAGE_BYTES, Stop};
 use crate::rows::{Writer, bad_record};
@@ -131,7 +132,7 @@ impl Superseded {
 
     fn gather_from_next(&mut self, view: &impl View, target: i64) -> Outcome<()> {
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
-        let mut entry = cursor.seek(&self.next.key())?;
+        let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(here) = entry {
             let (key, record) = (&*here.key()?, here.record());
             let Some(revision) = Revision::from_key(key) else {
@@ -149,11 +150,11 @@ impl Superseded {
             self.changes.push(Change {
                 revision,
                 previous: change.previous,
-                bytes: row_bytes(record),
+                bytes: change_bytes(revision, record),
                 is_put,
                 dropped_key,
             });
-            entry = cursor.next()?;
+            entry = next_change(&mut cursor)?;
         }
         Ok(())
     }
@@ -175,6 +176,12 @@ impl Superseded {
                 Some(previous) => bytes_before(store, previous, change)?.map(|it| (previous, it)),
                 None => None,
             };
+            if let (Some(removed), None) = (change.previous, previous)
+                && !can_be_noted(removed)
+            {
+                // A crash may have interrupted its removal, and no note of it exists for a sweep to find the remaining pieces.
+                remove_change(store, removed)?;
+            }
             if let Some(key) = &change.dropped_key {
                 let row = stored_key_row(store, key)?;
                 let row = row.filter(|row| row.modified == revision);
@@ -212,7 +219,7 @@ impl Superseded {
             if can_be_noted(first) {
                 self.note_stretch(store, Stretch::of(first), budget)?;
             } else {
-                store.remove(TreeId::Revisions, &first.key())?;
+                remove_change(store, first)?;
                 self.gone.pop_first();
             }
         }
@@ -220,7 +227,7 @@ impl Superseded {
             if !budget.take() {
                 return Ok(false);
             }
-            store.remove(TreeId::Revisions, &revision.key())?;
+            remove_change(store, *revision)?;
             self.removals.pop();
         }
         Ok(true)
@@ -275,6 +282,14 @@ fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcom
     match view.get(TreeId::Revisions, &previous.key()) {
         // To read a page for it would cost more than it is worth: the value that came after it tells, about.
         Err(Stop::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
-        record => Ok(record?.map(row_bytes)),
+        record => Ok(record?.map(|record| change_bytes(previous, record))),
     }
+}
+
+/// Approximate bytes of a change's row and of the pieces of its value.
+fn change_bytes(revision: Revision, record: Record<'_>) -> u64 {
+    let row = Some(record.inline()).filter(|row| RevisionRow::is_packed(row));
+    let packed = row.and_then(|row| RevisionRow::decode(revision, row)?.packed);
+    let stored = packed.map_or(0, |packed| packed.stored as u64);
+    row_bytes(record).saturating_add(stored.saturating_sub(record.blob_length().unwrap_or(0)))
 }

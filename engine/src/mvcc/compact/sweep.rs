@@ -4,6 +4,7 @@ use super::dead_rows::{DeadRows, Share, Stretch};
 use super::{Budget, Step, Thoroughness};
 use crate::btree::{TreeId, View};
 use crate::mvcc::Revision;
+use crate::mvcc::pieces::remove_change;
 use crate::mvcc::prefetch::{also_missing, note_missing};
 use crate::pages::{Outcome, Stop};
 use crate::rows::Writer;
@@ -122,7 +123,7 @@ impl Current {
             if !budget.take() {
                 return Ok(false);
             }
-            let removed = store.remove(TreeId::Revisions, &revision.key());
+            let removed = remove_change(store, *revision);
             removed.map_err(|stop| self.with_pages_ahead(store, stop))?;
             self.done += 1;
         }

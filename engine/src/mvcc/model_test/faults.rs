@@ -49,6 +49,14 @@ impl<V: View> Rooted for FaultyView<'_, V> {
     fn has_stems(&self) -> bool {
         self.view.has_stems()
     }
+
+    fn has_packed_values(&self) -> bool {
+        self.view.has_packed_values()
+    }
+
+    fn lend(&self, value: Vec<u8>) -> &[u8] {
+        self.view.lend(value)
+    }
 }
 
 impl<V: View> View for FaultyView<'_, V> {
@@ -80,6 +88,14 @@ impl Rooted for FaultyStore<'_> {
 
     fn has_stems(&self) -> bool {
         self.store.has_stems()
+    }
+
+    fn has_packed_values(&self) -> bool {
+        self.store.has_packed_values()
+    }
+
+    fn lend(&self, value: Vec<u8>) -> &[u8] {
+        self.store.lend(value)
     }
 }
 
@@ -116,5 +132,9 @@ impl Writer for FaultyStore<'_> {
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.faults.strike()?;
         self.store.pack(tree, key)
+    }
+
+    fn note_packed_value(&mut self) {
+        self.store.note_packed_value();
     }
 }

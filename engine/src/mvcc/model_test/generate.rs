@@ -36,11 +36,16 @@ impl Generator {
             .map(|&length| leak(long(&mut random, length)))
             .collect();
         long_keys.push(leak(long(&mut random, LONGEST)));
-        let lengths = [700, 3000, 4096, 8192, 10_000, 200_000];
-        let long_values = lengths
-            .iter()
-            .map(|&length| leak(long(&mut random, length)))
-            .collect();
+        let lengths = [700, 768, 1500, 3000, 4096, 8100, 8192, 10_000, 17_000];
+        let mut long_values = vec![leak(long(&mut random, 200_000))];
+        for length in lengths {
+            // Compressible to nothing, to half, and not at all.
+            for random_bytes in [0, length / 2, length] {
+                let mut value = long(&mut random, length);
+                value[..random_bytes].fill_with(|| random.next() as u8);
+                long_values.push(leak(value));
+            }
+        }
         Self {
             random,
             keys,
@@ -61,7 +66,7 @@ impl Generator {
     }
 
     fn value(&mut self) -> &'static [u8] {
-        match self.random.below(200) {
+        match self.random.below(25) {
             0 => self.random.pick(&self.long_values),
             _ => self.random.pick(&self.values),
         }

@@ -430,6 +430,24 @@ impl Member {
         rows
     }
 
+    /// The changes in `revisions`. No piece of a value may be left without its change.
+    pub(super) fn changes(&mut self) -> usize {
+        let (mut cursor, space) = (self.store.cursor(TreeId::Revisions), self.store.space());
+        let (mut changes, mut last) = (0, Vec::new());
+        let mut entry = patiently(space, || cursor.first());
+        while let Some(here) = entry {
+            let key = here.key().unwrap();
+            if crate::mvcc::is_piece(&key) {
+                assert_eq!(key[..16], last, "a piece is left over");
+            } else {
+                (changes, last) = (changes + 1, key.to_vec());
+            }
+            entry = patiently(space, || cursor.next());
+        }
+        self.store.rest();
+        changes
+    }
+
     /// The checkpoints that were completed.
     pub(super) fn checkpoints(&self) -> u64 {
         self.file.as_ref().map_or(0, |file| file.checkpoints)
@@ -444,8 +462,7 @@ impl Member {
 fn previous_pair(reader: &Reader, state: &State, event: &crate::mvcc::Event<'_>) -> Option<Pair> {
     patiently(reader.space(), || {
         let view = reader.view();
-        let previous = crate::mvcc::previous_pair(&view, state, event)?;
-        Ok(previous.map(|previous| pair(&previous)))
+        crate::mvcc::with_previous_pair(&view, state, event, pair)
     })
 }
 

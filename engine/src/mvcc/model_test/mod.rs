@@ -23,7 +23,7 @@ use member::{Member, Place, Treatment};
 use model::{Model, Pairs, Reply, lies_in};
 
 use crate::btree::TreeId;
-use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest};
+use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
 use crate::mvcc::{Answer, ChangeKind, CompactTask, Event, WatchScan};
 
 /// Operations unless told otherwise: a debug build is to be done in seconds.
@@ -99,7 +99,15 @@ impl Driver {
         let body = self.generator.body(&self.model, self.compactions_one_in);
         let before = self.model.history.len();
         let expected = self.model.carry_out(&body);
-        let command = self.encoder.encode(&Header::default(), &body).unwrap();
+        let encodings = [
+            ValueEncoding::Plain,
+            ValueEncoding::Packed,
+            ValueEncoding::Compressed,
+            ValueEncoding::Compressed,
+        ];
+        let encoding = self.generator.random.pick(&encodings);
+        let command = self.encoder.encode_as(&Header::default(), &body, encoding);
+        let command = command.unwrap();
         let answered = self.member.carry_out(&command, Answer::Wanted);
         assert_eq!(answered, expected, "{body:?}");
         assert_eq!(self.member.state().revision, self.model.revision);
@@ -229,7 +237,7 @@ impl Driver {
         let model = &self.model;
         let retained = model.base.len() + model.history.len();
         let kept = retained + model.kept_tombstones;
-        assert_eq!(self.member.rows(TreeId::Revisions), kept);
+        assert_eq!(self.member.changes(), kept);
         assert_eq!(self.member.rows(TreeId::Dead), 0);
         let pairs = model.at(i64::MAX);
         let attached = pairs.values().filter(|pair| pair.lease != 0).count();

@@ -5,10 +5,15 @@ use crate::mvcc::etcd_records::EtcdRecord;
 use crate::mvcc::revision_row::{ChangeKind, NewRevisionRow};
 use crate::pages::Outcome;
 use crate::rows::Writer;
+use crate::value::StoredValue;
 
 impl<W: Writer> Change<'_, W> {
-    /// Makes the change here. What came before it may have been compacted there.
-    pub(crate) fn take_over(&mut self, record: &EtcdRecord<'_>) -> Outcome<()> {
+    /// Imports the change, storing its value as `value`. The source may have compacted the changes before it.
+    pub(crate) fn take_over(
+        &mut self,
+        record: &EtcdRecord<'_>,
+        value: StoredValue<'_>,
+    ) -> Outcome<()> {
         let EtcdRecord {
             revision,
             is_tombstone,
@@ -31,9 +36,12 @@ impl<W: Writer> Change<'_, W> {
             jump: start.pushed.jump,
         };
         if !is_tombstone {
-            return self.write_put(&change, pair.value, &start, old_lease);
+            self.write_put(&change, value, &start, old_lease)?;
+            // Members import on their own, possibly with other releases, so the digest must not depend on compression.
+            self.note(&change, pair.value);
+            return Ok(());
         }
-        self.write_revision(&change, &[])?;
+        self.write_revision(&change, StoredValue::Plain(&[]))?;
         self.detach(old_lease, pair.key)?;
         self.write_key(revision, pair.key, &start, None)?;
         self.note(&change, &[]);

@@ -8,7 +8,7 @@ use crate::sequencer::Failure;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::mvcc::{
-    Budget, Event, Observer, ScanSummary, State, Step, WatchScan, append_previous, previous_pair,
+    Budget, Event, Observer, ScanSummary, State, Step, WatchScan, append_previous_pair,
 };
 use reeve_engine::pages::Stop;
 use std::ops::ControlFlow;
@@ -129,10 +129,8 @@ impl Observer for Looking<'_, '_, '_> {
         });
         // Read before anybody has the event: if it is missing the event comes again.
         let mut previous = Vec::new();
-        if concerned.iter().any(|(_, wants_previous)| *wants_previous)
-            && let Some(pair) = previous_pair(self.view, self.state, event)?
-        {
-            append_previous(&mut previous, &pair);
+        if concerned.iter().any(|(_, wants_previous)| *wants_previous) {
+            append_previous_pair(self.view, self.state, event, &mut previous)?;
         }
         for &(number, wants_previous) in &*concerned {
             let previous = if wants_previous { &previous[..] } else { &[] };

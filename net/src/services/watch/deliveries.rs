@@ -4,7 +4,7 @@ use super::index::WatcherNumber;
 use super::numbered::Numbered;
 use super::response::Batch;
 use reeve_engine::btree::ReadView;
-use reeve_engine::mvcc::{Event, State, append_previous, previous_pair};
+use reeve_engine::mvcc::{Event, State, append_previous_pair};
 use reeve_engine::pages::Stop;
 
 /// The pair before an event, read at most once for all its watchers.
@@ -81,10 +81,7 @@ fn read_previous(view: &ReadView<'_>, event: &Event<'_>) -> Previous {
     let read = || {
         let state = State::load(view)?;
         let mut bytes = Vec::new();
-        // The event borrows from the ring, the pair from the view: only the revisions are used.
-        if let Some(pair) = previous_pair(view, &state, event)? {
-            append_previous(&mut bytes, &pair);
-        }
+        append_previous_pair(view, &state, event, &mut bytes)?;
         Ok::<_, Stop>(bytes)
     };
     read().map_or(Previous::Missing, Previous::Read)

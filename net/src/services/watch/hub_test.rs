@@ -57,6 +57,7 @@ fn hub(store: &Store) -> Rc<Hub> {
     let settings = RequestSettings {
         txn_operations: 128,
         request_bytes: 1 << 20,
+        compress_values: true,
         patience: Duration::from_secs(7),
         election: Duration::from_secs(1),
         minimum_lease_ttl: 2,

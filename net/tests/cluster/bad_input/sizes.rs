@@ -1,5 +1,6 @@
 //! Requests at the edge of what an entry of the log can hold, and beyond it.
 
+use crate::support::random::incompressible;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::kv_methods;
 
@@ -35,7 +36,7 @@ fn requests_that_no_entry_can_hold() {
             .argument(format!("--max-txn-ops={COMPARES}"))
     });
     let leader = cluster.leader();
-    let value = vec![b'x'; LARGEST - 1000];
+    let value = incompressible(LARGEST - 1000);
     for asked in [leader, (leader + 1) % 3] {
         let endpoint = cluster.members[asked].endpoint();
         run(async {

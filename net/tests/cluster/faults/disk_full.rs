@@ -5,6 +5,7 @@ use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters, name};
 use crate::support::grpc::Client;
 use crate::support::random::Random;
+use crate::support::random::incompressible;
 use crate::support::small_disk::SmallDisk;
 use crate::support::{notice, run, turn};
 
@@ -21,7 +22,7 @@ const ATTEMPTS: u64 = 4 * LEFT * (1 << 20) / VALUE as u64;
 
 /// Writes large values through the members with large disks until more than the small disk can hold is acknowledged.
 async fn overfill(endpoints: &[String], member: usize) -> u64 {
-    let value = vec![b'x'; VALUE];
+    let value = incompressible(VALUE);
     let wanted = LEFT * (1 << 20) / VALUE as u64 + 100;
     let mut written = 0;
     for attempt in 0..ATTEMPTS {

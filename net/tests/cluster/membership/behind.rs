@@ -1,5 +1,6 @@
 //! Members that lag so far behind that the log no longer holds what they need get a snapshot.
 
+use crate::support::random::incompressible;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ fn short_log(launch: Launch) -> Launch {
 /// Writes large values through a member.
 async fn write_much(endpoint: &str, round: u64) {
     let mut client = Client::connect(endpoint).await;
-    let value = vec![b'x'; VALUE];
+    let value = incompressible(VALUE);
     for number in 0..LARGE_VALUES {
         let key = format!("large {round} {number}");
         client.put(key.as_bytes(), &value).await.expect("a write");

@@ -3,6 +3,7 @@
 
 use crate::support::grpc::Client;
 use crate::support::programs::only_for_reeve;
+use crate::support::random::Random;
 use crate::support::server::{Launch, Server};
 use crate::support::small_disk::SmallDisk;
 use crate::support::{notice, run, turn};
@@ -21,7 +22,7 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 fn value(number: u64) -> Vec<u8> {
-    format!("{number:08}").repeat(VALUE / 8).into_bytes()
+    Random::new(number).bytes(VALUE)
 }
 
 /// Writes until the server refuses all; the revisions of what it has acknowledged, by the numbers of the keys. After the first

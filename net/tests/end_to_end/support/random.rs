@@ -59,3 +59,8 @@ impl Random {
         bytes
     }
 }
+
+/// A value that takes its full length in the server's files, the same for the same length.
+pub fn incompressible(length: usize) -> Vec<u8> {
+    Random::new(length as u64).bytes(length)
+}

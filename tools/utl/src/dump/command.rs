@@ -1,8 +1,9 @@
 //! What a command in the log does, in a few fields.
 
 use super::line::Line;
-use reeve_engine::command::{AuthCommand, Body, Command, Operation};
+use reeve_engine::command::{AuthCommand, Body, Command, Operation, has_packed_values};
 use reeve_engine::mvcc::Field;
+use reeve_engine::value::unpacked_length;
 
 /// Keys of a transaction that are named.
 const NAMED: usize = 8;
@@ -16,7 +17,12 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
     match &command.body {
         Body::Put(put) => {
             let line = word(line, "put").bytes("key", put.key);
-            let line = line.number("value_bytes", put.value.len());
+            let line = match unpacked_length(put.value).filter(|_| has_packed_values(data)) {
+                Some(length) => line
+                    .number("value_bytes", length)
+                    .number("stored_bytes", put.value.len()),
+                None => line.number("value_bytes", put.value.len()),
+            };
             if put.lease == 0 {
                 line
             } else {

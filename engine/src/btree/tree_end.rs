@@ -1,0 +1,59 @@
+//! Sizing appended records so that they fill the last leaf of a tree to the byte.
+
+use super::descent::leaf;
+use super::run;
+use super::view::View;
+use crate::pages::cell::{CAPACITY, CELL_LIMIT, LEAF_KEY, REFERENCE_BYTES, SLOT_BYTES};
+use crate::pages::{Outcome, TreeId};
+
+/// Above every key of `revisions`.
+const HIGHEST_KEY: [u8; 17] = [u8::MAX; 17];
+
+/// Less free space than this is left unused: another record would take about as much for its key and slot.
+const MIN_PIECE_BYTES: usize = 48;
+
+/// The free space in the last leaf of `revisions`. It only steers the layout: any record can be inserted whatever it says.
+#[derive(Debug)]
+pub(crate) struct TreeEnd {
+    free: usize,
+}
+
+impl TreeEnd {
+    /// Also tells whether the tree has a key from `key` on.
+    pub(crate) fn of_revisions(view: &impl View, key: &[u8]) -> Outcome<(Self, bool)> {
+        let tree = TreeId::Revisions;
+        let last = leaf(
+            &view.pages(),
+            &view.tree_root(tree),
+            tree as u8,
+            &HIGHEST_KEY,
+        )?;
+        let free = last.map_or(0, |leaf| leaf.free_bytes());
+        let last_key = last.and_then(|leaf| leaf.key(leaf.count() - 1));
+        Ok((Self { free }, last_key.is_some_and(|last| last.here >= key)))
+    }
+
+    /// How many of `wanted` bytes the blob of the next record should hold: whole overflow pages if there is that much, else what
+    /// fills the leaf. `key` and `inline` are the lengths of the record's other parts.
+    pub(crate) fn take(&mut self, key: usize, inline: usize, wanted: usize) -> usize {
+        let bare = LEAF_KEY + key + inline;
+        let in_run = run::whole_page_bytes(key, wanted + MIN_PIECE_BYTES).min(wanted);
+        if in_run > 0 {
+            self.append(bare + REFERENCE_BYTES);
+            return in_run;
+        }
+        let fits = self.free.saturating_sub(SLOT_BYTES + bare);
+        let mut taken = wanted.min(CELL_LIMIT.saturating_sub(bare));
+        if fits >= MIN_PIECE_BYTES {
+            taken = taken.min(fits);
+        }
+        self.append(bare + taken);
+        taken
+    }
+
+    fn append(&mut self, cell: usize) {
+        let bytes = SLOT_BYTES + cell;
+        let in_new_leaf = CAPACITY.saturating_sub(bytes);
+        self.free = self.free.checked_sub(bytes).unwrap_or(in_new_leaf);
+    }
+}

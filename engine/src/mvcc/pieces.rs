@@ -1,0 +1,157 @@
+//! Storing a packed value in pieces, so that it takes as many bytes as it has and not whole pages.
+//!
+//! The blob of the change's row in `revisions` is the first piece. Each further piece is the blob of a row right behind it, whose
+//! key is the revision's key plus one byte, counting from 1. Changes are only ever appended, so the pieces are cut to fill the last
+//! leaf exactly; whole pages' worth of a long value go to overflow pages. The row of a long user key is never cut.
+//!
+//! Where the cuts are depends on the member's own pages, so hashes and snapshots see whole values only. A change is removed before
+//! its pieces: a reader finds a whole value or no change at all, and walks skip pieces.
+
+use super::revision::Revision;
+use super::revision_row::RevisionRow;
+use crate::btree::{Cursor, Entry, Record, TreeEnd, TreeId, View};
+use crate::pages::Outcome;
+use crate::rows::{Writer, bad_record};
+use std::borrow::Cow;
+
+const PIECE_KEY_BYTES: usize = 17;
+
+fn piece_key(revision: Revision, number: u8) -> [u8; PIECE_KEY_BYTES] {
+    let mut key = [number; PIECE_KEY_BYTES];
+    key[..PIECE_KEY_BYTES - 1].copy_from_slice(&revision.key());
+    key
+}
+
+/// Whether this key of `revisions` is that of a piece and not of a change.
+pub(crate) fn is_piece(key: &[u8]) -> bool {
+    key.len() == PIECE_KEY_BYTES
+}
+
+/// Moves the cursor to the first change from `revision` on.
+pub(super) fn seek_change<'v>(
+    cursor: &mut Cursor<'v>,
+    revision: Revision,
+) -> Outcome<Option<Entry<'v>>> {
+    match cursor.seek(&revision.key())? {
+        Some(entry) if is_piece(&entry.key()?) => next_change(cursor),
+        entry => Ok(entry),
+    }
+}
+
+/// Moves the cursor to the next change.
+pub(super) fn next_change<'v>(cursor: &mut Cursor<'v>) -> Outcome<Option<Entry<'v>>> {
+    loop {
+        match cursor.next()? {
+            Some(entry) if is_piece(&entry.key()?) => {}
+            entry => return Ok(entry),
+        }
+    }
+}
+
+/// Appends the row of a change with a packed value, which is all of `blob` unless the user key is in it. May be repeated after
+/// it stops.
+pub(super) fn append_packed<W: Writer>(
+    store: &mut W,
+    revision: Revision,
+    (row, counts): (&[u8], bool),
+    blob: &[u8],
+) -> Outcome<()> {
+    store.note_packed_value();
+    let key = revision.key();
+    if RevisionRow::has_key_in_blob(row) {
+        return store.insert(TreeId::Revisions, &key, row, Some(blob), counts);
+    }
+    let (mut end, was_begun) = TreeEnd::of_revisions(store, &key)?;
+    if was_begun {
+        // The attempt that stopped may have cut the value elsewhere.
+        remove_change(store, revision)?;
+        (end, _) = TreeEnd::of_revisions(store, &key)?;
+    }
+    let (first, mut rest) = blob.split_at(end.take(key.len(), row.len(), blob.len()));
+    store.insert(TreeId::Revisions, &key, row, Some(first), counts)?;
+    let mut number = 0;
+    while !rest.is_empty() {
+        number += 1;
+        let piece;
+        (piece, rest) = rest.split_at(end.take(PIECE_KEY_BYTES, 0, rest.len()));
+        let key = piece_key(revision, number);
+        store.insert(TreeId::Revisions, &key, &[], Some(piece), false)?;
+    }
+    Ok(())
+}
+
+/// Appends a record of `revisions` as [`whole_blob`] gave it out on another member. May be repeated after it stops.
+pub(crate) fn append_whole<W: Writer>(
+    store: &mut W,
+    key: &[u8],
+    (row, counts): (&[u8], bool),
+    blob: Option<&[u8]>,
+) -> Outcome<()> {
+    match (Revision::from_key(key), blob) {
+        (Some(revision), Some(blob)) if RevisionRow::is_packed(row) => {
+            append_packed(store, revision, (row, counts), blob)
+        }
+        _ => store.insert(TreeId::Revisions, key, row, blob, counts),
+    }
+}
+
+/// Removes a change and its pieces, or what is left of them. May be repeated after it stops.
+pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Outcome<()> {
+    let key = revision.key();
+    store.remove(TreeId::Revisions, &key)?;
+    while store.has_packed_values() {
+        let Some(next) = store.cursor(TreeId::Revisions).seek(&key)? else {
+            break;
+        };
+        match <[u8; PIECE_KEY_BYTES]>::try_from(&*next.key()?) {
+            Ok(piece) if piece.starts_with(&key) => store.remove(TreeId::Revisions, &piece)?,
+            _ => break,
+        };
+    }
+    Ok(())
+}
+
+/// Joins `first` and the pieces behind it, which are `length` bytes together.
+pub(super) fn join<'v, V: View>(
+    view: &'v V,
+    revision: Revision,
+    first: &'v [u8],
+    length: usize,
+) -> Outcome<Cow<'v, [u8]>> {
+    if first.len() == length {
+        return Ok(Cow::Borrowed(first));
+    }
+    // The pieces hold less than a page, so a corrupt length cannot make this allocate much.
+    let mut whole = Vec::with_capacity(length.min(first.len() + crate::pages::PAGE_BYTES));
+    whole.extend_from_slice(first);
+    for number in 1..=u8::MAX {
+        let Some(piece) = view.get(TreeId::Revisions, &piece_key(revision, number))? else {
+            break;
+        };
+        whole.extend_from_slice(piece.blob()?.unwrap_or_default());
+        if whole.len() == length {
+            return Ok(Cow::Owned(whole));
+        }
+    }
+    let what = "the pieces of its value do not add up to its length";
+    bad_record(TreeId::Revisions, &revision.key(), what)
+}
+
+/// The blob of a record of `revisions`, joined with its pieces.
+pub(crate) fn whole_blob<'v, V: View>(
+    view: &'v V,
+    key: &[u8],
+    record: Record<'v>,
+) -> Outcome<Option<Cow<'v, [u8]>>> {
+    let Some(blob) = record.blob()? else {
+        return Ok(None);
+    };
+    if RevisionRow::is_packed(record.inline())
+        && let Some(revision) = Revision::from_key(key)
+        && let Some(change) = RevisionRow::decode(revision, record.inline())
+        && let (Some(_), Some(packed)) = (change.key, change.packed)
+    {
+        return join(view, revision, blob, packed.stored).map(Some);
+    }
+    Ok(Some(Cow::Borrowed(blob)))
+}

@@ -1,0 +1,119 @@
+//! Zstandard with a built-in dictionary, and the test for whether a value is worth compressing.
+
+use super::{
+    COMPRESSED_HEADER_BYTES, MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, UNCOMPRESSED,
+    compressed_header,
+};
+use std::cell::RefCell;
+use std::sync::LazyLock;
+use zstd_safe::{CCtx, CDict, DCtx, DDict};
+
+/// Field names and default values of Kubernetes objects. It does no harm to other data.
+pub(super) const DICTIONARY: &[u8] = include_bytes!("kubernetes-1.dict");
+
+/// Level 3 saves 4 % more and takes up to twice the CPU time.
+const LEVEL: i32 = 1;
+
+/// Compression has to save one part in this many to pay for decompression on every read.
+const MIN_SAVING_PART: usize = 8;
+
+/// The entropy probe reads this many windows of this many bytes.
+const PROBE_WINDOWS: usize = 4;
+const PROBE_WINDOW_BYTES: usize = 64;
+
+/// 256 random bytes hold 162 distinct values, with a standard deviation of 5. Text and protobuf hold fewer than 100.
+const RANDOM_DISTINCT_BYTES: u32 = 136;
+
+/// A packer keeps a buffer up to this size between values.
+const KEPT_BUFFER_BYTES: usize = 128 << 10;
+
+static COMPRESSION_DICTIONARY: LazyLock<Option<CDict<'static>>> =
+    LazyLock::new(|| CDict::try_create(DICTIONARY, LEVEL));
+
+static DECOMPRESSION_DICTIONARY: LazyLock<DDict<'static>> =
+    LazyLock::new(|| DDict::create(DICTIONARY));
+
+thread_local! {
+    /// About 100 KB, allocated when the thread first reads a compressed value.
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
+/// Packs values one after another. It allocates nothing until the first one.
+#[derive(Default)]
+pub(crate) struct Packer {
+    compressor: Option<CCtx<'static>>,
+    buffer: Vec<u8>,
+}
+
+impl std::fmt::Debug for Packer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Packer").finish_non_exhaustive()
+    }
+}
+
+impl Packer {
+    /// Packs `value`. It is compressed if that pays and `allowance` covers its length, which is then deducted.
+    pub(crate) fn pack(&mut self, value: &[u8], allowance: &mut usize) -> &[u8] {
+        self.buffer.clear();
+        let sizes = MIN_PACKED_BYTES..=MAX_COMPRESSED_BYTES.min(*allowance);
+        if sizes.contains(&value.len()) && !looks_random(value) {
+            *allowance -= value.len();
+            if self.compress(value).is_some() {
+                return &self.buffer;
+            }
+            self.buffer.clear();
+        }
+        self.buffer.reserve(1 + value.len());
+        self.buffer.push(UNCOMPRESSED);
+        self.buffer.extend_from_slice(value);
+        &self.buffer
+    }
+
+    /// Frees the buffer if a large value has grown it.
+    pub(crate) fn release_buffer(&mut self) {
+        if self.buffer.capacity() > KEPT_BUFFER_BYTES {
+            self.buffer = Vec::new();
+        }
+    }
+
+    /// `None` if it saves too little.
+    fn compress(&mut self, value: &[u8]) -> Option<()> {
+        let dictionary = COMPRESSION_DICTIONARY.as_ref()?;
+        if self.compressor.is_none() {
+            self.compressor = CCtx::try_create();
+        }
+        let compressor = self.compressor.as_mut()?;
+        self.buffer.extend_from_slice(&compressed_header(value));
+        self.buffer
+            .resize(value.len() - value.len() / MIN_SAVING_PART, 0);
+        let frame = self.buffer.get_mut(COMPRESSED_HEADER_BYTES..)?;
+        let length = compressor
+            .compress_using_cdict(frame, value, dictionary)
+            .ok()?;
+        self.buffer.truncate(COMPRESSED_HEADER_BYTES + length);
+        Some(())
+    }
+}
+
+/// `None` if the frame is corrupt or holds more than `limit` bytes.
+pub(super) fn decompress(frame: &[u8], limit: usize) -> Option<Vec<u8>> {
+    let mut value = Vec::with_capacity(limit);
+    let written = DECOMPRESSOR.with_borrow_mut(|decompressor| {
+        decompressor.decompress_using_ddict(&mut value, frame, &DECOMPRESSION_DICTIONARY)
+    });
+    written.ok().map(|_| value)
+}
+
+/// Whether a sample of the value looks encrypted or already compressed. The sample leaves out the start, where such data has its
+/// plain header.
+fn looks_random(value: &[u8]) -> bool {
+    let mut seen = [0_u64; 4];
+    for part in value.chunks_exact(value.len() / PROBE_WINDOWS) {
+        for &byte in &part[part.len() - PROBE_WINDOW_BYTES..] {
+            seen[usize::from(byte / 64)] |= 1 << (byte % 64);
+        }
+    }
+    seen.iter().map(|word| word.count_ones()).sum::<u32>() >= RANDOM_DISTINCT_BYTES
+}
+
+const _: () = assert!(MIN_PACKED_BYTES >= PROBE_WINDOWS * PROBE_WINDOW_BYTES);
