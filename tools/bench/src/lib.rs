@@ -10,6 +10,7 @@ pub mod clock;
 pub mod collector;
 mod compactions;
 pub mod compare;
+mod control_plane;
 #[cfg(test)]
 mod data_test;
 pub mod environment;

@@ -44,4 +44,5 @@ methods! {
     Unlock => "/v3lockpb.Lock/Unlock",
     Campaign => "/v3electionpb.Election/Campaign",
     Resign => "/v3electionpb.Election/Resign",
+    RangeStream => "/etcdserverpb.KV/RangeStream",
 }

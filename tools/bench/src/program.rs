@@ -4,10 +4,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use clap::Parser;
+use clap::{Args, CommandFactory, FromArgMatches};
 
 use super::campaign::{once, prepare, search, stepped};
 use super::compare::compare;
+use super::control_plane::{self, ControlPlaneOptions};
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
@@ -20,8 +21,8 @@ use super::verify::verify;
 /// Runs the program with the process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let (cli, control_plane) = match parse_arguments() {
+        Ok(parsed) => parsed,
         Err(error) => {
             let _ = error.print();
             let bad = if error.use_stderr() { BAD_ARGUMENTS } else { 0 };
@@ -34,7 +35,13 @@ pub fn main() -> ExitCode {
         let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&stop));
         let _ = signal_hook::flag::register(signal, Arc::clone(&stop));
     }
-    match execute(cli.command, &stop) {
+    let outcome = match (&cli.command, control_plane) {
+        (Command::Run(workload), Some(options)) => {
+            control_plane::run(&options, workload.run_options(), &stop)
+        }
+        _ => execute(cli.command, &stop),
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             printer::complain(format!("reeve-bench: {error}"));
@@ -43,7 +50,21 @@ pub fn main() -> ExitCode {
     }
 }
 
+const KUBERNETES: &str = "kubernetes";
+
 const BAD_ARGUMENTS: u8 = 128;
+
+/// The command, and the options of `kubernetes --nodes` if it is that one.
+fn parse_arguments() -> Result<(Cli, Option<ControlPlaneOptions>), clap::Error> {
+    let command = Cli::command().mut_subcommand(KUBERNETES, ControlPlaneOptions::augment_args);
+    let matches = command.try_get_matches()?;
+    let options = matches.subcommand_matches(KUBERNETES);
+    let options = options
+        .map(ControlPlaneOptions::from_arg_matches)
+        .transpose()?;
+    let options = options.filter(|options| options.nodes.is_some());
+    Ok((Cli::from_arg_matches(&matches)?, options))
+}
 
 fn execute(command: Command, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     match command {

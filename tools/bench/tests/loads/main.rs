@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
+mod control_plane;
 mod etcd;
 mod fake;
 mod honesty;

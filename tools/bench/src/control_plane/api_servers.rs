@@ -1,0 +1,385 @@
+//! The writes of all API servers: guarded transactions in the proportions of a busy cluster.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use hdrhistogram::Histogram;
+
+use super::objects::{Name, Objects, Resource};
+use super::options::ControlPlaneOptions;
+use super::watches::Watches;
+use crate::clock::{Nanos, SECOND};
+use crate::error::{BenchError, BenchResult};
+use crate::http2::Status;
+use crate::links::{LinkId, Links};
+use crate::messages::{answers, requests};
+use crate::meter::Schedule;
+use crate::method::Method;
+use crate::options::RunOptions;
+use crate::worker::{Driver, Finish, Turn};
+
+/// Writes per second in a cluster of 5,000 nodes, by resource. A pod gets 8 puts, 1 delete and 5 events.
+const WEIGHTS: [u32; 4] = [500, 17, 889, 494];
+
+/// One write of an existing pod in this many deletes it.
+const DELETE_ONE_IN: u32 = 8;
+
+const EVENT_TTL_SECONDS: i64 = 3660;
+const EVENTS_PER_LEASE: u32 = 1000;
+
+/// Writes in flight, unless `--clients` says otherwise.
+const DEFAULT_CLIENTS: usize = 256;
+
+/// Tags below these are indexes into `ApiServers::writes`.
+const WATCH_TAG: u32 = u32::MAX;
+const LEASE_TAG: u32 = u32::MAX - 1;
+
+/// What the measured writes came to.
+pub(super) struct Tally {
+    /// Bytes of the keys and values that were put.
+    pub(super) bytes: u64,
+    /// From when a write was due to its response.
+    pub(super) latency: Histogram<u64>,
+    /// From a write's response to its event.
+    pub(super) watch_lag: Histogram<u64>,
+}
+
+impl Tally {
+    pub(super) fn new() -> BenchResult<Self> {
+        let histogram = Histogram::new_with_max(3600 * SECOND, 3);
+        let latency = histogram.map_err(|error| BenchError::Options(error.to_string()))?;
+        Ok(Self {
+            bytes: 0,
+            watch_lag: latency.clone(),
+            latency,
+        })
+    }
+}
+
+/// An object as the API servers know it. Its revision and version are 0 while it does not exist.
+#[derive(Clone, Copy, Debug, Default)]
+struct Known {
+    revision: i64,
+    generation: u32,
+    version: u16,
+    is_being_written: bool,
+}
+
+/// A write in flight.
+#[derive(Clone, Copy, Debug)]
+struct Write {
+    name: Name,
+    deletes: bool,
+    due: Nanos,
+    bytes: u64,
+}
+
+pub(super) struct ApiServers {
+    options: ControlPlaneOptions,
+    objects: Arc<Objects>,
+    tally: Arc<Mutex<Tally>>,
+    stop: Arc<AtomicBool>,
+    random: fastrand::Rng,
+    /// By resource; events are written once and forgotten.
+    known: [Vec<Known>; 4],
+    /// By resource, the object whose turn is next.
+    next: [u32; 4],
+    /// By tag.
+    writes: Vec<Option<Write>>,
+    free_tags: Vec<u32>,
+    /// `None` while the objects are created.
+    schedule: Option<Schedule>,
+    rate: Option<f64>,
+    timeout: Nanos,
+    last_response: Nanos,
+    sent: u64,
+    revision: i64,
+    lease: i64,
+    watches: Option<Watches>,
+    failure: Option<String>,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl ApiServers {
+    pub(super) fn new(
+        options: &ControlPlaneOptions,
+        run: &RunOptions,
+        objects: &Arc<Objects>,
+        tally: &Arc<Mutex<Tally>>,
+        stop: &Arc<AtomicBool>,
+    ) -> Self {
+        let (nodes, others) = (options.node_count(), u32::from(!options.heartbeats_only));
+        let counts = [nodes, nodes * others, options.pod_count() * others, 0];
+        let clients = run.clients.unwrap_or(DEFAULT_CLIENTS);
+        Self {
+            options: options.clone(),
+            objects: Arc::clone(objects),
+            tally: Arc::clone(tally),
+            stop: Arc::clone(stop),
+            random: fastrand::Rng::with_seed(run.data.seed),
+            known: counts.map(|count| vec![Known::default(); count as usize]),
+            next: [0; 4],
+            writes: vec![None; clients],
+            free_tags: (0..clients as u32).collect(),
+            schedule: None,
+            rate: run.rate.0.first().copied(),
+            timeout: crate::clock::nanos(run.timeout),
+            last_response: 0,
+            sent: 0,
+            revision: 0,
+            lease: 0,
+            watches: None,
+            failure: None,
+            key: Vec::new(),
+            value: Vec::new(),
+        }
+    }
+
+    fn fail(&mut self, why: String) {
+        self.failure.get_or_insert(why);
+    }
+
+    /// The next object that has not been created yet.
+    fn next_to_create(&mut self) -> Option<(Resource, u32)> {
+        let is_left = |resource: &Resource| {
+            (self.next[*resource as usize] as usize) < self.known[*resource as usize].len()
+        };
+        let resource = Resource::ALL.into_iter().find(is_left)?;
+        self.next[resource as usize] += 1;
+        Some((resource, self.next[resource as usize] - 1))
+    }
+
+    /// The object to write next; `None` if the chosen one has a write in flight.
+    fn next_to_change(&mut self) -> Option<(Resource, u32)> {
+        let mut drawn = self.random.u32(..WEIGHTS.iter().sum::<u32>());
+        let index = WEIGHTS.iter().position(|weight| {
+            let is_drawn = drawn < *weight;
+            drawn = drawn.saturating_sub(*weight);
+            is_drawn || self.options.heartbeats_only
+        })?;
+        let (resource, count) = (Resource::ALL[index], self.known[index].len() as u32);
+        self.next[index] = self.next[index].wrapping_add(1);
+        let number = match resource {
+            Resource::Events => return Some((resource, self.next[index])),
+            Resource::Pods => self.random.u32(..count),
+            // Nodes report at a fixed interval, in an order that has nothing to do with their names.
+            _ => (u64::from(self.next[index]) * 2_654_435_761 % u64::from(count)) as u32,
+        };
+        (!self.known[index][number as usize].is_being_written).then_some((resource, number))
+    }
+
+    /// Sends the API server's transaction: if the object is at the revision it knows, put or delete; else get.
+    fn send(
+        &mut self,
+        links: &mut Links,
+        (resource, number): (Resource, u32),
+        tag: u32,
+        due: Nanos,
+    ) {
+        let mut event = Known::default();
+        let known = self.known[resource as usize].get_mut(number as usize);
+        let known = known.unwrap_or(&mut event);
+        known.is_being_written = true;
+        let known = *known;
+        let name = Name {
+            resource,
+            number,
+            generation: known.generation,
+        };
+        let is_pod = resource == Resource::Pods && known.version > 0;
+        // An object is also replaced before its version would overflow.
+        let deletes =
+            (is_pod && self.random.u32(..DELETE_ONE_IN) == 0) || known.version == u16::MAX;
+        let (key, value) = (&mut self.key, &mut self.value);
+        self.objects.write_key(name, key);
+        value.clear();
+        if !deletes {
+            self.objects
+                .write_value(name, i64::from(known.version) + 1, value);
+        }
+        let link =
+            self.random.usize(..self.options.api_servers) * Resource::ALL.len() + resource as usize;
+        let lease = if resource == Resource::Events {
+            self.lease
+        } else {
+            0
+        };
+        links.unary(link, Method::Txn, tag, |out| {
+            let mut txn = requests::Txn(out);
+            txn.if_revision(key, known.revision);
+            if deletes {
+                txn.then_delete(key);
+            } else {
+                txn.then_put(key, value, lease);
+            }
+            if known.version > 0 {
+                txn.else_range(&requests::Range {
+                    key,
+                    ..Default::default()
+                });
+            }
+        });
+        if resource == Resource::Events && number % EVENTS_PER_LEASE == 1 {
+            links.unary(link, Method::LeaseGrant, LEASE_TAG, |out| {
+                requests::lease_grant(out, EVENT_TTL_SECONDS);
+            });
+        }
+        let bytes = (key.len() + value.len()) as u64;
+        self.writes[tag as usize] = Some(Write {
+            name,
+            deletes,
+            due,
+            bytes,
+        });
+        self.sent += 1;
+    }
+
+    fn acknowledge(&mut self, write: Write, response: &[u8], now: Nanos) {
+        let Name {
+            resource, number, ..
+        } = write.name;
+        if !answers::txn_succeeded(response) {
+            return self.fail(format!(
+                "the guarded write of {:?} did not succeed",
+                write.name
+            ));
+        }
+        let revision = answers::revision(response);
+        self.revision = self.revision.max(revision);
+        if let Some(known) = self.known[resource as usize].get_mut(number as usize) {
+            *known = Known {
+                revision: if write.deletes { 0 } else { revision },
+                generation: known.generation + u32::from(write.deletes),
+                version: if write.deletes { 0 } else { known.version + 1 },
+                is_being_written: false,
+            };
+        }
+        if let Some(watches) = &mut self.watches {
+            watches.note_write(resource, revision, now);
+            let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+            tally
+                .latency
+                .saturating_record(now.saturating_sub(write.due));
+            tally.bytes += write.bytes;
+        }
+    }
+
+    fn open_watches(&mut self, links: &mut Links) {
+        let connections = self.options.watcher_count() * Resource::ALL.len();
+        for (link, resource) in (0..connections).zip(Resource::ALL.into_iter().cycle()) {
+            let (start, end) = self.objects.keys_of(resource);
+            links.stream(link, Method::Watch, WATCH_TAG, |out| {
+                requests::watch_create(out, &start, &end, self.revision + 1, true);
+            });
+        }
+        self.watches = Some(Watches::new(connections, self.revision + 1));
+    }
+
+    /// Sends the writes that are due; returns when the next one is.
+    fn send_due(&mut self, links: &mut Links, schedule: &Schedule, now: Nanos) -> Nanos {
+        while let Some(&tag) = self.free_tags.last() {
+            let offset = self
+                .rate
+                .map(|rate| (self.sent as f64 / rate * 1e9) as Nanos);
+            let due = offset.map_or(now, |offset| schedule.start.saturating_add(offset));
+            if due > now {
+                return due.min(schedule.end);
+            }
+            // A tiny cluster may have no object without a write in flight; a response wakes the driver again.
+            let Some(object) = (0..16).find_map(|_| self.next_to_change()) else {
+                break;
+            };
+            self.free_tags.pop();
+            self.send(links, object, tag, due);
+        }
+        schedule.end
+    }
+}
+
+impl Driver for ApiServers {
+    fn ready(&mut self, _links: &mut Links, _link: LinkId, _now: Nanos) {}
+
+    fn message(&mut self, _links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos) {
+        self.last_response = now;
+        if tag == LEASE_TAG {
+            self.lease = answers::lease(payload).0;
+        } else if let Some(write) = self.writes.get_mut(tag as usize).and_then(Option::take) {
+            self.acknowledge(write, payload, now);
+        } else if let Some(watches) = self.watches.as_mut().filter(|_| tag == WATCH_TAG) {
+            let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+            let checked =
+                watches.receive((link, payload), &self.objects, (&mut tally.watch_lag, now));
+            drop(tally);
+            checked.unwrap_or_else(|violation| self.fail(violation));
+        }
+    }
+
+    fn ended(&mut self, _links: &mut Links, _link: LinkId, tag: u32, status: Status, _now: Nanos) {
+        if !status.is_ok() || tag == WATCH_TAG {
+            self.fail(format!("a call ended with {status}"));
+        } else if tag != LEASE_TAG {
+            self.free_tags.push(tag);
+        }
+    }
+
+    fn lost(
+        &mut self,
+        _links: &mut Links,
+        _link: LinkId,
+        _tags: &[u32],
+        reason: &str,
+        _now: Nanos,
+    ) {
+        self.fail(reason.to_owned());
+    }
+
+    /// A schedule without an end creates the objects; the next one is measured.
+    fn start(&mut self, schedule: Schedule) {
+        self.schedule = (schedule.end != Nanos::MAX).then_some(schedule);
+        (self.sent, self.last_response) = (0, schedule.start);
+    }
+
+    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
+        let is_idle = self.free_tags.len() == self.writes.len();
+        let is_complete = is_idle && self.watches.as_ref().is_none_or(Watches::are_complete);
+        if is_complete {
+            self.last_response = now;
+        } else if now.saturating_sub(self.last_response) > self.timeout {
+            self.fail("responses or watch events are missing after --timeout".into());
+        }
+        if self.stop.load(Ordering::Relaxed) {
+            self.fail("interrupted".into());
+        }
+        match self.schedule {
+            _ if self.failure.is_some() => return Turn::Done,
+            Some(schedule) if now < schedule.end => {
+                if self.watches.is_none() {
+                    self.open_watches(links);
+                }
+                return Turn::Until(self.send_due(links, &schedule, now));
+            }
+            Some(_) if is_complete => return Turn::Done,
+            Some(_) => {}
+            None => {
+                while let Some(&tag) = self.free_tags.last()
+                    && let Some(object) = self.next_to_create()
+                {
+                    self.free_tags.pop();
+                    self.send(links, object, tag, now);
+                }
+                if self.free_tags.len() == self.writes.len() {
+                    return Turn::Done;
+                }
+            }
+        }
+        Turn::Until(now + SECOND)
+    }
+
+    fn finish(&mut self, _now: Nanos) -> Finish {
+        Finish {
+            failure: self.failure.take(),
+            ..Finish::default()
+        }
+    }
+}

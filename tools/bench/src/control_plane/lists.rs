@@ -1,0 +1,147 @@
+//! Full lists of the pods, as an API server makes them at its start and to check its cache.
+
+use super::objects::{Objects, Resource};
+use super::options::ListMethod;
+use crate::client::Client;
+use crate::error::{BenchError, BenchResult};
+use crate::messages::{answers, requests};
+use crate::method::Method;
+use crate::servers::Servers;
+
+/// The API server's page size.
+const PAGE_KEYS: i64 = 10_000;
+
+/// What lists have returned.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Listed {
+    pub(super) lists: u64,
+    pub(super) keys: u64,
+    /// Of keys and values.
+    pub(super) bytes: u64,
+}
+
+impl Listed {
+    pub(super) fn add(&mut self, other: &Listed) {
+        self.lists += other.lists;
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+    }
+}
+
+pub(super) struct Lister<'a> {
+    client: Client,
+    objects: &'a Objects,
+    method: ListMethod,
+    lists: u64,
+}
+
+/// One list while it is read.
+struct Reading<'a> {
+    objects: &'a Objects,
+    checked_one_in: u64,
+    listed: Listed,
+    last_key: Vec<u8>,
+    /// Of the last response.
+    more: bool,
+    count: i64,
+    revision: i64,
+    violation: Option<String>,
+}
+
+impl Reading<'_> {
+    fn receive(&mut self, response: &[u8]) {
+        for found in answers::range_keys(response) {
+            if found.key <= self.last_key.as_slice() {
+                self.violation = Some(format!("{} is out of order", found.key.escape_ascii()));
+            } else if self.listed.keys.is_multiple_of(self.checked_one_in)
+                && let Err(error) = self.objects.check(Resource::Pods, &found)
+            {
+                self.violation = Some(error);
+            }
+            found.key.clone_into(&mut self.last_key);
+            self.listed.keys += 1;
+            self.listed.bytes += (found.key.len() + found.value.len()) as u64;
+        }
+        self.more = answers::range_more(response);
+        self.count = answers::range_count(response);
+        self.revision = answers::revision(response);
+    }
+}
+
+impl<'a> Lister<'a> {
+    pub(super) fn new(
+        servers: &Servers,
+        objects: &'a Objects,
+        method: ListMethod,
+    ) -> BenchResult<Self> {
+        Ok(Self {
+            client: servers.client()?,
+            objects,
+            method,
+            lists: 0,
+        })
+    }
+
+    /// Lists all pods, and checks their order, their count and one value in `checked_one_in`.
+    pub(super) fn list(&mut self, checked_one_in: u64) -> BenchResult<Listed> {
+        let streams = match self.method {
+            ListMethod::Both => self.lists % 2 == 1,
+            method => method == ListMethod::Stream,
+        };
+        self.lists += 1;
+        let (mut start, end) = self.objects.keys_of(Resource::Pods);
+        let mut reading = Reading {
+            objects: self.objects,
+            checked_one_in,
+            listed: Listed {
+                lists: 1,
+                ..Listed::default()
+            },
+            last_key: Vec::new(),
+            more: true,
+            count: 0,
+            revision: 0,
+            violation: None,
+        };
+        // Each page counts the keys from its own start to the end.
+        let (mut totals, mut revision) = (Vec::new(), 0);
+        while reading.more {
+            let before = reading.listed.keys.cast_signed();
+            let range = requests::Range {
+                key: &start,
+                end: &end,
+                limit: if streams { 0 } else { PAGE_KEYS },
+                revision,
+                ..requests::Range::default()
+            };
+            let method = if streams {
+                Method::RangeStream
+            } else {
+                Method::Range
+            };
+            self.client.call_stream(
+                method,
+                |out| range.write(out),
+                |message| {
+                    reading.receive(if streams {
+                        answers::bytes_of(message, 1)
+                    } else {
+                        message
+                    });
+                },
+            )?;
+            totals.push(before + reading.count);
+            if revision == 0 {
+                revision = reading.revision;
+            }
+            start = [&reading.last_key[..], &[0]].concat();
+        }
+        let keys = reading.listed.keys.cast_signed();
+        let miscounted = totals.iter().find(|total| **total != keys);
+        let miscounted = miscounted.map(|total| format!("a list of {keys} pods counted {total}"));
+        match reading.violation.or(miscounted) {
+            Some(violation) => Err(BenchError::Violation(violation)),
+            None => Ok(reading.listed),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! `reeve-bench kubernetes --nodes N`: the requests that the API servers of a Kubernetes cluster send.
+//!
+//! One thread plays all API servers, each with a connection per resource that carries its guarded writes and its watch
+//! ([`api_servers`]). Beside it, one thread lists all pods again and again ([`lists`]) and one compacts. Responses are checked:
+//! every guarded write has to succeed, every watch has to deliver every event in order, and values are compared with what was
+//! written.
+
+mod api_servers;
+mod lists;
+mod objects;
+mod options;
+mod report;
+mod watches;
+
+pub(crate) use options::ControlPlaneOptions;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::clock::{Nanos, nanos, now};
+use crate::error::{BenchError, BenchResult};
+use crate::files::{check_writable, to_json, write};
+use crate::messages::{answers, requests};
+use crate::meter::Schedule;
+use crate::method::Method;
+use crate::options::RunOptions;
+use crate::report::printer;
+use crate::servers::Servers;
+use crate::worker::Worker;
+use api_servers::{ApiServers, Tally};
+use lists::{Listed, Lister};
+use objects::{Objects, Resource};
+use report::{Report, Usage};
+
+/// How often background threads look whether the run is over, and the servers' memory is sampled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Loads the cluster's objects, runs the workload and prints the result. With `--no-load` it only checks the stored pods.
+pub(crate) fn run(
+    options: &ControlPlaneOptions,
+    run: &RunOptions,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<()> {
+    options.check(run)?;
+    run.output.json.as_deref().map_or(Ok(()), check_writable)?;
+    let servers = Servers::reach(&run.target)?;
+    let objects = Arc::new(Objects::new(&run.data.key_prefix, options.incompressible));
+    let mut report = Report::default();
+    if !run.data.no_load {
+        let (start, end) = objects.all_keys();
+        if servers.client()?.count(&start, &end)?.0 > 0 {
+            let prefix = String::from_utf8_lossy(&start);
+            let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
+            return Err(BenchError::Options(text));
+        }
+        report = write_load(options, run, &servers, &objects, stop)?;
+    }
+    if !options.heartbeats_only {
+        let mut lister = Lister::new(&servers, &objects, options.list)?;
+        let before = Usage::read(&servers);
+        let listed = lister.list(1)?;
+        report.add_idle_list(&listed, &before, &Usage::read(&servers));
+    }
+    printer::line(&report);
+    let json = run.output.json.as_deref();
+    json.map_or(Ok(()), |path| write(path, &to_json(&report)?))
+}
+
+/// Creates the objects, then measures the writes with lists and compaction beside them.
+fn write_load(
+    options: &ControlPlaneOptions,
+    run: &RunOptions,
+    servers: &Servers,
+    objects: &Arc<Objects>,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<Report> {
+    let tally = Arc::new(Mutex::new(Tally::new()?));
+    let driver = ApiServers::new(options, run, objects, &tally, stop);
+    let links = options.api_servers * Resource::ALL.len();
+    let mut worker = Worker::new(servers.target.clone(), 0, links, driver)?;
+    worker.prepare(now() + nanos(run.timeout), &|| stop.load(Ordering::Relaxed))?;
+    let mut run_until = |end: Nanos| {
+        let start = now();
+        let (finish, _) = worker.run(Schedule {
+            start,
+            measure: start,
+            end,
+            accept_until: end.saturating_add(nanos(run.timeout)),
+            interval: nanos(run.duration),
+        })?;
+        finish
+            .failure
+            .map_or(Ok(()), |why| Err(BenchError::Partial(why)))
+    };
+    run_until(Nanos::MAX)?;
+    let before = Usage::read(servers);
+    let is_over = AtomicBool::new(false);
+    let (written, listed, compacted, memory) = std::thread::scope(|scope| {
+        let lists = scope.spawn(|| list_repeatedly(options, servers, objects, &is_over));
+        let compactions = scope.spawn(|| compact_repeatedly(run, servers, &is_over));
+        let memory = scope.spawn(|| median_anonymous_bytes(servers, &is_over));
+        let written = run_until(now() + nanos(run.duration));
+        is_over.store(true, Ordering::Relaxed);
+        (written, lists.join(), compactions.join(), memory.join())
+    });
+    let (Ok(listed), Ok(compacted), Ok(memory)) = (listed, compacted, memory) else {
+        return Err(BenchError::Partial("a thread has panicked".into()));
+    };
+    written.and(compacted)?;
+    let tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
+    let used = Usage::read(servers).since(&before);
+    let mut report = Report::of_writes(&tally, run.duration, &used, &listed?);
+    let status = servers.client()?.call(Method::Status, |_| {})?;
+    report.add_sizes(&status, memory);
+    Ok(report)
+}
+
+/// Sleeps until `time`; false if the run is over before.
+fn sleep_until(time: Nanos, is_over: &AtomicBool) -> bool {
+    while now() < time && !is_over.load(Ordering::Relaxed) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    !is_over.load(Ordering::Relaxed)
+}
+
+fn list_repeatedly(
+    options: &ControlPlaneOptions,
+    servers: &Servers,
+    objects: &Objects,
+    is_over: &AtomicBool,
+) -> BenchResult<Listed> {
+    /// Checking every value would take CPU time from the server.
+    const CHECKED_ONE_IN: u64 = 64;
+    let mut lister = Lister::new(servers, objects, options.list)?;
+    let mut total = Listed::default();
+    let mut next = now() + nanos(options.list_every) / 2;
+    while !options.heartbeats_only && sleep_until(next, is_over) {
+        total.add(&lister.list(CHECKED_ONE_IN)?);
+        next += nanos(options.list_every);
+    }
+    Ok(total)
+}
+
+/// As the API server does: puts a marker key, then compacts to the revision of the round before.
+fn compact_repeatedly(
+    run: &RunOptions,
+    servers: &Servers,
+    is_over: &AtomicBool,
+) -> BenchResult<()> {
+    let interval = nanos(run.compact_every.unwrap_or(options::COMPACTION_INTERVAL));
+    let key = format!("{}compact_rev_key", run.data.key_prefix).into_bytes();
+    let mut client = servers.client()?;
+    let (mut next, mut previous) = (now(), 0);
+    while sleep_until(next, is_over) {
+        let response = client.call(Method::Txn, |out| {
+            requests::Txn(out).then_put(&key, previous.to_string().as_bytes(), 0);
+        })?;
+        if previous > 0 {
+            client.call(Method::Compact, |out| {
+                requests::compact(out, previous, false)
+            })?;
+        }
+        (next, previous) = (next + interval, answers::revision(&response));
+    }
+    Ok(())
+}
+
+fn median_anonymous_bytes(servers: &Servers, is_over: &AtomicBool) -> u64 {
+    let mut samples = Vec::new();
+    while sleep_until(now() + 4 * nanos(POLL_INTERVAL), is_over) {
+        samples.push(Usage::read(servers).anonymous_bytes);
+    }
+    samples.sort_unstable();
+    samples.get(samples.len() / 2).copied().unwrap_or(0)
+}

@@ -1,0 +1,212 @@
+//! Keys and values of the modelled cluster. A value follows from its key and version, so that any response can be checked.
+//!
+//! The files in `objects/` are what kube-apiserver 1.34 stored for made-up objects. The pod was chosen to compress no better than
+//! Kubernetes' own example pod, and none of them was used to train the server's compression dictionary. Each object gets its own
+//! UIDs, container IDs and digests.
+
+use std::io::Write;
+use std::ops::Range;
+
+use crate::messages::answers::KeyValue;
+
+/// Runs of hexadecimal digits and dashes from this length on are identifiers.
+const IDENTIFIER_BYTES: usize = 32;
+
+/// A key ends with the object's number and generation: 8 digits, a dash and 8 digits.
+const NAME_BYTES: usize = 17;
+
+const NAMESPACES: u32 = 211;
+
+/// A kind of object. The API server has one connection and one watch for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Resource {
+    Heartbeats,
+    Nodes,
+    Pods,
+    Events,
+}
+
+impl Resource {
+    pub(super) const ALL: [Self; 4] = [Self::Heartbeats, Self::Nodes, Self::Pods, Self::Events];
+
+    fn directory(self) -> &'static str {
+        match self {
+            Self::Heartbeats => "leases/kube-node-lease/",
+            Self::Nodes => "minions/",
+            Self::Pods => "pods/",
+            Self::Events => "events/",
+        }
+    }
+
+    fn template(self) -> &'static [u8] {
+        match self {
+            Self::Heartbeats => include_bytes!("objects/lease.pb"),
+            Self::Nodes => include_bytes!("objects/node.pb"),
+            Self::Pods => include_bytes!("objects/pod.pb"),
+            Self::Events => include_bytes!("objects/event.pb"),
+        }
+    }
+}
+
+/// One object. A pod that replaces a deleted one has its number and the next generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Name {
+    pub(super) resource: Resource,
+    pub(super) number: u32,
+    pub(super) generation: u32,
+}
+
+pub(super) struct Objects {
+    prefix: String,
+    incompressible: bool,
+    /// Where each resource's template has identifiers.
+    identifiers: [Vec<Range<usize>>; 4],
+}
+
+impl Objects {
+    pub(super) fn new(key_prefix: &str, incompressible: bool) -> Self {
+        Self {
+            prefix: format!("{key_prefix}registry/"),
+            incompressible,
+            identifiers: Resource::ALL.map(|resource| identifiers(resource.template())),
+        }
+    }
+
+    pub(super) fn all_keys(&self) -> (Vec<u8>, Vec<u8>) {
+        directory_range(self.prefix.clone())
+    }
+
+    pub(super) fn keys_of(&self, resource: Resource) -> (Vec<u8>, Vec<u8>) {
+        directory_range(format!("{}{}", self.prefix, resource.directory()))
+    }
+
+    pub(super) fn write_key(&self, name: Name, key: &mut Vec<u8>) {
+        key.clear();
+        // Writing to a vector cannot fail.
+        let _ = write!(key, "{}{}", self.prefix, name.resource.directory());
+        if matches!(name.resource, Resource::Pods | Resource::Events) {
+            let _ = write!(key, "namespace-{}/workload-", name.number % NAMESPACES);
+        }
+        let _ = write!(key, "{:08x}-{:08x}", name.number, name.generation);
+    }
+
+    pub(super) fn write_value(&self, name: Name, version: i64, value: &mut Vec<u8>) {
+        let template = name.resource.template();
+        let object = u64::from(name.number) << 32 | u64::from(name.generation);
+        let changed = object.rotate_left(20) ^ version.cast_unsigned();
+        value.clear();
+        value.extend_from_slice(template);
+        if self.incompressible {
+            return fastrand::Rng::with_seed(changed).fill(value);
+        }
+        let identifiers = &self.identifiers[name.resource as usize];
+        for (index, place) in identifiers.iter().enumerate() {
+            // An identifier that occurs twice stays equal. The last one changes with every version.
+            let original = &template[place.clone()];
+            let seed = if index + 1 == identifiers.len() {
+                changed
+            } else {
+                object
+            };
+            let seed = original[..8].iter().fold(seed, |seed, byte| {
+                seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte)
+            });
+            let mut random = fastrand::Rng::with_seed(seed);
+            for digits in value[place.clone()].chunks_mut(16) {
+                let bits = random.u64(..);
+                for (at, digit) in digits
+                    .iter_mut()
+                    .enumerate()
+                    .filter(|(_, digit)| **digit != b'-')
+                {
+                    *digit = b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16];
+                }
+            }
+        }
+    }
+
+    /// Checks that a key-value from the server has the value that was written for its key and version.
+    pub(super) fn check(&self, resource: Resource, found: &KeyValue<'_>) -> Result<(), String> {
+        let mut expected = Vec::new();
+        if let Some(name) = parse_name(resource, found.key) {
+            self.write_value(name, found.version, &mut expected);
+        }
+        if expected.is_empty() || expected != found.value {
+            let key = found.key.escape_ascii();
+            return Err(format!(
+                "wrong value for version {} of {key}",
+                found.version
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn parse_name(resource: Resource, key: &[u8]) -> Option<Name> {
+    let name = str::from_utf8(key.last_chunk::<NAME_BYTES>()?).ok()?;
+    let (number, generation) = name.split_once('-')?;
+    Some(Name {
+        resource,
+        number: u32::from_str_radix(number, 16).ok()?,
+        generation: u32::from_str_radix(generation, 16).ok()?,
+    })
+}
+
+/// All keys that begin with `directory`, which ends with a slash.
+fn directory_range(directory: String) -> (Vec<u8>, Vec<u8>) {
+    let end = format!("{}0", &directory[..directory.len() - 1]);
+    (directory.into_bytes(), end.into_bytes())
+}
+
+fn identifiers(template: &[u8]) -> Vec<Range<usize>> {
+    let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-');
+    let mut start = 0;
+    let runs = template.split(|byte| !is_digit(byte)).map(|run| {
+        let place = start..start + run.len();
+        start = place.end + 1;
+        // The byte after an identifier is a protobuf tag, and some of those are digits.
+        let length = if run.contains(&b'-') {
+            36
+        } else {
+            run.len() / 32 * 32
+        };
+        place.start..place.end.min(place.start + length)
+    });
+    runs.filter(|run| run.len() >= IDENTIFIER_BYTES).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_of_another_object_or_version_is_detected() {
+        for (incompressible, resource) in [false, true]
+            .into_iter()
+            .flat_map(|mode| Resource::ALL.map(|resource| (mode, resource)))
+        {
+            let objects = Objects::new("bench/", incompressible);
+            let name = |number| Name {
+                resource,
+                number,
+                generation: 2,
+            };
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            objects.write_value(name(7), 3, &mut value);
+            let mut is_accepted = |number, version| {
+                objects.write_key(name(number), &mut key);
+                let (start, end) = objects.keys_of(resource);
+                assert!(start < key && key < end);
+                let found = KeyValue {
+                    key: &key,
+                    version,
+                    value: &value,
+                    ..KeyValue::default()
+                };
+                objects.check(resource, &found).is_ok()
+            };
+            assert!(is_accepted(7, 3), "{resource:?}");
+            assert!(!is_accepted(8, 3) && !is_accepted(7, 4), "{resource:?}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The figures of a run.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::api_servers::Tally;
+use super::lists::Listed;
+use crate::messages::answers;
+use crate::process::ProcessSample;
+use crate::report::number::number;
+use crate::servers::Servers;
+
+/// What the server processes on this machine have used, together.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    /// No server process was found if this is 0.
+    processes: usize,
+    cpu_seconds: f64,
+    written_bytes: u64,
+    pub(super) anonymous_bytes: u64,
+}
+
+impl Usage {
+    pub(super) fn read(servers: &Servers) -> Self {
+        let samples = servers.processes.iter();
+        let samples = samples.filter_map(|(pid, _)| ProcessSample::read(*pid));
+        samples.fold(Self::default(), |sum, sample| Self {
+            processes: sum.processes + 1,
+            cpu_seconds: sum.cpu_seconds + sample.cpu_seconds,
+            written_bytes: sum.written_bytes + sample.written_bytes,
+            anonymous_bytes: sum.anonymous_bytes + sample.anonymous_bytes,
+        })
+    }
+
+    pub(super) fn since(&self, before: &Self) -> Self {
+        Self {
+            cpu_seconds: self.cpu_seconds - before.cpu_seconds,
+            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
+            ..*self
+        }
+    }
+}
+
+/// Figures by name. One that could not be measured, such as the CPU time of a remote server, is absent.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report(BTreeMap<&'static str, f64>);
+
+impl Report {
+    pub(super) fn of_writes(
+        tally: &Tally,
+        duration: Duration,
+        used: &Usage,
+        listed: &Listed,
+    ) -> Self {
+        let writes = tally.latency.len() as f64;
+        let milliseconds = |nanoseconds: u64| nanoseconds as f64 / 1e6;
+        let mut figures = BTreeMap::from([
+            ("writes", writes),
+            ("writes_per_second", writes / duration.as_secs_f64()),
+            (
+                "write_p50_ms",
+                milliseconds(tally.latency.value_at_quantile(0.5)),
+            ),
+            (
+                "write_p99_ms",
+                milliseconds(tally.latency.value_at_quantile(0.99)),
+            ),
+            ("watch_events", tally.watch_lag.len() as f64),
+            (
+                "watch_lag_p99_ms",
+                milliseconds(tally.watch_lag.value_at_quantile(0.99)),
+            ),
+            ("lists_during_writes", listed.lists as f64),
+        ]);
+        if used.processes > 0 && writes > 0.0 {
+            figures.insert("server_cpu_us_per_write", used.cpu_seconds * 1e6 / writes);
+            let amplification = used.written_bytes as f64 / tally.bytes as f64;
+            figures.insert("device_bytes_per_byte", amplification);
+        }
+        Self(figures)
+    }
+
+    /// `status` is the server's response to a Status request.
+    pub(super) fn add_sizes(&mut self, status: &[u8], anonymous_bytes: u64) {
+        let megabytes = |field| answers::number_of(status, field) as f64 / 1e6;
+        self.0.insert("database_mb", megabytes(3));
+        self.0.insert("database_in_use_mb", megabytes(9));
+        if anonymous_bytes > 0 {
+            self.0
+                .insert("server_anonymous_mb", anonymous_bytes as f64 / 1e6);
+        }
+    }
+
+    pub(super) fn add_idle_list(&mut self, listed: &Listed, before: &Usage, after: &Usage) {
+        let gigabytes = listed.bytes as f64 / 1e9;
+        self.0.insert("pods_checked", listed.keys as f64);
+        self.0.insert("pods_gb", gigabytes);
+        if after.processes > 0 && listed.bytes > 0 {
+            let seconds = after.since(before).cpu_seconds;
+            self.0
+                .insert("server_cpu_s_per_gb_listed", seconds / gigabytes);
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines = self.0.iter();
+        let lines = lines.map(|(name, value)| format!("{name:<28}{:>12}", number(*value)));
+        formatter.write_str(&lines.collect::<Vec<_>>().join("\n"))
+    }
+}

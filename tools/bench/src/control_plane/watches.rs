@@ -1,0 +1,101 @@
+//! Checking the watch streams, and measuring how far they lag behind the write responses.
+
+use hdrhistogram::Histogram;
+
+use super::objects::{Objects, Resource};
+use crate::clock::Nanos;
+use crate::messages::Fields;
+use crate::messages::answers::{self, KeyValue};
+
+/// Field `events` of a watch response.
+const EVENTS: u32 = 11;
+
+/// Values are compared in one event of this many.
+const CHECKED_ONE_IN: u64 = 64;
+
+/// One API server's watch of one resource.
+#[derive(Clone, Copy, Debug, Default)]
+struct Watch {
+    events: u64,
+    revision: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    /// By connection.
+    watches: Vec<Watch>,
+    /// Acknowledged writes by resource.
+    writes: [u64; 4],
+    first_revision: i64,
+    /// When the write of each revision from the first on was acknowledged; 0 if it was not yet.
+    acknowledged: Vec<Nanos>,
+}
+
+impl Watches {
+    /// Watches on the first `connections`, from `first_revision` on.
+    pub(super) fn new(connections: usize, first_revision: i64) -> Self {
+        Self {
+            watches: vec![Watch::default(); connections],
+            first_revision,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn note_write(&mut self, resource: Resource, revision: i64, now: Nanos) {
+        self.writes[resource as usize] += 1;
+        if let Ok(index) = usize::try_from(revision - self.first_revision) {
+            self.acknowledged
+                .resize(self.acknowledged.len().max(index + 1), 0);
+            self.acknowledged[index] = now;
+        }
+    }
+
+    /// Whether each watch has delivered exactly one event for each write.
+    pub(super) fn are_complete(&self) -> bool {
+        let writes = self.writes.iter().cycle();
+        std::iter::zip(&self.watches, writes).all(|(watch, writes)| watch.events == *writes)
+    }
+
+    /// Checks one response and records the lag of its events.
+    pub(super) fn receive(
+        &mut self,
+        (connection, response): (usize, &[u8]),
+        objects: &Objects,
+        (lag, now): (&mut Histogram<u64>, Nanos),
+    ) -> Result<(), String> {
+        let resource = Resource::ALL[connection % Resource::ALL.len()];
+        let head = answers::watch_head(response);
+        if head.canceled {
+            let (reason, compacted) = (answers::watch_cancel_reason(response), head.compacted);
+            return Err(format!(
+                "a watch was cancelled (compacted at {compacted}): {reason}"
+            ));
+        }
+        let watch = &mut self.watches[connection];
+        for (_, event) in Fields(response).filter(|(field, _)| *field == EVENTS) {
+            let event = event.bytes();
+            let is_put = answers::number_of(event, 1) == 0;
+            let [current, previous] =
+                [2, 3].map(|field| KeyValue::read(answers::bytes_of(event, field)));
+            let revision = current.mod_revision;
+            if revision <= watch.revision {
+                return Err(format!("event {revision} came after {}", watch.revision));
+            }
+            (watch.revision, watch.events) = (revision, watch.events + 1);
+            if watch.events % CHECKED_ONE_IN == 1 {
+                if is_put {
+                    objects.check(resource, &current)?;
+                }
+                if current.version != 1 {
+                    let checked = objects.check(resource, &previous);
+                    checked.map_err(|error| format!("prev_kv of event {revision}: {error}"))?;
+                }
+            }
+            let index = usize::try_from(revision - self.first_revision).ok();
+            let acknowledged = index.and_then(|index| self.acknowledged.get(index));
+            let since = acknowledged.filter(|time| **time > 0).unwrap_or(&now);
+            lag.saturating_record(now.saturating_sub(*since));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! `reeve-bench kubernetes --nodes` against etcd.
+
+use crate::etcd::Etcd;
+use reeve_bench::client::Client;
+use reeve_bench::messages::{answers, requests};
+use reeve_bench::method::Method;
+use reeve_bench::target::{Target, TlsFiles};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+fn bench(etcd: &Etcd, arguments: &str) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
+        .args(["kubernetes", "--nodes=20", "--endpoints", &etcd.endpoint])
+        .args(arguments.split(' '))
+        .output()
+        .unwrap()
+}
+
+fn figure(output: &Output, name: &str) -> f64 {
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout).replace(',', "");
+    let mut lines = text.lines().filter_map(|line| line.split_once(' '));
+    let (_, value) = lines.find(|(found, _)| *found == name).unwrap();
+    value.trim().parse().unwrap()
+}
+
+#[test]
+fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
+    let Some(etcd) = Etcd::start("control plane") else {
+        return;
+    };
+    let output = bench(&etcd, "--duration=2s --rate=100 --list-every=500ms");
+    let writes = figure(&output, "writes");
+    assert!(writes > 0.0 && figure(&output, "pods_checked") > 300.0);
+    assert_eq!(figure(&output, "watch_events"), 3.0 * writes);
+
+    let again = bench(&etcd, "--duration=1s");
+    assert!(String::from_utf8_lossy(&again.stderr).contains("keys under bench/registry/ exist"));
+    assert!(figure(&bench(&etcd, "--no-load --list=stream"), "pods_checked") > 300.0);
+
+    let timeout = Duration::from_secs(60);
+    let endpoints = std::slice::from_ref(&etcd.endpoint);
+    let target = Target::new(endpoints, &TlsFiles::default(), timeout).unwrap();
+    let mut client = Client::connect(&target, &target.endpoints[0], timeout).unwrap();
+    let first = requests::Range {
+        key: b"bench/registry/pods/",
+        end: b"bench/registry/pods0",
+        limit: 1,
+        ..requests::Range::default()
+    };
+    let response = client.call(Method::Range, |out| first.write(out)).unwrap();
+    let pod = answers::range_keys(&response).next().unwrap();
+    let same_value = |out: &mut Vec<u8>| requests::put(out, pod.key, pod.value, 0);
+    client.call(Method::Put, same_value).unwrap();
+    let stale = bench(&etcd, "--no-load");
+    assert!(
+        String::from_utf8_lossy(&stale.stderr).contains("wrong value"),
+        "{stale:?}"
+    );
+}
