@@ -288,6 +288,7 @@ const REEVE: &[Flag] = &[
     Flag::new("reactors", "0", number!(reactors), "Number of reactor threads (0 means one per available core)."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' for io_uring, 'epoll' for a thread pool, or 'auto' for io_uring where the host allows it."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the latency of each stage of a put while a single client writes: median and p99 per 500 puts or 10 s."),
+    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Stored values stay readable either way."),
     Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Start a checkpoint at this many bytes of dirty pages; up to three times as many stay in memory (0 means 1/16 of memory, between 32 MiB and 1 GiB)."),
 ];
 
