@@ -24,6 +24,7 @@ mod thread_reply;
 pub mod tls;
 mod traces;
 pub mod transport;
+mod v2;
 
 #[cfg(test)]
 #[path = "../../engine/tests/fuzz/mod.rs"]

@@ -214,13 +214,18 @@ impl Bootstrap {
         own: &BTreeMap<String, Vec<Url>>,
         member: u64,
     ) -> Result<Self, String> {
-        crate::info!("Bootstrapping cluster using v3 discovery.");
         let pair = |name: &String, url: &Url| format!("{name}={url}");
         let addresses: Vec<String> = own
             .iter()
             .flat_map(|(name, urls)| urls.iter().map(move |url| pair(name, url)))
             .collect();
-        let initial_cluster = discovery::join(&config.discovery, member, &addresses.join(","))?;
+        let initial_cluster = if config.discovery.url.is_empty() {
+            crate::info!("Bootstrapping cluster using v3 discovery.");
+            discovery::join(&config.discovery, member, &addresses.join(","))?
+        } else {
+            crate::info!("Bootstrapping cluster using v2 discovery.");
+            discovery::join_v2(&config.discovery.url, member, &addresses.join(","))?
+        };
         let config = Config {
             initial_cluster,
             ..config.clone()

@@ -5,6 +5,7 @@ use crate::endpoints::{Asker, takes_long};
 use crate::gateway::{Gateway, wants_websocket};
 use crate::grpc::ConnectionInfo;
 use crate::http::{Answering, BodyStream, Handler, Request, Response};
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// The requests of one connection.
@@ -13,6 +14,8 @@ pub(super) struct Requests {
     info: Rc<ConnectionInfo>,
     is_encrypted: bool,
     gateway: Gateway,
+    /// The body bytes that the v2 requests of this connection have buffered.
+    v2_body_bytes: Cell<usize>,
 }
 
 impl Requests {
@@ -26,6 +29,7 @@ impl Requests {
             info: Rc::clone(info),
             is_encrypted,
             gateway: Gateway::new(&server.router, server.limits.max_message_bytes, info),
+            v2_body_bytes: Cell::new(0),
         })
     }
 
@@ -60,7 +64,14 @@ impl Handler for Requests {
             {
                 return response;
             }
-            let response = self.gateway.answer(request, body).await;
+            let response = match &self.server.endpoints.v2 {
+                Some(v2) if request.is_for_v2() => {
+                    let (router, buffered) = (&self.server.router, &self.v2_body_bytes);
+                    v2.respond(router, &self.info, buffered, request, body)
+                        .await
+                }
+                _ => self.gateway.answer(request, body).await,
+            };
             let access = &self.server.endpoints.options.access;
             access.mark(request, response)
         })

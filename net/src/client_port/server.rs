@@ -57,6 +57,9 @@ impl Server {
     /// Serves the connections that arrive, for ever. Also runs the timers of all of them.
     pub async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
         self.connections.run();
+        if let Some(v2) = &self.endpoints.v2 {
+            v2.start_expiry(&self.router, self.reactor);
+        }
         loop {
             arrivals.ready().await;
             arrivals.drain(ARRIVALS_PER_TURN, |_, arrival| {

@@ -528,8 +528,9 @@ fn members_are_found_one_way_only() {
     );
     let unknown = bad("x", "discovery-fallback", "invalid value");
     assert_eq!(usage(&["--discovery-fallback=x"]), unknown);
-    let removed = "flag provided but not defined: -discovery";
-    assert_eq!(usage(&["--discovery=http://x"]), removed);
+    assert!(invalid(&["--discovery=x"]).starts_with("--discovery: invalid URL"));
+    let both = invalid(&["--discovery=http://x/y", "--discovery-srv=example.org"]);
+    assert!(both.starts_with("multiple discovery or bootstrap flags"));
 
     assert_eq!(
         invalid(&["--discovery-cert=c"]),

@@ -32,6 +32,8 @@ impl fmt::Display for ClusterState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Discovery {
+    /// `--discovery`: the URL of a v2 discovery service; empty for none.
+    pub url: String,
     /// Names the cluster that begins; empty for none.
     pub token: String,
     /// Where the cluster that exists is reached; empty for none.
@@ -55,6 +57,7 @@ pub struct Discovery {
 impl Default for Discovery {
     fn default() -> Self {
         Discovery {
+            url: String::new(),
             token: String::new(),
             endpoints: Vec::new(),
             dial_timeout: Duration::from_secs(2),
@@ -73,10 +76,10 @@ impl Default for Discovery {
 }
 
 impl Discovery {
-    /// Whether it is asked for.
+    /// Whether v2 or v3 discovery is configured.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        !self.endpoints.is_empty()
+        !self.endpoints.is_empty() || !self.url.is_empty()
     }
 
     /// Name and password to log in with; `None` for no login.
@@ -164,6 +167,7 @@ pub struct Config {
     /// Names that may stand in the header `Host` of plain HTTP; `*` for all.
     pub host_whitelist: BTreeSet<String>,
     pub enable_grpc_gateway: bool,
+    pub enable_v2: bool,
     /// `simple`, or `jwt` with its options behind commas.
     pub auth_token: String,
     /// From 4 to 31.
@@ -274,6 +278,7 @@ impl Default for Config {
             cors: BTreeSet::from(["*".to_owned()]),
             host_whitelist: BTreeSet::from(["*".to_owned()]),
             enable_grpc_gateway: true,
+            enable_v2: false,
             auth_token: "simple".to_owned(),
             bcrypt_cost: DEFAULT_BCRYPT_COST,
             auth_token_ttl: DEFAULT_AUTH_TOKEN_TTL,

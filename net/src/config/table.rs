@@ -175,6 +175,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("socket-reuse-address", "false", switch!(socket_reuse_address), "Listen with SO_REUSEADDR. Reeve always does."),
     Flag::new("memory-mlock", "false", switch!(memory_mlock), "Keep the process's memory from being swapped out."),
     Flag::new("enable-grpc-gateway", "true", switch!(enable_grpc_gateway), "Serve the API as JSON over HTTP, too."),
+    Flag::new("enable-v2", "false", switch!(enable_v2), "Serve etcd's v2 API below /v2/ and expire v2 keys. Set it on every member."),
 ];
 
 #[rustfmt::skip]
@@ -221,6 +222,7 @@ const SECURITY: &[Flag] = &[
 
 #[rustfmt::skip]
 const DISCOVERY: &[Flag] = &[
+    Flag::new("discovery", "", any!(discovery.url, str::to_owned), "URL of a directory on a v2 discovery service, used to bootstrap a new cluster."),
     Flag::new("discovery-srv", "", any!(discovery_srv, str::to_owned), "DNS domain whose SRV records (_etcd-server._tcp, _etcd-server-ssl._tcp) name the members of a new cluster."),
     Flag::new("discovery-srv-name", "", any!(discovery_srv_name, str::to_owned), "What follows _etcd-server or _etcd-server-ssl in the names of these records, behind a hyphen."),
     Flag::new("discovery-token", "", any!(discovery.token, str::to_owned), "Name of the cluster that is to begin, under which its members find each other in the cluster at --discovery-endpoints."),

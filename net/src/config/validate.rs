@@ -50,10 +50,8 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
         config.initial_cluster.clear();
     }
     if config.discovery.is_wanted() {
-        // Ids of members follow from it, so that clusters with different tokens keep apart.
-        config
-            .initial_cluster_token
-            .clone_from(&config.discovery.token);
+        // Member IDs derive from the token or URL, which keeps clusters apart. Only one of the two may be set.
+        config.initial_cluster_token = [&*config.discovery.token, &config.discovery.url].concat();
     }
     if config.name != DEFAULT_NAME && config.initial_cluster == DEFAULT_CLUSTER {
         let pair = |url: &Url| format!("{}={url}", config.name);
@@ -198,13 +196,21 @@ fn check_discovery(config: &Config) -> Result<(), String> {
     let ways = [
         !config.initial_cluster.is_empty(),
         !config.discovery_srv.is_empty(),
-        discovery.is_wanted(),
+        !discovery.endpoints.is_empty(),
     ];
+    if !discovery.url.is_empty() {
+        if ways.contains(&true) {
+            let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\"";
+            return Err(text.to_owned());
+        }
+        let url = reeve_v2::client::parse_url(&discovery.url);
+        url.map_err(|error| format!("--discovery: {error}"))?;
+    }
     if ways.iter().filter(|way| **way).count() > 1 {
         let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";
         return Err(text.to_owned());
     }
-    if discovery.token.is_empty() == discovery.is_wanted() {
+    if discovery.token.is_empty() != discovery.endpoints.is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
     if discovery.endpoints.iter().any(String::is_empty) {

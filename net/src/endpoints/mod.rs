@@ -15,6 +15,7 @@ use crate::http::{Request, Response};
 use crate::log::Level;
 use crate::metrics::{self, Count};
 use crate::reactor;
+use crate::v2::V2Api;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -138,6 +139,8 @@ pub struct Endpoints {
     pub(super) source: Rc<dyn Source>,
     /// What flags say about them.
     pub options: HttpOptions,
+    /// The v2 API, with `--enable-v2`.
+    pub(crate) v2: Option<V2Api>,
 }
 
 impl std::fmt::Debug for Endpoints {
@@ -152,6 +155,7 @@ impl Endpoints {
         Endpoints {
             source,
             options: HttpOptions::default(),
+            v2: None,
         }
     }
 
@@ -159,6 +163,7 @@ impl Endpoints {
     pub(crate) fn for_metrics(&self) -> Self {
         Endpoints {
             source: Rc::clone(&self.source),
+            v2: None,
             options: HttpOptions {
                 gateway: false,
                 only_observes: true,
@@ -168,7 +173,7 @@ impl Endpoints {
         }
     }
 
-    /// Answers a request, unless it is one for the JSON gateway: that answers with `None`.
+    /// Responds to a request, or returns `None` if it is for the JSON gateway or the v2 API.
     pub(crate) async fn answer(&self, request: &Request, asker: Asker<'_>) -> Option<Response> {
         let options = &self.options;
         if options.only_observes {
@@ -194,7 +199,7 @@ impl Endpoints {
             Response::empty(200)
         } else if let Some(elsewhere) = redirect::find(request, options.gateway) {
             elsewhere
-        } else if is_for_gateway {
+        } else if is_for_gateway || (self.v2.is_some() && request.is_for_v2()) {
             return None;
         } else {
             self.look_up(request).await

@@ -8,9 +8,12 @@ mod answer;
 mod call;
 mod headers;
 mod json;
+mod local_call;
 mod requests;
 mod routes;
 mod websocket;
+
+pub(crate) use local_call::LocalCall;
 
 use crate::grpc::{
     Code, ConnectionInfo, Method, RequestContext, Responder, Router, Status, start_streaming,

@@ -39,6 +39,8 @@ pub(crate) struct Request {
     pub(crate) method: String,
     /// The path without the query, decoded.
     pub(crate) path: String,
+    /// The path without the query, still percent-encoded.
+    pub(crate) raw_path: String,
     /// What stood behind the path, as it came.
     pub(crate) raw_query: Option<String>,
     /// The pairs of the query, decoded.
@@ -119,6 +121,7 @@ impl Request {
         Request {
             method: method.to_owned(),
             path: decode(path, false),
+            raw_path: path.to_owned(),
             raw_query: target.split_once('?').map(|(_, query)| query.to_owned()),
             query: pairs.collect(),
             body: Body::Length(0),
@@ -158,6 +161,11 @@ impl Request {
     /// Whether it is for the JSON gateway.
     pub(crate) fn is_for_gateway(&self) -> bool {
         self.path.starts_with(GATEWAY)
+    }
+
+    /// Whether the path belongs to the v2 API.
+    pub(crate) fn is_for_v2(&self) -> bool {
+        self.path.starts_with("/v2/")
     }
 
     /// A request of the server's own making. The names of headers are in lower case.

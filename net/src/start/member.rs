@@ -25,6 +25,7 @@ use crate::services::{
 use crate::storage::{DataDirectory, Locks};
 use crate::tls::Credentials;
 use crate::transport::UrlListener;
+use crate::v2::V2Api;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
 use std::collections::hash_map::RandomState;
@@ -59,6 +60,8 @@ pub struct Member {
     settings: RequestSettings,
     published: Arc<Published>,
     events: Arc<EventRing>,
+    /// The v2 API, with `--enable-v2`.
+    v2: Option<Arc<reeve_v2::Service>>,
     replacements: Arc<Replacements>,
     sequencer: MailboxSender<Submission>,
     /// Taken by the reactor of the sequencer.
@@ -143,6 +146,7 @@ impl Member {
             settings,
             published: Arc::new(Published::new(quota)),
             events: Arc::default(),
+            v2: (config.enable_v2).then(|| reeve_v2::Service::new(settings.request_bytes).into()),
             replacements: Arc::default(),
             sequencer,
             submissions: Mutex::new(Some(submissions)),
@@ -322,6 +326,11 @@ impl Member {
         let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
         let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
+        endpoints.v2 = self.v2.clone().map(|service| V2Api {
+            service,
+            gate: Rc::clone(&gate),
+            expires_keys: index == client_reactors(self.to_reactors.len()).start,
+        });
         crate::metrics::tell_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();

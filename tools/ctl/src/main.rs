@@ -14,6 +14,7 @@ mod key_range;
 mod options;
 mod output;
 mod progress;
+mod v2;
 
 use clap::error::ErrorKind;
 use failure::Failure;
@@ -26,6 +27,9 @@ pub(crate) const BYTES: &str =
     "only a value that put reads from the standard input may hold other bytes";
 
 fn main() -> ExitCode {
+    if v2::is_selected() {
+        return v2::main();
+    }
     let arguments = std::env::args_os().map(|word| {
         // Another key or value than the one that was meant would be changed.
         let refused = |word: OsString| Failure::arguments(format!("{word:?} is no UTF-8: {BYTES}"));

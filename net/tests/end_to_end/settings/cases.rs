@@ -125,7 +125,7 @@ const FLAGS: &[Flags] = &[
     ("duration without a unit", &["--corrupt-check-time=5"], ""),
     ("duration in days", &["--corrupt-check-time=1d"], ""),
     ("unknown flag", &["--experimental-initial-corrupt-check=true"], ""),
-    ("removed flag", &["--enable-v2=true"], ""),
+    ("removed flag", &["--proxy=on"], ""),
     ("word that is no flag", &["start"], ""),
     ("flag without its value", &["--name"], ""),
     ("too many dashes", &["---name=a"], ""),

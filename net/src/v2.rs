@@ -1,0 +1,202 @@
+//! Hosts the v2 API of `reeve_v2`: passes HTTP requests to it, and its v3 calls to the gRPC router.
+
+use crate::gateway::LocalCall;
+use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
+use crate::http::{BodyStream, Request, Response};
+use crate::reactor;
+use crate::sequencer::Gate;
+use crate::transport::RemoteAddress;
+use bytes::Bytes;
+use futures_lite::{StreamExt as _, stream};
+use reeve_v2::{
+    Backend, Body, Credentials, LocalFuture, MemberStatus, Responses, RpcError, Service,
+};
+use std::cell::Cell;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The requests of one HTTP/2 connection may buffer this many bodies of the maximum size.
+const MAX_BODIES_PER_CONNECTION: usize = 4;
+
+/// The v2 API on one reactor.
+pub(crate) struct V2Api {
+    pub(crate) service: Arc<Service>,
+    pub(crate) gate: Rc<Gate>,
+    /// Whether this is the one reactor that deletes expired keys.
+    pub(crate) expires_keys: bool,
+}
+
+impl V2Api {
+    /// Starts the task that deletes expired keys, if it belongs on this reactor.
+    pub(crate) fn start_expiry(&self, router: &Rc<Router>, reactor: usize) {
+        if !self.expires_keys {
+            return;
+        }
+        let remote = RemoteAddress::Ip(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let backend = self.backend(router, remote, reactor);
+        let service = Arc::clone(&self.service);
+        reactor::spawn(async move { service.expire_keys(backend).await }).detach();
+    }
+
+    /// Serves a request. `buffered` counts the body bytes of all requests on the connection.
+    pub(crate) async fn respond(
+        &self,
+        router: &Rc<Router>,
+        connection: &ConnectionInfo,
+        buffered: &Cell<usize>,
+        request: &Request,
+        body: BodyStream,
+    ) -> Response {
+        let mut buffer = BodyBuffer {
+            bytes: Vec::new(),
+            buffered,
+        };
+        let body = match buffer.fill(body, self.service.max_body_bytes()).await {
+            Ok(()) => Some(&buffer.bytes[..]),
+            Err(BodyError::TooLarge) => None,
+            Err(BodyError::Incomplete) => return Response::error(400, "incomplete request body"),
+            Err(BodyError::TooMany) => {
+                return Response::error(429, "too many large requests on this connection");
+            }
+        };
+        let request = reeve_v2::Request {
+            method: &request.method,
+            path: &request.raw_path,
+            query: request.raw_query.as_deref().unwrap_or_default(),
+            content_type: request.header("content-type").unwrap_or_default(),
+            authorization: request.header("authorization"),
+            body,
+        };
+        let backend = self.backend(router, connection.remote.clone(), connection.reactor);
+        to_http(self.service.respond(&backend, &request).await)
+    }
+
+    fn backend(
+        &self,
+        router: &Rc<Router>,
+        remote: RemoteAddress,
+        reactor: usize,
+    ) -> Rc<dyn Backend> {
+        Rc::new(RouterBackend {
+            router: Rc::clone(router),
+            gate: Rc::clone(&self.gate),
+            remote,
+            reactor,
+        })
+    }
+}
+
+fn to_http(response: reeve_v2::Response) -> Response {
+    let mut http = Response::empty(response.status);
+    http.content_type = response.content_type;
+    for (name, value) in response.headers {
+        http = http.with(name, value);
+    }
+    match response.body {
+        Body::Full(body) => http.body = body,
+        Body::Events(events) => {
+            http.pieces = Some(Box::pin(events.map(Ok)));
+            http.is_endless = true;
+        }
+    }
+    http
+}
+
+enum BodyError {
+    TooLarge,
+    TooMany,
+    Incomplete,
+}
+
+/// A request body that counts against its connection's limit until it is dropped.
+struct BodyBuffer<'a> {
+    bytes: Vec<u8>,
+    buffered: &'a Cell<usize>,
+}
+
+impl BodyBuffer<'_> {
+    async fn fill(&mut self, mut body: BodyStream, limit: usize) -> Result<(), BodyError> {
+        while let Some(piece) = body.next().await {
+            let piece = piece.map_err(|_| BodyError::Incomplete)?;
+            if self.bytes.len() + piece.len() > limit {
+                return Err(BodyError::TooLarge);
+            }
+            let buffered = self.buffered.get() + piece.len();
+            if buffered > limit.saturating_mul(MAX_BODIES_PER_CONNECTION) {
+                return Err(BodyError::TooMany);
+            }
+            self.buffered.set(buffered);
+            self.bytes.extend_from_slice(&piece);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for BodyBuffer<'_> {
+    fn drop(&mut self) {
+        self.buffered.set(self.buffered.get() - self.bytes.len());
+    }
+}
+
+struct RouterBackend {
+    router: Rc<Router>,
+    gate: Rc<Gate>,
+    remote: RemoteAddress,
+    reactor: usize,
+}
+
+impl Backend for RouterBackend {
+    fn call(&self, method: &'static str, request: Bytes, credentials: &Credentials) -> Responses {
+        // As in the JSON gateway, a client's certificate is not an identity.
+        let (token, user) = match credentials {
+            Credentials::Anonymous => (None, None),
+            Credentials::Token(token) => (Some(token.clone().into_bytes()), None),
+            // This user exists and has all permissions whenever authentication is enabled.
+            Credentials::Member => (None, Some("root".to_owned())),
+        };
+        let fields = token.map(|token| ("authorization".to_owned(), token));
+        let metadata = Metadata::of_fields(fields.into_iter().collect());
+        let connection = Rc::new(ConnectionInfo {
+            remote: self.remote.clone(),
+            reactor: self.reactor,
+            certificate_name: user,
+        });
+        let classify = |status: Status| RpcError::from_message(&status.message);
+        match LocalCall::start(&self.router, method, request, metadata, connection) {
+            Ok(call) => Box::pin(call.map(move |response| response.map_err(classify))),
+            Err(status) => Box::pin(stream::once(Err(classify(status)))),
+        }
+    }
+
+    fn status(&self) -> MemberStatus {
+        let published = &self.gate.published;
+        let auth = published.auth();
+        MemberStatus {
+            cluster: self.gate.identity.cluster,
+            member: self.gate.identity.member,
+            leader: published.leader(),
+            leader_since: published.elected_at(),
+            term: published.term(),
+            commit_index: published.committed(),
+            auth_revision: auth.enabled.then_some(auth.revision),
+        }
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalFuture<()> {
+        Box::pin(reactor::sleep(duration))
+    }
+
+    fn yield_if_needed(&self) -> LocalFuture<()> {
+        Box::pin(reactor::yield_if_needed())
+    }
+
+    fn offload(&self, work: Box<dyn FnOnce() -> Vec<u8> + Send>) -> LocalFuture<Vec<u8>> {
+        Box::pin(reactor::spawn_blocking(work))
+    }
+
+    fn warn(&self, message: &'static str, error: &str) {
+        crate::warn!(message, "error" => error.to_owned());
+    }
+}

@@ -1,0 +1,139 @@
+//! A v2 client that shows tests the raw responses.
+
+use crate::support::http1::{Answer, Http};
+use crate::support::server::Server;
+use base64::Engine as _;
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+pub struct Client {
+    http: Http,
+    pub authorization: Option<String>,
+}
+
+pub fn base64(text: &str) -> String {
+    base64::engine::general_purpose::STANDARD.encode(text)
+}
+
+pub fn json(answer: &Answer) -> Value {
+    serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{error}: {answer:?}"))
+}
+
+pub fn index(answer: &Answer) -> u64 {
+    answer.header("x-etcd-index").unwrap().parse().unwrap()
+}
+
+pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+impl Client {
+    pub fn new(server: &Server) -> Self {
+        Client {
+            http: Http::connect(&server.endpoint()),
+            authorization: None,
+        }
+    }
+
+    /// `login` is `name:password`.
+    pub fn with_login(server: &Server, login: &str) -> Self {
+        Client {
+            authorization: Some(format!("Basic {}", base64(login))),
+            ..Client::new(server)
+        }
+    }
+
+    pub fn send(&mut self, method: &str, path: &str, body: &str) {
+        let content_type = if body.starts_with('{') {
+            "application/json"
+        } else {
+            "application/x-www-form-urlencoded"
+        };
+        let authorization = self.authorization.as_ref();
+        let authorization = authorization.map(|value| format!("Authorization: {value}\r\n"));
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {content_type}\r\n\
+             Content-Length: {}\r\n{}\r\n{body}",
+            body.len(),
+            authorization.unwrap_or_default(),
+        );
+        self.http.send(request.as_bytes());
+    }
+
+    pub fn receive(&mut self, method: &str) -> Answer {
+        self.http.answer(method)
+    }
+
+    pub fn request(&mut self, method: &str, path: &str, body: &str) -> Answer {
+        self.send(method, path, body);
+        self.receive(method)
+    }
+
+    /// `key` may include a query string.
+    pub fn keys(&mut self, method: &str, key: &str, form: &str) -> Answer {
+        self.request(method, &format!("/v2/keys{key}"), form)
+    }
+
+    /// A keys request that must succeed.
+    pub fn ok(&mut self, method: &str, key: &str, form: &str) -> Value {
+        let answer = self.keys(method, key, form);
+        assert!(answer.status < 300, "{method} {key}: {answer:?}");
+        json(&answer)
+    }
+
+    /// The `errorCode` of a keys request that must fail.
+    pub fn error(&mut self, method: &str, key: &str, form: &str) -> u64 {
+        let answer = self.keys(method, key, form);
+        let code = json(&answer)["errorCode"].as_u64();
+        code.unwrap_or_else(|| panic!("{method} {key}: {answer:?}"))
+    }
+
+    /// A request to the JSON gateway that must succeed.
+    pub fn v3(&mut self, path: &str, request: Value) -> Value {
+        let answer = self.request("POST", &format!("/v3/{path}"), &request.to_string());
+        assert_eq!(answer.status, 200, "{path}: {answer:?}");
+        json(&answer)
+    }
+
+    /// Returns when the server has registered the waiter.
+    pub fn wait(mut self, key: &str, query: &str) -> Waiter {
+        self.send("GET", &format!("/v2/keys{key}?wait=true&{query}"), "");
+        let head = self.http.head();
+        assert_eq!(head.status, 200, "wait for {key}: {head:?}");
+        Waiter {
+            http: self.http,
+            head,
+            text: Vec::new(),
+        }
+    }
+}
+
+pub struct Waiter {
+    http: Http,
+    pub head: Answer,
+    text: Vec<u8>,
+}
+
+impl Waiter {
+    /// The next event, or `None` at the end of the response.
+    pub fn next(&mut self) -> Option<Value> {
+        loop {
+            if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.text.drain(..=end).collect();
+                return Some(serde_json::from_slice(&line).unwrap());
+            }
+            self.text.extend(self.http.chunk()?);
+        }
+    }
+
+    /// The action and key of the next event.
+    pub fn next_summary(&mut self) -> String {
+        let event = self.next().unwrap();
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        format!("{} {}", text(&event["action"]), text(&event["node"]["key"]))
+    }
+}

@@ -1,0 +1,175 @@
+//! Random keys requests.
+//!
+//! The servers number their indexes differently, so a request refers to the nth successful write: `{n}` stands for its index,
+//! and `[n]` for the in-order key name with that index. Names and values contain no digits.
+
+use crate::support::random::Random;
+
+/// TTLs are multiples of this many seconds, so that nothing expires and the remaining time can be rounded.
+pub const TTL_UNIT: u64 = 100_000;
+
+const NAMES: [&str; 9] = ["a", "a", "a", "b", "b", "a-b", "ab", "_h", "%C3%A9%20%25"];
+const VALUES: [&str; 9] = [
+    "x",
+    "x",
+    "y",
+    "y",
+    "",
+    "two+words",
+    "%3C%26%22%5C%0A%00%E2%80%A8",
+    "%FF%E2%82",
+    "a=b",
+];
+const TRUE: [&str; 6] = ["true", "true", "1", "t", "TRUE", "True"];
+const MALFORMED: [&str; 22] = [
+    "prevIndex=x",
+    "prevIndex=-1",
+    "prevIndex=",
+    "prevIndex=%2B1",
+    "waitIndex=18446744073709551616",
+    "recursive=yes",
+    "sorted=",
+    "wait=tRUE",
+    "dir=2",
+    "quorum",
+    "stream=no",
+    "noValueOnSuccess=on",
+    "prevValue=",
+    "ttl=1.5",
+    "ttl=-1",
+    "prevExist=maybe",
+    "refresh=x",
+    "refresh=true",
+    "value=%zz",
+    "unknown=%",
+    "a=b;c=d",
+    "wait=true&quorum=true",
+];
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub method: &'static str,
+    pub key: String,
+    pub query: Vec<String>,
+    pub form: Vec<String>,
+}
+
+impl Request {
+    pub fn new(method: &'static str, key: &str, query: &str) -> Self {
+        Request {
+            method,
+            key: key.to_owned(),
+            query: vec![query.to_owned()],
+            form: Vec::new(),
+        }
+    }
+}
+
+pub struct Generator {
+    pub random: Random,
+    /// Recently written keys and the number of the write.
+    pub recent: Vec<(String, usize)>,
+}
+
+impl Generator {
+    pub fn key(&mut self) -> String {
+        let random = &mut self.random;
+        let (mut key, depth) = match random.below(100) {
+            0..2 => (String::new(), 0),
+            2..55 if !self.recent.is_empty() => {
+                (random.pick(&self.recent).0.clone(), random.below(8) / 7)
+            }
+            _ => (String::new(), 1 + random.below(3)),
+        };
+        for _ in 0..depth {
+            key = format!("{key}/{}", random.pick(&NAMES));
+        }
+        key
+    }
+
+    pub fn request(&mut self) -> Request {
+        let mut request = Request::new("GET", &self.key(), "");
+        let mut fields = Vec::new();
+        let flags: &[(&str, u64)] = match self.random.below(100) {
+            0..24 => &[("recursive", 50), ("sorted", 50), ("quorum", 20)],
+            24..26 => {
+                request.method = *self.random.pick(&["HEAD", "HEAD", "PATCH"]);
+                &[("recursive", 50)]
+            }
+            26..72 => {
+                request.method = "PUT";
+                self.add_write_fields(&mut fields);
+                self.add_condition(&request.key, &mut fields);
+                &[("dir", 20), ("noValueOnSuccess", 5), ("prevExist", 20)]
+            }
+            72..79 => {
+                request.method = "POST";
+                self.add_write_fields(&mut fields);
+                &[("dir", 20), ("noValueOnSuccess", 5)]
+            }
+            _ => {
+                request.method = "DELETE";
+                self.add_condition(&request.key, &mut request.query);
+                &[("dir", 40), ("recursive", 25), ("noValueOnSuccess", 5)]
+            }
+        };
+        let random = &mut self.random;
+        for (name, percent) in flags {
+            if random.chance(*percent) {
+                fields.push(format!("{name}={}", random.pick(&TRUE)));
+            } else if random.chance(12) {
+                fields.push(format!("{name}={}", random.pick(&["false", "0", "F"])));
+            }
+        }
+        while random.chance(6) {
+            fields.push((*random.pick(&MALFORMED)).to_owned());
+        }
+        for field in fields {
+            // etcd ignores the body of a GET or DELETE, so it is rarely used there.
+            let has_form = matches!(request.method, "PUT" | "POST");
+            if random.chance(if has_form { 60 } else { 3 }) {
+                request.form.push(field);
+            } else {
+                request.query.push(field);
+            }
+        }
+        if random.chance(5) {
+            request.key.push('/');
+        }
+        request
+    }
+
+    fn add_write_fields(&mut self, fields: &mut Vec<String>) {
+        let random = &mut self.random;
+        let refresh = random.chance(12);
+        if refresh {
+            fields.push("refresh=true".to_owned());
+        }
+        // A second value checks which one takes precedence.
+        for percent in [if refresh { 5 } else { 80 }, 3] {
+            if random.chance(percent) {
+                fields.push(format!("value={}", random.pick(&VALUES)));
+            }
+        }
+        if refresh || random.chance(25) {
+            fields.push(format!("ttl={}", (1 + random.below(3)) * TTL_UNIT));
+        } else if random.chance(5) {
+            fields.push("ttl=".to_owned());
+        }
+    }
+
+    fn add_condition(&mut self, key: &str, fields: &mut Vec<String>) {
+        let random = &mut self.random;
+        if random.chance(15) {
+            fields.push(format!("prevValue={}", random.pick(&VALUES)));
+        }
+        if random.chance(15) && !self.recent.is_empty() {
+            let own = self.recent.iter().rfind(|(recent, _)| recent == key);
+            let own = own.filter(|_| random.chance(80));
+            let (_, write) = own.unwrap_or(random.pick(&self.recent));
+            fields.push(format!("prevIndex={{{write}}}"));
+        } else if random.chance(2) {
+            fields.push("prevIndex=0".to_owned());
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Tests of the v2 API on running servers. Those that compare with etcd 3.4 are skipped until `net/tests/v2/fetch-etcd` has run.
+
+// A test program has no users whom `pub` could reach.
+#![allow(unreachable_pub)]
+
+#[cfg(test)]
+mod authorization;
+#[cfg(test)]
+mod client;
+#[cfg(test)]
+mod cluster;
+#[cfg(test)]
+mod command_line;
+#[cfg(test)]
+mod differential;
+#[cfg(test)]
+mod discovery;
+#[cfg(test)]
+mod expiry;
+#[cfg(test)]
+mod limits;
+#[cfg(test)]
+mod servers;
+#[cfg(test)]
+#[allow(dead_code)]
+#[path = "../end_to_end/support/mod.rs"]
+mod support;

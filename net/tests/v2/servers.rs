@@ -1,0 +1,52 @@
+//! Starts Reeve and etcd 3.4 with the v2 API.
+
+use crate::support::notice;
+use crate::support::server::{Launch, Membership, Server};
+use std::path::{Path, PathBuf};
+
+/// `etcd` or `etcdctl` 3.4. `None` skips the test, unless `REEVE_REQUIRE_ORACLE` is set.
+pub fn etcd_program(name: &str) -> Option<PathBuf> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("etcd-3.4");
+    if folder.join(name).is_file() {
+        return Some(folder.join(name));
+    }
+    let text = "skipped a comparison with etcd 3.4: run net/tests/v2/fetch-etcd";
+    assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
+    notice(text);
+    None
+}
+
+pub fn etcd() -> Option<Launch> {
+    Some(Launch::program(etcd_program("etcd")?).argument("--enable-v2"))
+}
+
+pub fn reeve() -> Launch {
+    Launch::under_test().argument("--enable-v2")
+}
+
+/// Gives each launch a name and the `--initial-cluster` of all of them, or none.
+pub fn name_members(launches: Vec<Launch>, with_initial_cluster: bool) -> Vec<Launch> {
+    let url = |launch: &Launch| launch.told().peer_url;
+    let pairs = launches.iter().enumerate();
+    let pairs = pairs.map(|(number, launch)| format!("m{number}={}", url(launch)));
+    let pairs: Vec<String> = pairs.filter(|_| with_initial_cluster).collect();
+    let name = |(number, launch): (usize, Launch)| {
+        let membership = Membership {
+            name: format!("m{number}"),
+            peer_url: url(&launch),
+            initial_cluster: pairs.join(","),
+        };
+        launch.membership(membership)
+    };
+    launches.into_iter().enumerate().map(name).collect()
+}
+
+pub fn start_all(launches: Vec<Launch>) -> Vec<Server> {
+    let servers: Vec<Server> = launches.into_iter().map(Launch::spawn).collect();
+    assert!(servers.iter().all(Server::becomes_ready));
+    servers
+}
+
+pub fn cluster(launches: Vec<Launch>) -> Vec<Server> {
+    start_all(name_members(launches, true))
+}

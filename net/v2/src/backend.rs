@@ -1,0 +1,136 @@
+//! The interface to the server that hosts the v2 layer.
+
+use bytes::Bytes;
+use futures_lite::{Stream, StreamExt as _};
+use prost::Message;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// A future that stays on its thread.
+pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+
+/// The encoded responses of a v3 call. Dropping the stream cancels the call.
+pub type Responses = Pin<Box<dyn Stream<Item = Result<Bytes, RpcError>>>>;
+
+/// The identity that v3 authorization checks.
+#[derive(Clone)]
+pub enum Credentials {
+    /// No identity.
+    Anonymous,
+    /// A v3 auth token.
+    Token(String),
+    /// The member itself. Used only to delete expired keys, never for a client request.
+    Member,
+}
+
+/// The member's view of its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberStatus {
+    /// Cluster ID.
+    pub cluster: u64,
+    /// This member's ID.
+    pub member: u64,
+    /// The leader's ID, or 0 during an election.
+    pub leader: u64,
+    /// When this member learned of the last leader.
+    pub leader_since: Option<Instant>,
+    /// Raft term.
+    pub term: u64,
+    /// Raft commit index.
+    pub commit_index: u64,
+    /// The auth revision, or `None` while authentication is disabled.
+    pub auth_revision: Option<u64>,
+}
+
+/// A v3 server and its executor.
+pub trait Backend {
+    /// Calls a gRPC method with one request message.
+    fn call(&self, method: &'static str, request: Bytes, credentials: &Credentials) -> Responses;
+    /// The member's current status.
+    fn status(&self) -> MemberStatus;
+    /// Completes after `duration`.
+    fn sleep(&self, duration: Duration) -> LocalFuture<()>;
+    /// Lets other tasks run if this one has used up its time slice.
+    fn yield_if_needed(&self) -> LocalFuture<()>;
+    /// Runs CPU-heavy work on a thread that serves no connections.
+    fn offload(&self, work: Box<dyn FnOnce() -> Vec<u8> + Send>) -> LocalFuture<Vec<u8>>;
+    /// Logs a warning.
+    fn warn(&self, message: &'static str, error: &str);
+}
+
+/// A failed v3 call.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RpcError {
+    /// The token is unknown, expired or older than the auth revision.
+    #[error("{0}")]
+    InvalidToken(String),
+    /// The credentials are missing or wrong, or lack a permission.
+    #[error("{0}")]
+    Denied(String),
+    /// The revision is compacted.
+    #[error("{0}")]
+    Compacted(String),
+    /// The revision does not exist yet.
+    #[error("{0}")]
+    FutureRevision(String),
+    /// The request exceeds `--max-request-bytes`.
+    #[error("{0}")]
+    TooLarge(String),
+    /// The quota is exhausted.
+    #[error("{0}")]
+    NoSpace(String),
+    /// Any other error.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl RpcError {
+    /// Classifies a gRPC status by its message, as etcd's clients do: the codes are too coarse.
+    #[must_use]
+    pub fn from_message(message: &str) -> Self {
+        let text = message.rsplit("etcdserver: ").next().unwrap_or_default();
+        let variant = match text {
+            "invalid auth token" | "revision of auth store is old" => RpcError::InvalidToken,
+            "permission denied" | "user name is empty" | "user name not found" => RpcError::Denied,
+            _ if text.contains("authentication failed") => RpcError::Denied,
+            "mvcc: required revision has been compacted" => RpcError::Compacted,
+            "mvcc: required revision is a future revision" => RpcError::FutureRevision,
+            "request is too large" => RpcError::TooLarge,
+            "mvcc: database space exceeded" => RpcError::NoSpace,
+            _ => RpcError::Other,
+        };
+        variant(message.to_owned())
+    }
+}
+
+/// A backend and the credentials of one caller.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) backend: Rc<dyn Backend>,
+    pub(crate) credentials: Credentials,
+}
+
+impl Session {
+    pub(crate) fn open(&self, method: &'static str, request: &impl Message) -> Responses {
+        let request = request.encode_to_vec().into();
+        self.backend.call(method, request, &self.credentials)
+    }
+
+    pub(crate) async fn call<T: Message + Default>(
+        &self,
+        method: &'static str,
+        request: &impl Message,
+    ) -> Result<T, RpcError> {
+        next_message(&mut self.open(method, request)).await
+    }
+}
+
+/// Decodes the next response. No response is lost if the future is dropped.
+pub(crate) async fn next_message<T: Message + Default>(
+    responses: &mut Responses,
+) -> Result<T, RpcError> {
+    let ended = || RpcError::Other("the call ended without a response".to_owned());
+    let message = responses.next().await.ok_or_else(ended)??;
+    T::decode(message).map_err(|error| RpcError::Other(error.to_string()))
+}

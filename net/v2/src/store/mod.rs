@@ -1,0 +1,22 @@
+//! The v2 tree on the v3 store.
+//!
+//! **Invariant**: every ancestor of a stored node is a stored directory, except the root, which needs no record. A node that
+//! exists can therefore be served without permission on its ancestors.
+//!
+//! **Invariant**: each visible change is one transaction whose comparisons cover all the state that decided it, and a revision
+//! holds at most one v2 event. Writes are thus linearizable on any member, and `waitIndex` skips nothing.
+
+mod expiry;
+mod locks;
+mod lookup;
+mod read;
+mod scan;
+mod txn;
+mod wait;
+mod write;
+
+pub(crate) use expiry::expire_forever;
+pub(crate) use locks::PathLocks;
+pub(crate) use read::get;
+pub(crate) use wait::Waiter;
+pub(crate) use write::write;

@@ -1,0 +1,112 @@
+//! Gets a key or lists a directory.
+
+use super::lookup::{Consistency, look_up};
+use super::scan::Scan;
+use crate::backend::{RpcError, Session};
+use crate::error::{Code, Error};
+use crate::json::{Event, Node};
+use crate::path::KeyPath;
+use crate::record::Record;
+use crate::request::Get;
+use bytes::Bytes;
+use std::iter::Peekable;
+
+/// The limit on the keys and values of one listing, which is held in memory.
+const MAX_LISTING_BYTES: usize = 256 << 20;
+
+/// The memory that a listed node takes in addition to its key and value.
+const NODE_OVERHEAD_BYTES: usize = 200;
+
+/// A listing restarts when a compaction removes its revision between two pages.
+const ATTEMPTS: usize = 3;
+
+/// A node and its listed descendants.
+pub(crate) struct Listing {
+    pub(crate) index: u64,
+    /// The approximate size of the response.
+    pub(crate) bytes: usize,
+    node: (KeyPath, Record),
+    /// In v3 key order.
+    descendants: Vec<(KeyPath, Record)>,
+}
+
+pub(crate) async fn get(session: &Session, request: &Get) -> Result<Listing, Error> {
+    for _ in 1..ATTEMPTS {
+        match get_once(session, request).await {
+            Err(Error::Rpc(RpcError::Compacted(_))) => {}
+            result => return result,
+        }
+    }
+    get_once(session, request).await
+}
+
+async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
+    let consistency = if request.quorum {
+        Consistency::Linearizable
+    } else {
+        Consistency::Local
+    };
+    let lookup = look_up(session, &request.path, false, consistency).await?;
+    let record = lookup.state.existing()?;
+    let mut listing = Listing {
+        index: lookup.state.index,
+        bytes: record.value.len(),
+        node: (request.path.clone(), record.clone()),
+        descendants: Vec::new(),
+    };
+    if !record.is_directory() {
+        return Ok(listing);
+    }
+    let is_listed = |path: &KeyPath| {
+        request.path.contains(path) && !path.is_hidden_below(&request.path) && {
+            request.recursive || path.depth() <= request.path.depth() + 1
+        }
+    };
+    let mut scan = Scan::new(&request.path, lookup.revision);
+    while let Some(page) = scan.next_page(session).await? {
+        // Skipping the rest of an unlisted subtree keeps the cost proportional to the response.
+        if let Some((last, _)) = page.last().filter(|(path, _)| !is_listed(path)) {
+            let mut below = last.lineage().into_iter().skip(request.path.depth());
+            let is_leaf = |path: &KeyPath| !request.recursive || !is_listed(path);
+            if let Some(subtree) = below.find(is_leaf) {
+                scan.skip(&subtree);
+            }
+        }
+        for (path, mut record) in page.into_iter().filter(|(path, _)| is_listed(path)) {
+            // The value would otherwise keep its whole page in memory.
+            record.value = Bytes::copy_from_slice(&record.value);
+            listing.bytes += path.as_str().len() + record.value.len() + NODE_OVERHEAD_BYTES;
+            listing.descendants.push((path, record));
+        }
+        if listing.bytes > MAX_LISTING_BYTES {
+            let cause = format!("listing is larger than {} MiB", MAX_LISTING_BYTES >> 20);
+            return Err(Code::InvalidField.error_at(cause, listing.index));
+        }
+    }
+    Ok(listing)
+}
+
+impl Listing {
+    pub(crate) fn into_event(self, now: i64) -> Event {
+        let mut descendants = self.descendants.into_iter().peekable();
+        Event {
+            action: "get".to_owned(),
+            node: Some(build_tree(self.node, &mut descendants, now)),
+            prev_node: None,
+        }
+    }
+}
+
+fn build_tree(
+    (path, record): (KeyPath, Record),
+    rest: &mut Peekable<impl Iterator<Item = (KeyPath, Record)>>,
+    now: i64,
+) -> Node {
+    let mut node = record.to_node(&path, now);
+    while let Some(child) = rest.next_if(|(next, _)| path.contains(next)) {
+        node.nodes.push(build_tree(child, rest, now));
+    }
+    // The final slash of the v3 keys sorts `a-b` before `a`.
+    node.nodes.sort_by(|left, right| left.key.cmp(&right.key));
+    node
+}

@@ -1,0 +1,204 @@
+//! Turns a v3 watch into v2 events.
+
+use super::lookup::{Consistency, look_up};
+use super::txn;
+use crate::backend::{Responses, RpcError, Session, next_message};
+use crate::error::{Code, Error};
+use crate::path::KeyPath;
+use crate::record::{Action, Mutation, Record, index_of};
+use crate::request::Wait;
+use crate::rules::Location;
+use bytes::Bytes;
+use reeve_api::etcdserverpb::{self as pb, kv_methods, watch_methods, watch_request};
+use reeve_api::mvccpb::{self, event::EventType};
+
+/// A v3 watch that has been created.
+pub(super) struct Watch {
+    responses: Responses,
+    /// The store's revision at its creation.
+    revision: i64,
+}
+
+impl Watch {
+    pub(super) async fn create(
+        session: &Session,
+        request: pb::WatchCreateRequest,
+    ) -> Result<Self, RpcError> {
+        let request = pb::WatchRequest {
+            request_union: Some(watch_request::RequestUnion::CreateRequest(request)),
+        };
+        let mut responses = session.open(watch_methods::WATCH, &request);
+        let created: pb::WatchResponse = next_message(&mut responses).await?;
+        if created.canceled {
+            return Err(RpcError::from_message(&created.cancel_reason));
+        }
+        Ok(Watch {
+            responses,
+            revision: txn::revision(created.header.as_ref()),
+        })
+    }
+
+    /// The events of the next response. None are lost if the future is dropped.
+    pub(super) async fn next_events(&mut self) -> Result<Vec<mvccpb::Event>, RpcError> {
+        let response: pb::WatchResponse = next_message(&mut self.responses).await?;
+        if response.compact_revision != 0 {
+            let message = format!("watch compacted at revision {}", response.compact_revision);
+            return Err(RpcError::Compacted(message));
+        }
+        if response.canceled {
+            return Err(RpcError::from_message(&response.cancel_reason));
+        }
+        Ok(response.events)
+    }
+}
+
+/// A request with `wait=true`.
+pub(crate) struct Waiter {
+    session: Session,
+    request: Wait,
+    watch: Watch,
+    pending: std::vec::IntoIter<mvccpb::Event>,
+    /// The last deleted node and its revision. Its descendants follow it and are part of the same event.
+    deleted: Option<(KeyPath, i64)>,
+}
+
+impl Waiter {
+    pub(crate) async fn start(session: &Session, request: &Wait) -> Result<Self, Error> {
+        let start_revision = i64::try_from(request.index).unwrap_or(i64::MAX);
+        if start_revision != 0 {
+            check_history(session, &request.path, start_revision).await?;
+        }
+        let create = pb::WatchCreateRequest {
+            key: request.path.key(),
+            range_end: if request.recursive {
+                request.path.subtree_end()
+            } else {
+                Bytes::new()
+            },
+            start_revision,
+            prev_kv: true,
+            ..pb::WatchCreateRequest::default()
+        };
+        Ok(Waiter {
+            watch: Watch::create(session, create).await?,
+            session: session.clone(),
+            request: request.clone(),
+            pending: Vec::new().into_iter(),
+            deleted: None,
+        })
+    }
+
+    /// The store's index when the wait began.
+    pub(crate) fn start_index(&self) -> u64 {
+        index_of(self.watch.revision)
+    }
+
+    /// The next event, or `None` if the watch has ended. v2 clients then repeat their request.
+    pub(crate) async fn next(&mut self) -> Option<Mutation> {
+        loop {
+            self.session.backend.yield_if_needed().await;
+            let Some(event) = self.pending.next() else {
+                self.pending = self.watch.next_events().await.ok()?.into_iter();
+                continue;
+            };
+            let stored = event.kv.as_ref()?;
+            let is_deletion = event.r#type() == EventType::Delete;
+            if event.prev_kv.is_none() && (is_deletion || stored.version > 1) {
+                // A compaction has removed the previous node. The repeated request gets error 401.
+                return None;
+            }
+            let Some(mutation) = self.translate(&event, stored, is_deletion) else {
+                continue;
+            };
+            if is_deletion && mutation.path == self.request.path {
+                let revision = stored.mod_revision;
+                return Some(self.deleted_ancestor(revision).await.unwrap_or(mutation));
+            }
+            return Some(mutation);
+        }
+    }
+
+    /// `None` for a v3 event that is not a v2 event for this waiter.
+    fn translate(
+        &mut self,
+        event: &mvccpb::Event,
+        stored: &mvccpb::KeyValue,
+        is_deletion: bool,
+    ) -> Option<Mutation> {
+        let path = KeyPath::from_v3_key(&stored.key)?;
+        let revision = stored.mod_revision;
+        let previous = event.prev_kv.as_ref().map(Record::of);
+        let record = (!is_deletion).then(|| Record::of(stored));
+        let action = match &record {
+            Some(record) => record.action(),
+            None => {
+                let last = self.deleted.as_ref();
+                if last.is_some_and(|(ancestor, at)| *at == revision && ancestor.contains(&path)) {
+                    return None;
+                }
+                self.deleted = Some((path.clone(), revision));
+                previous.as_ref()?.removal_action()
+            }
+        };
+        // Like etcd, hide only live events. A wait for a past index also returns hidden keys.
+        let is_hidden = revision > self.watch.revision && path.is_hidden_below(&self.request.path);
+        (action != Action::Silent && !is_hidden).then_some(Mutation {
+            action,
+            path,
+            index: index_of(revision),
+            record,
+            previous,
+        })
+    }
+
+    /// The deletion of the directory that took the watched node with it, if there was one and the caller may read it.
+    async fn deleted_ancestor(&self, revision: i64) -> Option<Mutation> {
+        let locate = async |path: &KeyPath, revision| {
+            let lookup = look_up(&self.session, path, false, Consistency::At(revision)).await;
+            lookup.ok().map(|lookup| lookup.state.location)
+        };
+        let Location::Missing(path) = locate(&self.request.path.parent(), revision).await? else {
+            return None;
+        };
+        let Location::Found(previous) = locate(&path, revision - 1).await? else {
+            return None;
+        };
+        Some(Mutation {
+            action: previous.removal_action(),
+            path,
+            index: index_of(revision),
+            record: None,
+            previous: Some(previous),
+        })
+    }
+}
+
+/// v2 reports compacted history in the HTTP status, but v3 only after the watch has been created, so it is checked first.
+async fn check_history(session: &Session, path: &KeyPath, start: i64) -> Result<(), Error> {
+    // `prevNode` needs the revision before the first event.
+    let revision = (start - 1).max(1);
+    let probe = pb::RangeRequest {
+        key: path.key(),
+        revision,
+        serializable: true,
+        count_only: true,
+        ..pb::RangeRequest::default()
+    };
+    let result: Result<pb::RangeResponse, _> = session.call(kv_methods::RANGE, &probe).await;
+    match result {
+        Ok(_) | Err(RpcError::FutureRevision(_)) => return Ok(()),
+        Err(RpcError::Compacted(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
+    // Only a watch reports the compaction revision.
+    let create = pb::WatchCreateRequest {
+        key: path.key(),
+        start_revision: revision,
+        ..pb::WatchCreateRequest::default()
+    };
+    let mut watch = Watch::create(session, create).await?;
+    let canceled: pb::WatchResponse = next_message(&mut watch.responses).await?;
+    let oldest = canceled.compact_revision + 1;
+    let cause = format!("the requested history has been cleared [{oldest}/{start}]");
+    Err(Code::HistoryCleared.error_at(cause, index_of(watch.revision)))
+}

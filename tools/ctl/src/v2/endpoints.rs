@@ -1,0 +1,94 @@
+//! Sends a request to the first endpoint that accepts a connection.
+
+use super::Failure;
+use super::options::Options;
+use reeve_utl::client::{ask_password, login};
+use reeve_v2::client::{Client, ClientError, Reply};
+use std::time::Duration;
+
+const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
+
+/// The form fields of a request.
+pub(super) type Fields = Vec<(&'static str, Vec<u8>)>;
+
+pub(super) struct Endpoints {
+    client: Client,
+    urls: Vec<String>,
+    request_timeout: Duration,
+}
+
+impl Endpoints {
+    pub(super) fn new(options: &Options) -> Result<Self, Failure> {
+        let user = options.username.as_deref();
+        let login = login(user, None, || ask_password("Password: ")).map_err(Failure::Arguments)?;
+        let older_variable = ["ETCDCTL_ENDPOINT", "ETCDCTL_PEERS"].into_iter();
+        let from_older_variable = older_variable.filter_map(|name| std::env::var(name).ok());
+        let mut lists = options
+            .endpoints
+            .clone()
+            .into_iter()
+            .chain(from_older_variable);
+        let list = lists.find(|list| !list.is_empty());
+        let urls = list.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',');
+        let with_scheme = |url: &str| {
+            let scheme = if url.contains("://") { "" } else { "http://" };
+            format!("{scheme}{}", url.trim().trim_end_matches('/'))
+        };
+        Ok(Endpoints {
+            client: Client {
+                ca_file: options.ca_file.clone(),
+                identity: options.cert_file.clone().zip(options.key_file.clone()),
+                login: login.map(|(name, password)| format!("{name}:{password}")),
+                connect_timeout: options.timeout.0,
+            },
+            urls: urls.map(with_scheme).collect(),
+            request_timeout: options.total_timeout.0,
+        })
+    }
+
+    pub(super) async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        fields: &Fields,
+    ) -> Result<Reply, ClientError> {
+        self.limit(self.send_without_timeout(method, path, fields))
+            .await
+    }
+
+    /// Only a failed connection leads to the next endpoint: a write that was sent may have been applied.
+    pub(super) async fn send_without_timeout(
+        &self,
+        method: &str,
+        path: &str,
+        fields: &Fields,
+    ) -> Result<Reply, ClientError> {
+        let mut failures = Vec::new();
+        for url in &self.urls {
+            let url = format!("{url}{path}");
+            match self.client.send(method, &url, fields).await {
+                Err(ClientError::Connect(failure)) => failures.push(failure),
+                result => return result,
+            }
+        }
+        Err(ClientError::Connect(failures.join("; ")))
+    }
+
+    /// Gets a URL that a member advertises. The password is not sent there.
+    pub(super) async fn get_anonymously(&self, url: &str) -> Result<Reply, ClientError> {
+        let client = Client {
+            login: None,
+            ..self.client.clone()
+        };
+        self.limit(client.send("GET", url, &[])).await
+    }
+
+    async fn limit(
+        &self,
+        request: impl Future<Output = Result<Reply, ClientError>>,
+    ) -> Result<Reply, ClientError> {
+        let timed_out = |_| ClientError::Transport("--total-timeout exceeded".to_owned());
+        let result = tokio::time::timeout(self.request_timeout, request).await;
+        result.map_err(timed_out)?
+    }
+}
