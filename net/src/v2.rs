@@ -4,7 +4,6 @@ use crate::gateway::LocalCall;
 use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
 use crate::http::{BodyStream, Request, Response};
 use crate::reactor;
-use crate::sequencer::Gate;
 use crate::transport::RemoteAddress;
 use bytes::Bytes;
 use futures_lite::{StreamExt as _, stream};
@@ -23,7 +22,7 @@ const MAX_BODIES_PER_CONNECTION: usize = 4;
 /// The v2 API on one reactor.
 pub(crate) struct V2Api {
     pub(crate) service: Arc<Service>,
-    pub(crate) gate: Rc<Gate>,
+    pub(crate) status: Rc<dyn Fn() -> MemberStatus>,
     /// Whether this is the one reactor that deletes expired keys.
     pub(crate) expires_keys: bool,
 }
@@ -81,7 +80,7 @@ impl V2Api {
     ) -> Rc<dyn Backend> {
         Rc::new(RouterBackend {
             router: Rc::clone(router),
-            gate: Rc::clone(&self.gate),
+            status: Rc::clone(&self.status),
             remote,
             reactor,
         })
@@ -142,7 +141,7 @@ impl Drop for BodyBuffer<'_> {
 
 struct RouterBackend {
     router: Rc<Router>,
-    gate: Rc<Gate>,
+    status: Rc<dyn Fn() -> MemberStatus>,
     remote: RemoteAddress,
     reactor: usize,
 }
@@ -171,17 +170,7 @@ impl Backend for RouterBackend {
     }
 
     fn status(&self) -> MemberStatus {
-        let published = &self.gate.published;
-        let auth = published.auth();
-        MemberStatus {
-            cluster: self.gate.identity.cluster,
-            member: self.gate.identity.member,
-            leader: published.leader(),
-            leader_since: published.elected_at(),
-            term: published.term(),
-            commit_index: published.committed(),
-            auth_revision: auth.enabled.then_some(auth.revision),
-        }
+        (self.status)()
     }
 
     fn sleep(&self, duration: Duration) -> LocalFuture<()> {

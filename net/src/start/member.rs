@@ -3,6 +3,7 @@
 mod node;
 mod questions;
 mod sequencer;
+mod v2;
 mod warm_up;
 
 use super::launch::{ReactorSetup, Service};
@@ -25,7 +26,6 @@ use crate::services::{
 use crate::storage::{DataDirectory, Locks};
 use crate::tls::Credentials;
 use crate::transport::UrlListener;
-use crate::v2::V2Api;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
 use std::collections::hash_map::RandomState;
@@ -326,11 +326,7 @@ impl Member {
         let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
         let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
-        endpoints.v2 = self.v2.clone().map(|service| V2Api {
-            service,
-            gate: Rc::clone(&gate),
-            expires_keys: index == client_reactors(self.to_reactors.len()).start,
-        });
+        endpoints.v2 = self.v2_api(index, &gate);
         crate::metrics::tell_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();

@@ -81,6 +81,9 @@ pub(crate) struct Record {
     /// but the previous value.
     #[prost(enumeration = "Action", tag = "7")]
     pub(crate) removal: i32,
+    /// Only in the root directory's record: the first index after an import. Earlier events are not in the v3 history.
+    #[prost(uint64, tag = "8")]
+    pub(crate) history_start: u64,
 }
 
 impl Record {

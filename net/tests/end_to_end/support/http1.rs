@@ -65,7 +65,7 @@ impl Http {
     pub fn answer(&mut self, method: &str) -> Answer {
         let mut answer = self.head();
         let length = answer.header("content-length").map(str::to_owned);
-        let bytes = if method == "HEAD" || answer.status == 101 {
+        let bytes = if method == "HEAD" || matches!(answer.status, 101 | 204) {
             Vec::new()
         } else if answer.header("transfer-encoding") == Some("chunked") {
             let chunks = std::iter::from_fn(|| self.chunk());

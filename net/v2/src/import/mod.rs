@@ -162,19 +162,18 @@ impl Store {
 
     /// The v3 keys and values that store the v2 keys with their indexes and expiration times.
     pub fn to_v3(&self) -> impl Iterator<Item = (Bytes, Vec<u8>)> {
-        let now = clock::now();
-        self.keys.iter().map(move |(path, record)| {
-            let remaining = |ttl: Ttl| Ttl {
-                seconds: clock::seconds_until(ttl.expiration, now),
-                ..ttl
-            };
+        let root = Record {
+            history_start: self.index + 1,
+            ..Record::directory()
+        };
+        let nodes = self.keys.iter().map(|(path, record)| {
             let record = Record {
                 action: Action::Silent.into(),
-                ttl: record.ttl.map(remaining),
                 ..record.clone()
             };
             (path.key(), record.encode_to_vec())
-        })
+        });
+        std::iter::once((KeyPath::default().key(), root.encode_to_vec())).chain(nodes)
     }
 }
 

@@ -77,7 +77,11 @@ impl Query {
         let record = innermost.as_ref();
         let record = record.map(|(path, stored)| (path, Record::of(stored)));
         let location = match (record, missing) {
-            _ if self.paths.iter().all(KeyPath::is_root) => Location::Found(Record::directory()),
+            // The root directory always exists and has no indexes.
+            (root, _) if self.paths.iter().all(KeyPath::is_root) => Location::Found(Record {
+                history_start: root.map_or(0, |(_, root)| root.history_start),
+                ..Record::directory()
+            }),
             (Some((_, record)), None) => Location::Found(record),
             (Some((path, record)), _) if !record.is_directory() => {
                 Location::BelowFile(path.clone())

@@ -66,7 +66,8 @@ impl Waiter {
     pub(crate) async fn start(session: &Session, request: &Wait) -> Result<Self, Error> {
         let start_revision = i64::try_from(request.index).unwrap_or(i64::MAX);
         if start_revision != 0 {
-            check_history(session, &request.path, start_revision).await?;
+            check_import(session, request.index).await?;
+            check_compaction(session, &request.path, start_revision).await?;
         }
         let create = pb::WatchCreateRequest {
             key: request.path.key(),
@@ -174,7 +175,7 @@ impl Waiter {
 }
 
 /// v2 reports compacted history in the HTTP status, but v3 only after the watch has been created, so it is checked first.
-async fn check_history(session: &Session, path: &KeyPath, start: i64) -> Result<(), Error> {
+async fn check_compaction(session: &Session, path: &KeyPath, start: i64) -> Result<(), Error> {
     // `prevNode` needs the revision before the first event.
     let revision = (start - 1).max(1);
     let probe = pb::RangeRequest {
@@ -198,7 +199,24 @@ async fn check_history(session: &Session, path: &KeyPath, start: i64) -> Result<
     };
     let mut watch = Watch::create(session, create).await?;
     let canceled: pb::WatchResponse = next_message(&mut watch.responses).await?;
-    let oldest = canceled.compact_revision + 1;
+    let [oldest, start, now] = [canceled.compact_revision + 1, start, watch.revision].map(index_of);
+    Err(history_cleared(oldest, start, now))
+}
+
+/// Refuses an index from before an import. The check is skipped for a caller who may not read the root directory.
+async fn check_import(session: &Session, start: u64) -> Result<(), Error> {
+    let state = match look_up(session, &KeyPath::default(), false, Consistency::Local).await {
+        Err(RpcError::Denied(_)) => return Ok(()),
+        result => result?.state,
+    };
+    let oldest = state.existing()?.history_start;
+    if start < oldest {
+        return Err(history_cleared(oldest, start, state.index));
+    }
+    Ok(())
+}
+
+fn history_cleared(oldest: u64, start: u64, index: u64) -> Error {
     let cause = format!("the requested history has been cleared [{oldest}/{start}]");
-    Err(Code::HistoryCleared.error_at(cause, index_of(watch.revision)))
+    Code::HistoryCleared.error_at(cause, index)
 }
