@@ -34,7 +34,7 @@ const REASONS: &[(&str, &str)] = &[
         "unsafe-no-fsync",
         "everything is flushed before it is acknowledged",
     ),
-    ("v2-deprecation", "there never was an API v2"),
+    ("v2-deprecation", "the v2 API is controlled by --enable-v2"),
 ];
 
 const NO_BBOLT: &str = "Reeve does not store in bbolt";
