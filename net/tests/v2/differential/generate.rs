@@ -21,7 +21,7 @@ const VALUES: [&str; 9] = [
     "a=b",
 ];
 const TRUE: [&str; 6] = ["true", "true", "1", "t", "TRUE", "True"];
-const MALFORMED: [&str; 22] = [
+const MALFORMED: [&str; 21] = [
     "prevIndex=x",
     "prevIndex=-1",
     "prevIndex=",
@@ -43,7 +43,6 @@ const MALFORMED: [&str; 22] = [
     "value=%zz",
     "unknown=%",
     "a=b;c=d",
-    "wait=true&quorum=true",
 ];
 
 #[derive(Clone, Debug)]
@@ -113,6 +112,16 @@ impl Generator {
                 &[("dir", 40), ("recursive", 25), ("noValueOnSuccess", 5)]
             }
         };
+        self.finish(request, fields, flags)
+    }
+
+    /// Adds each of `flags` with its probability in percent, and spreads the fields over the query and the form.
+    fn finish(
+        &mut self,
+        mut request: Request,
+        mut fields: Vec<String>,
+        flags: &[(&str, u64)],
+    ) -> Request {
         let random = &mut self.random;
         for (name, percent) in flags {
             if random.chance(*percent) {
@@ -123,6 +132,10 @@ impl Generator {
         }
         while random.chance(6) {
             fields.push((*random.pick(&MALFORMED)).to_owned());
+        }
+        if random.chance(1) {
+            // etcd ignores `wait` in a quorum read. This comes first, so that no other `quorum` makes the request block.
+            request.query.insert(0, "wait=true&quorum=true".to_owned());
         }
         for field in fields {
             // etcd ignores the body of a GET or DELETE, so it is rarely used there.
