@@ -175,6 +175,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("socket-reuse-address", "false", switch!(socket_reuse_address), "Set SO_REUSEADDR on listeners. Reeve always sets it."),
     Flag::new("memory-mlock", "false", switch!(memory_mlock), "Lock the process's memory to prevent swapping."),
     Flag::new("enable-grpc-gateway", "true", switch!(enable_grpc_gateway), "Serve the v3 API as JSON over HTTP (gRPC gateway)."),
+    Flag::new("enable-v2", "false", switch!(enable_v2), "Serve etcd's v2 API below /v2/ and expire v2 keys. Set it on every member."),
 ];
 
 #[rustfmt::skip]
@@ -221,6 +222,7 @@ const SECURITY: &[Flag] = &[
 
 #[rustfmt::skip]
 const DISCOVERY: &[Flag] = &[
+    Flag::new("discovery", "", any!(discovery.url, str::to_owned), "URL of a directory on a v2 discovery service, used to bootstrap a new cluster."),
     Flag::new("discovery-srv", "", any!(discovery_srv, str::to_owned), "DNS domain whose SRV records (_etcd-server._tcp, _etcd-server-ssl._tcp) list the initial members."),
     Flag::new("discovery-srv-name", "", any!(discovery_srv_name, str::to_owned), "Suffix of the SRV service name, as in _etcd-server-SUFFIX._tcp."),
     Flag::new("discovery-token", "", any!(discovery.token, str::to_owned), "Token under which the initial members register in the discovery cluster."),

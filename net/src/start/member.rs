@@ -3,6 +3,7 @@
 mod node;
 mod questions;
 mod sequencer;
+mod v2;
 mod warm_up;
 
 use super::launch::{ReactorSetup, Service};
@@ -59,6 +60,8 @@ pub struct Member {
     settings: RequestSettings,
     published: Arc<Published>,
     events: Arc<EventRing>,
+    /// The v2 API, with `--enable-v2`.
+    v2: Option<Arc<reeve_v2::Service>>,
     replacements: Arc<Replacements>,
     sequencer: MailboxSender<Submission>,
     /// Taken by the reactor of the sequencer.
@@ -144,6 +147,7 @@ impl Member {
             settings,
             published: Arc::new(Published::new(quota)),
             events: Arc::default(),
+            v2: (config.enable_v2).then(|| reeve_v2::Service::new(settings.request_bytes).into()),
             replacements: Arc::default(),
             sequencer,
             submissions: Mutex::new(Some(submissions)),
@@ -323,6 +327,7 @@ impl Member {
         let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
         let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
+        endpoints.v2 = self.v2_api(index, &gate);
         crate::metrics::tell_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();
