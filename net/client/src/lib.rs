@@ -9,12 +9,14 @@ mod error_text;
 mod greeting;
 mod race;
 mod raw;
+mod size;
 
 pub use address::Address;
 pub use any_certificate::{AnyCertificate, anybody};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};
 pub use raw::Raw;
+pub use size::human_bytes;
 
 use bytes::Bytes;
 use endpoint::Endpoint;

@@ -60,6 +60,9 @@ impl Handler for Requests {
             {
                 return response;
             }
+            if let Some(console) = self.server.endpoints.console_for(request) {
+                return self.gateway.answer_console(console, request, body).await;
+            }
             let response = self.gateway.answer(request, body).await;
             let access = &self.server.endpoints.options.access;
             access.mark(request, response)

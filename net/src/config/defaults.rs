@@ -164,6 +164,7 @@ pub struct Config {
     /// Names that may stand in the header `Host` of plain HTTP; `*` for all.
     pub host_whitelist: BTreeSet<String>,
     pub enable_grpc_gateway: bool,
+    pub console: reeve_console::Mode,
     /// `simple`, or `jwt` with its options behind commas.
     pub auth_token: String,
     /// From 4 to 31.
@@ -274,6 +275,7 @@ impl Default for Config {
             cors: BTreeSet::from(["*".to_owned()]),
             host_whitelist: BTreeSet::from(["*".to_owned()]),
             enable_grpc_gateway: true,
+            console: reeve_console::Mode::Read,
             auth_token: "simple".to_owned(),
             bcrypt_cost: DEFAULT_BCRYPT_COST,
             auth_token_ttl: DEFAULT_AUTH_TOKEN_TTL,

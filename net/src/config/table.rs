@@ -175,6 +175,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("socket-reuse-address", "false", switch!(socket_reuse_address), "Listen with SO_REUSEADDR. Reeve always does."),
     Flag::new("memory-mlock", "false", switch!(memory_mlock), "Keep the process's memory from being swapped out."),
     Flag::new("enable-grpc-gateway", "true", switch!(enable_grpc_gateway), "Serve the API as JSON over HTTP, too."),
+    Flag::new("console", "read", text!(console, str::parse), "Web console at /console/ on the client URLs: 'read', 'write' to enable editing, or 'off'. Requires --enable-grpc-gateway."),
 ];
 
 #[rustfmt::skip]

@@ -1,12 +1,14 @@
-//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles.
+//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles, the console.
 
 mod access;
+mod console;
 mod debug;
 mod probes;
 mod profiles;
 mod redirect;
 
 pub use access::BrowserAccess;
+pub(crate) use console::{Console, Survey, console_mode};
 pub(crate) use profiles::takes_long;
 
 use crate::config::Config;
@@ -138,6 +140,8 @@ pub struct Endpoints {
     pub(super) source: Rc<dyn Source>,
     /// What flags say about them.
     pub options: HttpOptions,
+    /// The web console, unless it is disabled.
+    pub(crate) console: Option<Console>,
 }
 
 impl std::fmt::Debug for Endpoints {
@@ -152,6 +156,7 @@ impl Endpoints {
         Endpoints {
             source,
             options: HttpOptions::default(),
+            console: None,
         }
     }
 
@@ -159,6 +164,7 @@ impl Endpoints {
     pub(crate) fn for_metrics(&self) -> Self {
         Endpoints {
             source: Rc::clone(&self.source),
+            console: None,
             options: HttpOptions {
                 gateway: false,
                 only_observes: true,
@@ -183,6 +189,9 @@ impl Endpoints {
         {
             return Some(refusal);
         }
+        if let Some(console) = self.console_for(request) {
+            return console.answer(request, asker.certificate_name);
+        }
         let is_for_gateway = options.gateway && request.is_for_gateway();
         if is_for_gateway
             && asker.certificate_name.is_some_and(|name| !name.is_empty())
@@ -200,6 +209,13 @@ impl Endpoints {
             self.look_up(request).await
         };
         Some(options.access.mark(request, response))
+    }
+
+    /// The console, if it is enabled and the request is for it.
+    pub(crate) fn console_for(&self, request: &Request) -> Option<&Console> {
+        self.console
+            .as_ref()
+            .filter(|_| Console::owns(&request.path))
     }
 
     async fn look_up(&self, request: &Request) -> Response {

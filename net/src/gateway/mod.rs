@@ -6,6 +6,7 @@
 
 mod answer;
 mod call;
+mod console;
 mod headers;
 mod json;
 mod requests;
@@ -13,10 +14,11 @@ mod routes;
 mod websocket;
 
 use crate::grpc::{
-    Code, ConnectionInfo, Method, RequestContext, Responder, Router, Status, start_streaming,
+    Code, ConnectionInfo, Metadata, Method, RequestContext, Responder, Router, Status,
+    start_streaming,
 };
 use crate::http::{BodyStream, Request, Response};
-use call::GatewayCall;
+use call::{AnswerReceiver, GatewayCall};
 use reeve_api::schema;
 use requests::{HeldText, JsonRequests, Requests};
 use std::future::poll_fn;
@@ -88,19 +90,38 @@ impl Gateway {
             Requests::Known(Some(message.unwrap_or_default()))
         };
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let connection = Rc::new(ConnectionInfo {
+            remote: self.connection.remote.clone(),
+            reactor: self.connection.reactor,
+            // As in etcd, a client certificate does not authenticate a gateway call.
+            certificate_name: None,
+        });
+        let metadata = headers::metadata(request, &self.connection.remote);
+        let taker = self.start(method.path, metadata, connection, deadline, requests)?;
+        Ok(if method.streams_responses {
+            answer::stream(taker, method.response).await
+        } else {
+            answer::single(taker, method.response).await
+        })
+    }
+
+    /// Starts a call of a gRPC method.
+    fn start(
+        &self,
+        path: &str,
+        metadata: Metadata,
+        connection: Rc<ConnectionInfo>,
+        deadline: Option<Instant>,
+        requests: Requests,
+    ) -> Result<AnswerReceiver, Status> {
         let router = &self.router;
-        let index = router.find(method.path.as_bytes())?;
+        let index = router.find(path.as_bytes())?;
         let (path, handler) = router.method(index);
         let context = RequestContext {
             path,
-            metadata: headers::metadata(request, &self.connection.remote),
+            metadata,
             deadline,
-            connection: Rc::new(ConnectionInfo {
-                remote: self.connection.remote.clone(),
-                reactor: self.connection.reactor,
-                // Certificates speak for nobody here, as with etcd: whoever calls through the gateway logs in.
-                certificate_name: None,
-            }),
+            connection,
             counts: router.counts(index),
         };
         let taker = match (handler, requests) {
@@ -120,9 +141,6 @@ impl Gateway {
         if let Some(deadline) = deadline {
             taker.limit(deadline);
         }
-        Ok(match method.streams_responses {
-            true => answer::stream(taker, method.response).await,
-            false => answer::single(taker, method.response).await,
-        })
+        Ok(taker)
     }
 }

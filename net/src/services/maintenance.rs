@@ -58,6 +58,10 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
 
 async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::StatusResponse, Status> {
     check_leader(&gate, &context)?;
+    own_status(&gate).await
+}
+
+pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status> {
     let revision = gate
         .read(|reader| State::load(&reader.view()))
         .await?
@@ -68,9 +72,9 @@ async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::StatusRes
     if published.leader() == 0 {
         errors.push("etcdserver: no leader".to_owned());
     }
-    let alarms = alarm::raised(&gate).await?;
+    let alarms = alarm::raised(gate).await?;
     errors.extend(alarms.into_iter().map(alarm::described));
-    let target = downgrade::target(&gate).await?;
+    let target = downgrade::target(gate).await?;
     Ok(pb::StatusResponse {
         header: Some(gate.header(revision)),
         version: ETCD_VERSION.to_owned(),

@@ -22,6 +22,7 @@ mod queues;
 mod range;
 mod readings;
 mod slow;
+mod survey;
 mod watch;
 
 pub(crate) use answers::hand_out_answers;
@@ -29,6 +30,7 @@ pub(crate) use cluster::{Cluster, ClusterOptions};
 pub(crate) use lease::LeaseIds;
 pub(crate) use peer::PeerService;
 pub(crate) use slow::tell_slow_entry;
+pub(crate) use survey::Surveyor;
 pub(crate) use watch::{Hub, run as run_watches};
 
 use crate::endpoints::Endpoints;

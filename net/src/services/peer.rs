@@ -1,6 +1,7 @@
 //! What the HTTP paths of the peer port answer.
 
 use super::cluster::{Cluster, refusal};
+use super::survey::Surveyor;
 use super::{downgrade, health, maintenance};
 use crate::endpoints::Versions;
 use crate::grpc::Status;
@@ -10,13 +11,15 @@ use std::rc::Rc;
 
 pub(crate) struct PeerService {
     cluster: Rc<Cluster>,
+    surveyor: Rc<Surveyor>,
 }
 
 impl PeerService {
     /// On top of the service of the same reactor.
-    pub(crate) fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
+    pub(crate) fn new(cluster: &Rc<Cluster>, surveyor: Rc<Surveyor>) -> Rc<Self> {
         Rc::new(PeerService {
             cluster: Rc::clone(cluster),
+            surveyor,
         })
     }
 }
@@ -28,6 +31,11 @@ impl PeerSource for PeerService {
 
     fn versions(&self) -> Versions {
         health::versions(self.cluster.gate().published.is_version_settled())
+    }
+
+    fn report(&self) -> PeerOutcome<String> {
+        let surveyor = Rc::clone(&self.surveyor);
+        Box::pin(async move { surveyor.report().await.map_err(|status| refusal(&status)) })
     }
 
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>> {

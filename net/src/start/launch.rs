@@ -4,7 +4,7 @@ use super::binding::{bind_clients, bind_metrics};
 use super::notify;
 use crate::client_port::{MetricsPort, Reception, ReceptionPart, Server, ServerOptions};
 use crate::config::Config;
-use crate::endpoints::Endpoints;
+use crate::endpoints::{Endpoints, console_mode};
 use crate::grpc::Router;
 use crate::http2::{DEFAULT_CONCURRENT_STREAMS, Limits};
 use crate::log::Shown;
@@ -106,6 +106,7 @@ where
     let shared = Arc::new(Shared {
         stop: StopSignal::new(count),
         addresses: listeners.iter().filter_map(Address::of).collect(),
+        console: console_mode(config),
         metrics: Mutex::new(metrics),
         credentials: has_secure.then_some(credentials),
         reception: Reception::new(listeners, count, descriptors),
@@ -156,6 +157,8 @@ struct Shared {
     stop: StopSignal,
     /// Where clients are served.
     addresses: Vec<Address>,
+    /// The mode of the web console, unless it is disabled.
+    console: Option<reeve_console::Mode>,
     /// Taken by the first reactor that serves clients.
     metrics: Mutex<Option<MetricsPort>>,
     credentials: Option<Arc<Credentials>>,
@@ -267,6 +270,9 @@ async fn serve(
         && shared.stop.reason().is_none()
     {
         announce(&shared.addresses);
+        if let Some(mode) = shared.console {
+            announce_console(&shared.addresses, mode);
+        }
         notify::tell(notify::READY);
     }
     shared.stop.raised(index).await;
@@ -299,6 +305,26 @@ fn announce(addresses: &[Address]) {
             "traffic" => address.traffic.name(),
             "address" => Shown(&address.place),
         );
+    }
+}
+
+/// Logs the console's URL for each listener that a browser can reach.
+fn announce_console(addresses: &[Address], mode: reeve_console::Mode) {
+    for address in addresses
+        .iter()
+        .filter(|address| address.traffic != Traffic::Grpc)
+    {
+        let ListenAddress::Tcp(socket) = address.place else {
+            continue;
+        };
+        let scheme = if address.is_secure { "https" } else { "http" };
+        let host = if socket.ip().is_unspecified() {
+            format!("localhost:{}", socket.port())
+        } else {
+            socket.to_string()
+        };
+        let url = format!("{scheme}://{host}{}", reeve_console::ROOT);
+        crate::info!("serving the web console", "url" => url, "mode" => mode.name());
     }
 }
 

@@ -10,7 +10,7 @@ use super::waiting;
 use crate::auth::{Authentication, TokenOptions};
 use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, regain_vote};
 use crate::config::{Config, DEFAULT_QUOTA_BYTES};
-use crate::endpoints::HttpOptions;
+use crate::endpoints::{Console, HttpOptions, console_mode};
 use crate::peer::http::{PeerSource, handler};
 use crate::reactor::{
     self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, client_reactors, mailbox,
@@ -20,7 +20,8 @@ use crate::sequencer::{
     Submission, ToReactor,
 };
 use crate::services::{
-    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, hand_out_answers, run_watches, serve,
+    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, hand_out_answers, run_watches,
+    serve,
 };
 use crate::storage::{DataDirectory, Locks};
 use crate::tls::Credentials;
@@ -322,6 +323,9 @@ impl Member {
         let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
         let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
+        let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
+        let survey = Rc::clone(&surveyor);
+        endpoints.console = console_mode(&self.config).map(|mode| Console { mode, survey });
         crate::metrics::tell_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();
@@ -342,7 +346,7 @@ impl Member {
         Ok(Serving {
             service,
             gate,
-            peer: PeerService::new(&cluster),
+            peer: PeerService::new(&cluster, surveyor),
             cluster,
         })
     }

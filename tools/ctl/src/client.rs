@@ -44,6 +44,19 @@ impl Client {
         })?))
     }
 
+    /// A client that connects on first use and fails at once if no endpoint is up. A `token` overrides the flags' credentials.
+    pub(crate) fn unconnected(
+        globals: &Globals,
+        endpoints: &[String],
+        token: Option<String>,
+    ) -> Result<client::Client, Failure> {
+        let mut connection = connection(globals)?;
+        connection.token = token.or(connection.token);
+        connection.waits_for_server = false;
+        let client = client::Client::new(&connection, endpoints);
+        client.map_err(|error| Failure::arguments(error.to_string()))
+    }
+
     /// The same without a limit of time for each request.
     pub(crate) fn patient(self) -> Self {
         Client(self.0.patient())

@@ -80,6 +80,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Top(it) => rates::rates(context, &it).await,
         Command::History { words } => history::history(context, &words).await,
         Command::Doctor(it) => crate::doctor::doctor(context, &it).await,
+        Command::Console(options) => crate::console::serve(context, &options).await,
         Command::Cp(it) => copy::copy(context, it).await,
         Command::Mv(it) => copy::rename(context, it).await,
         Command::Completion { shell } => {

@@ -1,14 +1,14 @@
 //! `doctor`: looks at each member, says in plain words what is not as it should be, and what to do.
 
-mod advice;
 mod bundle;
 mod certificates;
 mod http;
 mod look;
-mod metrics;
 
+pub(crate) use certificates::own as own_certificates;
 pub(crate) use http::Http;
-pub(crate) use metrics::value as metric;
+pub(crate) use look::read_pages;
+pub(crate) use reeve_doctor::metrics::value as metric;
 
 use crate::colour::{Colour, Paint};
 use crate::context::Context;
@@ -16,8 +16,7 @@ use crate::failure::Failure;
 use crate::go_json::{Ordered, escaped};
 use crate::options::{Doctor, Format};
 use crate::output::{Text, columns, print};
-use advice::{Finding, Weight};
-use look::{Member, Picture};
+use reeve_doctor::{Finding, Member, Picture, Weight};
 use reeve_utl::human_bytes;
 
 pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Failure> {
@@ -26,7 +25,7 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
         return Err(display.unsupported());
     }
     let picture = look::look(context).await?;
-    let findings = advice::findings(&picture);
+    let findings = reeve_doctor::findings(&picture);
     match display.format {
         Format::Json => print(json(&picture, &findings)),
         _ => report(&picture, &findings, Paint::new()).print(),

@@ -3,6 +3,7 @@
 mod client;
 mod colour;
 mod commands;
+mod console;
 mod context;
 mod discovery;
 mod doctor;

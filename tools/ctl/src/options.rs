@@ -8,7 +8,7 @@ mod wrong;
 
 pub(crate) use wrong::described;
 
-pub(crate) use added::{Copy, Doctor, Export, Grouping, Import, Replace, Top};
+pub(crate) use added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
 pub(crate) use arguments::{
     AlarmCommand, AuthCommand, Check, CheckCommand, Command, Delete, DowngradeCommand,
     EndpointCommand, Get, LeaseCommand, MemberCommand, Mirror, Put, RoleCommand, SnapshotCommand,

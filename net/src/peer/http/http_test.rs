@@ -35,6 +35,10 @@ fn members() -> Vec<MemberRecord> {
 struct Source;
 
 impl PeerSource for Source {
+    fn report(&self) -> PeerOutcome<String> {
+        Box::pin(async { Ok("{}".to_owned()) })
+    }
+
     fn cluster(&self) -> u64 {
         0xcdf8_1819_4e3a_8c32
     }

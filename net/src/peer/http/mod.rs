@@ -4,6 +4,7 @@
 //! GET  /members               the members, as JSON
 //! POST /members/promote/<id>  give a learner a vote (the id in decimal); the members afterwards
 //! GET  /members/hashkv        the hash of the history up to a revision, which stands in the body as JSON
+//! GET  /members/report        status, metrics and certificate expiry for the console (Reeve only)
 //! GET  /version               versions of server, cluster and storage
 //! GET  /downgrade/enabled     whether a downgrade is under way
 //! ```
@@ -62,6 +63,8 @@ pub(crate) trait PeerSource {
     fn cluster(&self) -> u64;
     /// What `/version` answers.
     fn versions(&self) -> Versions;
+    /// This member's report for the console, as JSON.
+    fn report(&self) -> PeerOutcome<String>;
     /// The members, by id.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
     /// Gives a learner a vote; the members afterwards. What another member forwards is not sent on from here.
@@ -71,6 +74,9 @@ pub(crate) trait PeerSource {
     /// Whether a downgrade is under way, known after asking the cluster.
     fn downgrade_enabled(&self) -> PeerOutcome<bool>;
 }
+
+/// The path of a member's report for the console.
+pub(crate) const REPORT: &str = "/members/report";
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -87,6 +93,7 @@ async fn answer(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Resp
     let response = match request.path.as_str() {
         "/members" => only("GET", request, members(source)).await,
         "/members/hashkv" => only("GET", request, hash(source, request, body)).await,
+        REPORT => only("GET", request, report(source)).await,
         "/version" => only("GET", request, async { source.versions().answer() }).await,
         "/downgrade/enabled" => only("GET", request, downgrade(source)).await,
         path => match path.strip_prefix(PROMOTE) {
@@ -112,6 +119,13 @@ async fn only(
         answer.await
     } else {
         Response::method_not_allowed(method)
+    }
+}
+
+async fn report(source: &dyn PeerSource) -> Response {
+    match source.report().await {
+        Ok(report) => named(Response::new(200, JSON, report), source),
+        Err(refusal) => refused(&refusal),
     }
 }
 

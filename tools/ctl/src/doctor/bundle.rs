@@ -1,9 +1,9 @@
 //! One archive for a bug report. There are no keys, values, passwords or tokens in what members tell here.
 
-use super::look::{Member, Picture};
 use crate::output::Text;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use reeve_doctor::{Member, Picture};
 use reeve_utl::WholeFile;
 use std::io::{self, Write as _};
 use std::path::Path;

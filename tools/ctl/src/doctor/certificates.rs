@@ -7,27 +7,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// What counts of a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Certificate {
-    /// Whose it is.
-    pub(super) subject: String,
-    /// Seconds since 1970.
-    pub(super) ends: i64,
-}
-
-pub(super) fn read(certificates: &[CertificateDer<'_>]) -> Vec<Certificate> {
-    let certificate = |der: &CertificateDer<'_>| {
-        let (_, found) = X509Certificate::from_der(der).ok()?;
-        Some(Certificate {
-            subject: found.subject().to_string(),
-            ends: found.validity().not_after.timestamp(),
-        })
-    };
-    certificates.iter().filter_map(certificate).collect()
-}
+pub(super) use reeve_doctor::certificates::{Certificate, read};
 
 fn read_file(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let named = |error| format!("{path}: {error}");
@@ -36,7 +17,7 @@ fn read_file(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// Those that the flags name.
-pub(super) fn own(globals: &Globals) -> Vec<Certificate> {
+pub(crate) fn own(globals: &Globals) -> Vec<Certificate> {
     let files = globals.cert.iter().chain(&globals.cacert);
     let found = files.filter_map(|path| read_file(path).ok());
     found.flat_map(|it| read(&it)).collect()

@@ -1,78 +1,14 @@
 //! What the members tell of themselves.
 
-use super::certificates::{self, Certificate};
+use super::certificates;
 use super::http::{Http, Page};
-use super::metrics::{self, Times};
 use crate::client::Client;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
+use reeve_doctor::{Member, Picture};
 use std::time::{Duration, Instant, SystemTime};
-
-/// Everything that the advice is made of.
-#[derive(Debug, Default)]
-pub(super) struct Picture {
-    pub(super) members: Vec<Member>,
-    pub(super) alarms: Vec<pb::AlarmMember>,
-    /// The files that the flags name.
-    pub(super) own_certificates: Vec<Certificate>,
-}
-
-/// One member.
-#[derive(Debug)]
-pub(super) struct Member {
-    pub(super) id: u64,
-    pub(super) name: String,
-    pub(super) is_learner: bool,
-    /// Where it was asked; nothing if it has never been started.
-    pub(super) endpoint: String,
-    pub(super) status: Result<pb::StatusResponse, String>,
-    /// The pages that it serves to everybody, under their names.
-    pub(super) pages: Vec<(&'static str, Result<String, String>)>,
-    /// Its clock less this machine's, in seconds; half a second may be missing.
-    pub(super) clock: Option<f64>,
-    pub(super) certificates: Vec<Certificate>,
-}
-
-impl Member {
-    pub(super) fn shown_name(&self) -> String {
-        match self.name.is_empty() {
-            true => "(not started)".to_owned(),
-            false => readable(self.name.as_bytes()),
-        }
-    }
-
-    pub(super) fn metrics(&self) -> Option<&str> {
-        let page = self.pages.iter().find(|(name, _)| *name == "metrics");
-        page.and_then(|(_, page)| page.as_deref().ok())
-    }
-
-    /// How long it took to make changes durable, since its start.
-    pub(super) fn log_flush(&self) -> Option<Times> {
-        metrics::times(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
-    }
-
-    pub(super) fn is_reeve(&self) -> bool {
-        self.metrics()
-            .is_some_and(|it| metrics::has(it, "reeve_version"))
-    }
-}
-
-impl Picture {
-    /// How many entries a member has not yet applied that the cluster had when it was asked first.
-    pub(super) fn behind(&self, status: &pb::StatusResponse) -> Option<u64> {
-        let answers = self.members.iter().filter_map(|it| it.status.as_ref().ok());
-        let committed = answers
-            .filter(|it| {
-                it.header
-                    .is_some_and(|header| header.member_id == it.leader)
-            })
-            .map(|it| it.raft_index)
-            .max()?;
-        Some(committed.saturating_sub(status.raft_applied_index))
-    }
-}
 
 pub(super) async fn look(context: &Context) -> Result<Picture, Failure> {
     let (client, _) = context.connect().await?;
@@ -130,16 +66,8 @@ async fn ask(
     member: pb::Member,
     known: Option<&(u64, String, pb::StatusResponse)>,
 ) -> Member {
-    let mut asked = Member {
-        id: member.id,
-        name: member.name,
-        is_learner: member.is_learner,
-        endpoint: String::new(),
-        status: Err("it has never been started".to_owned()),
-        pages: Vec::new(),
-        clock: None,
-        certificates: Vec::new(),
-    };
+    let mut asked = Member::new(member.id, &member.name, member.is_learner);
+    asked.label = readable(member.name.as_bytes());
     if let Some((_, endpoint, status)) = known {
         (asked.endpoint, asked.status) = (endpoint.clone(), Ok(status.clone()));
     } else {
@@ -152,18 +80,20 @@ async fn ask(
         }
     }
     if asked.status.is_ok() {
-        read_pages(context, &mut asked);
+        let http = Http::new(&context.globals, &asked.endpoint);
+        read_pages(http, &["version", "health", "metrics"], &mut asked);
     }
     asked
 }
 
-fn read_pages(context: &Context, member: &mut Member) {
-    let http = match Http::new(&context.globals, &member.endpoint) {
+/// Reads a member's certificates, its clock and the named HTTP endpoints. Blocks.
+pub(crate) fn read_pages(http: Result<Http, String>, names: &[&'static str], member: &mut Member) {
+    let http = match http {
         Ok(http) => http,
         Err(why) => return member.pages.push(("metrics", Err(why))),
     };
     member.certificates = http.certificates();
-    for name in ["version", "health", "metrics"] {
+    for &name in names {
         let begun = (SystemTime::now(), Instant::now());
         let page = http.get(&format!("/{name}"));
         if let Ok(Page {

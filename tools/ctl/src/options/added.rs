@@ -86,6 +86,16 @@ pub(crate) struct Replace {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Console {
+    /// Port to listen on [default: any free port]
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    pub(crate) port: u16,
+    /// Enable editing of keys, leases, users and roles
+    #[arg(long)]
+    pub(crate) write: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Also write an archive for a bug report, without keys, values and passwords
     #[arg(long, value_name = "FILE")]

@@ -1,6 +1,6 @@
 //! The commands and their flags.
 
-use super::added::{Copy, Doctor, Export, Grouping, Import, Replace, Top};
+use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
 use crate::duration::{GoDuration, Seconds};
 use clap::{Args, Subcommand};
 use reeve_utl::Shell;
@@ -123,6 +123,8 @@ pub(crate) enum Command {
     History { words: Vec<String> },
     /// Looks at all members, says what is wrong and what to do
     Doctor(Doctor),
+    /// Serves the web console for this cluster on 127.0.0.1
+    Console(Console),
     /// Copies a key, or all keys with a prefix, to other names
     Cp(Copy),
     /// Gives a key, or all keys with a prefix, other names

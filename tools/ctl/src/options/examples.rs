@@ -94,6 +94,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("top", "reevectl top /registry/"),
     ("history", "reevectl history app/greeting"),
     ("doctor", "reevectl doctor --bundle=report.tar.gz"),
+    ("console", "reevectl console --write"),
     ("cp", "reevectl cp app/ app.old/ --prefix"),
     ("mv", "reevectl mv app/ service/ --prefix --dry-run"),
     ("completion", "source <(reevectl completion bash)"),

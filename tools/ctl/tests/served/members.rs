@@ -141,12 +141,10 @@ fn certificates_that_end_soon_are_named() {
         let told = server.run(&["doctor"]);
         assert_eq!(told.code, Some(0), "{told:?}");
         assert!(
-            told.stdout.contains("a certificate of m1 ends in 10 days"),
+            told.stdout
+                .contains("a certificate of m1 expires in 10 days"),
             "{told:?}"
         );
-        assert!(
-            !told.stdout.contains("does not show its metrics"),
-            "{told:?}"
-        );
+        assert!(!told.stdout.contains("cannot read the metrics"), "{told:?}");
     }
 }

@@ -1,15 +1,16 @@
-//! Figures from a member's page for Prometheus.
+//! Reads metrics in the Prometheus text format.
 
-/// How long something took, since the member's start.
+/// A summary of a latency histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Times {
-    pub(super) count: f64,
-    /// What 99 of 100 took at most, in seconds, as exactly as the page tells.
-    pub(super) slow: f64,
+pub struct Times {
+    /// The number of observations.
+    pub count: f64,
+    /// The upper bound of the bucket with the 99th percentile, in seconds.
+    pub slow: f64,
 }
 
-/// The lines that begin with a name: labels and value.
-fn lines<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+/// The samples of a metric, as labels and value.
+pub fn lines<'a>(text: &'a str, name: &str) -> impl Iterator<Item = (&'a str, f64)> {
     text.lines().filter_map(move |line| {
         let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
         let is_whole = labels.is_empty() || labels.starts_with('{');
@@ -17,19 +18,34 @@ fn lines<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64
     })
 }
 
-pub(super) fn has(text: &str, name: &str) -> bool {
+/// The value of one label among the labels of a sample.
+#[must_use]
+pub fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = labels.split(['{', ',', '}']);
+    pairs.find_map(|pair| {
+        pair.strip_prefix(name)?
+            .strip_prefix("=\"")?
+            .strip_suffix('"')
+    })
+}
+
+/// Whether a metric has any sample.
+#[must_use]
+pub fn has(text: &str, name: &str) -> bool {
     lines(text, name).next().is_some()
 }
 
-pub(crate) fn value(text: &str, name: &str) -> Option<f64> {
+/// The first sample of a metric.
+#[must_use]
+pub fn value(text: &str, name: &str) -> Option<f64> {
     lines(text, name).next().map(|(_, value)| value)
 }
 
-pub(super) fn times(text: &str, name: &str) -> Option<Times> {
+pub(crate) fn times(text: &str, name: &str) -> Option<Times> {
     let count = value(text, &format!("{name}_count"))?;
     let buckets = format!("{name}_bucket");
     let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
-    let bound = found.0.split("le=\"").nth(1)?.split('"').next()?;
+    let bound = label(found.0, "le")?;
     let slow = bound.parse().ok()?;
     (count > 0.0).then_some(Times { count, slow })
 }

@@ -6,7 +6,7 @@ const MAX_DEPTH: usize = 10_000;
 
 /// What a byte means for the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// The value has not begun.
     Space,
     /// It goes on.
@@ -51,14 +51,22 @@ enum State {
 
 /// Looks at one value after the other, byte by byte.
 #[derive(Debug)]
-pub(crate) struct Scanner {
+pub struct Scanner {
     state: State,
     places: Vec<Place>,
     begun: bool,
 }
 
+impl Default for Scanner {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Scanner {
-    pub(crate) fn new() -> Self {
+    /// A scanner at the start of a value.
+    #[must_use]
+    pub fn new() -> Self {
         Scanner {
             state: State::Value(false),
             places: Vec::new(),
@@ -67,13 +75,13 @@ impl Scanner {
     }
 
     /// Whether a value has begun.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub fn has_begun(&self) -> bool {
         self.begun
     }
 
     /// Takes the next byte; the error says what is wrong with it. After [`Progress::Last`] and [`Progress::Before`] the
     /// next value may begin.
-    pub(crate) fn step(&mut self, byte: u8) -> Result<Progress, String> {
+    pub fn step(&mut self, byte: u8) -> Result<Progress, String> {
         if !self.begun && is_space(byte) {
             return Ok(Progress::Space);
         }
@@ -86,7 +94,7 @@ impl Scanner {
     }
 
     /// The value that has begun is at its end if it is a number at the top.
-    pub(crate) fn is_complete_number(&self) -> bool {
+    pub fn is_complete_number(&self) -> bool {
         self.places.is_empty() && self.begun && self.state.is_whole_number()
     }
 

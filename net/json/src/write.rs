@@ -11,11 +11,11 @@ use reeve_api::schema::{Field, Kind, Message};
 /// The bytes are no message of this shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the answer is no message of the kind that it should be")]
-pub(crate) struct BadMessage;
+pub struct BadMessage;
 
 /// Writes one message.
 #[derive(Debug)]
-pub(crate) struct JsonWriter {
+pub struct JsonWriter {
     object: Object,
     /// The beginning of a field that is not whole yet.
     partial: Vec<u8>,
@@ -31,7 +31,9 @@ struct Object {
 }
 
 impl JsonWriter {
-    pub(crate) fn new(shape: &'static Message) -> Self {
+    /// A writer for one message of this type.
+    #[must_use]
+    pub fn new(shape: &'static Message) -> Self {
         JsonWriter {
             object: Object::new(shape),
             partial: Vec::new(),
@@ -39,7 +41,7 @@ impl JsonWriter {
     }
 
     /// Takes the next bytes of the message.
-    pub(crate) fn push(&mut self, piece: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
+    pub fn push(&mut self, piece: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if self.partial.is_empty() {
             let rest = self.object.fields(piece, into)?;
             self.partial.extend_from_slice(rest);
@@ -52,7 +54,7 @@ impl JsonWriter {
     }
 
     /// The message has ended.
-    pub(crate) fn finish(mut self, into: &mut Vec<u8>) -> Result<(), BadMessage> {
+    pub fn finish(mut self, into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if !self.partial.is_empty() {
             return Err(BadMessage);
         }
@@ -62,7 +64,7 @@ impl JsonWriter {
 }
 
 /// A whole message.
-pub(crate) fn to_json(message: &[u8], shape: &'static Message) -> Result<Vec<u8>, BadMessage> {
+pub fn to_json(message: &[u8], shape: &'static Message) -> Result<Vec<u8>, BadMessage> {
     let mut text = Vec::with_capacity(message.len() * 2 + 64);
     write_message(message, shape, &mut text)?;
     Ok(text)
@@ -276,7 +278,7 @@ fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), B
 }
 
 /// A text in quotes, with no more escapes than JSON demands.
-pub(crate) fn write_text(text: &str, into: &mut Vec<u8>) {
+pub fn write_text(text: &str, into: &mut Vec<u8>) {
     into.push(b'"');
     let mut rest = text;
     while let Some(at) = rest.find(|c: char| c < ' ' || c == '"' || c == '\\') {

@@ -16,7 +16,7 @@ use reeve_api::schema::{Field, Kind, Message};
 const MAX_DEPTH: usize = 100;
 
 /// Translates a whole JSON value that [`Scanner`](super::Scanner) has found to be well formed.
-pub(crate) fn to_protobuf(text: &[u8], shape: &'static Message) -> Result<Vec<u8>, String> {
+pub fn to_protobuf(text: &[u8], shape: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader = Reader {
         tokens: Tokens::new(text),
         output: Output::default(),

@@ -1,27 +1,33 @@
-//! What is not as it should be, and what to do.
+//! The checks, and the advice that goes with each finding.
 
 use super::certificates::Certificate;
-use super::look::{Member, Picture};
 use super::metrics;
+use super::picture::{Member, Picture};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
-use reeve_utl::human_bytes;
+use reeve_client::human_bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Weight {
+pub enum Weight {
     /// Something fails already, or will with the next fault.
     Problem,
+    /// Needs attention soon.
     Warning,
+    /// Information only.
     Note,
 }
 
+/// The result of a check that did not pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
-    pub(super) weight: Weight,
-    pub(super) text: String,
-    pub(super) advice: String,
+pub struct Finding {
+    /// Its severity.
+    pub weight: Weight,
+    /// What was observed.
+    pub text: String,
+    /// What to do about it.
+    pub advice: String,
 }
 
 /// Entries that a member may be behind when nothing is wrong.
@@ -37,8 +43,9 @@ const ENOUGH_FLUSHES: f64 = 100.0;
 
 const DAY: i64 = 86_400;
 
-/// All findings, the weightiest first.
-pub(super) fn findings(picture: &Picture) -> Vec<Finding> {
+/// All findings, the most severe first.
+#[must_use]
+pub fn findings(picture: &Picture) -> Vec<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(i64::MAX));
     let mut found = Findings(Vec::new());
@@ -72,27 +79,34 @@ impl Findings {
     fn of_quorum(&mut self, picture: &Picture) {
         let voters = || picture.members.iter().filter(|it| !it.is_learner);
         let all = voters().count();
-        let well = voters().filter(|it| it.status.is_ok()).count();
+        let well = voters()
+            .filter(|voter| voter.status.is_ok() || voter.lacks_report)
+            .count();
         let needed = all / 2 + 1;
         if well < needed {
             let text =
-                format!("{well} of {all} voters answer: nothing can be written without {needed}");
-            let advice = "Start members until a majority is back. If it is gone for good, see --force-new-cluster.";
+                format!("{well} of {all} voters are reachable: writes need a quorum of {needed}");
+            let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster.";
             self.add(Weight::Problem, text, advice);
         } else if well < all && well == needed {
             let text =
-                format!("{well} of {all} voters answer: one more that fails stops all writing");
+                format!("{well} of {all} voters are reachable: one more failure loses the quorum");
             self.add(
                 Weight::Problem,
                 text,
                 "Bring the missing member back or replace it.",
             );
         } else if all == 1 {
-            let text = "there is one voter: while it is away, nothing is served".to_owned();
-            self.add(Weight::Note, text, "Three members go on when one fails.");
+            let text =
+                "there is one voter: the cluster is unavailable whenever it is down".to_owned();
+            self.add(
+                Weight::Note,
+                text,
+                "A cluster of three members tolerates one failure.",
+            );
         } else if all.is_multiple_of(2) {
-            let text = format!("{all} voters bear no more faults than {}", all - 1);
-            self.add(Weight::Note, text, "Add one, or do with one less.");
+            let text = format!("{all} voters tolerate no more failures than {}", all - 1);
+            self.add(Weight::Note, text, "Use an odd number of voters.");
         }
     }
 
@@ -103,13 +117,13 @@ impl Findings {
             .filter_map(|it| it.status.as_ref().ok());
         let leaders: BTreeSet<u64> = answers.map(|it| it.leader).collect();
         if leaders.contains(&0) {
-            let text = "a member knows no leader".to_owned();
-            let advice = "Its peer port must reach the others, and theirs must reach it. Elections take a second.";
+            let text = "a member has no leader".to_owned();
+            let advice = "Check that the peer ports are reachable in both directions. An election takes about a second.";
             self.add(Weight::Problem, text, advice);
         } else if leaders.len() > 1 {
-            let text = "members name different leaders".to_owned();
+            let text = "members report different leaders".to_owned();
             let advice =
-                "Look again in a few seconds; if it stays so, links between members are broken.";
+                "Check again in a few seconds. If this persists, the network is partitioned.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -121,13 +135,13 @@ impl Findings {
         };
         let (text, advice) = match AlarmType::try_from(alarm.alarm) {
             Ok(AlarmType::Nospace) => (
-                format!("{member} has run out of space: nothing can be written"),
-                "Delete what is not needed (`reevectl du` shows what fills the store), compact, and with etcd defragment; \
+                format!("{member} has a NOSPACE alarm: writes are refused"),
+                "Delete keys (`reevectl du` shows usage by prefix), compact, and on etcd defragment; \
                  then `reevectl alarm disarm`.",
             ),
             Ok(AlarmType::Corrupt) => (
-                format!("the data of {member} differs from that of the others"),
-                "Give that member new data from the others (`member replace`), then `reevectl alarm disarm`.",
+                format!("{member} has a CORRUPT alarm: its data differs from the other members'"),
+                "Replace the member (`reevectl member replace`), then run `reevectl alarm disarm`.",
             ),
             _ => (format!("{member} has raised an alarm"), "See its log."),
         };
@@ -138,15 +152,22 @@ impl Findings {
         let name = member.shown_name();
         let status = match &member.status {
             Ok(status) => status,
+            Err(_) if member.lacks_report => {
+                let text = format!(
+                    "{name} runs an older release that does not report its status to peers"
+                );
+                return self.add(Weight::Note, text, "Upgrade it, or use `reevectl console`.");
+            }
             Err(error) => {
-                let text = format!("member {:x} {name} does not answer: {error}", member.id);
-                let advice = "Start it, or put another in its place: `reevectl member replace`.";
+                let text = format!("member {:x} {name} is unreachable: {error}", member.id);
+                let advice = "Restart it, or replace it with `reevectl member replace`.";
                 return self.add(Weight::Problem, text, advice);
             }
         };
         if let Some(behind @ USUAL_DISTANCE..) = picture.behind(status) {
             let text = format!("{name} is {behind} entries behind");
-            let advice = "It may have started just now. If that number grows, its disk or its network is too slow.";
+            let advice =
+                "It may have started just now. If the lag grows, its disk or network is too slow.";
             self.add(Weight::Warning, text, advice);
         }
         if member.is_learner {
@@ -154,18 +175,18 @@ impl Findings {
             self.add(
                 Weight::Note,
                 text,
-                "`reevectl member promote` gives it one.",
+                "Promote it with `reevectl member promote`.",
             );
         }
         self.of_space(member, status);
         self.of_disk(member);
         self.of_elections(member);
         if let Some((_, Err(error))) = member.pages.iter().find(|it| it.0 == "metrics") {
-            let text = format!("{name} does not show its metrics: {error}");
+            let text = format!("cannot read the metrics of {name}: {error}");
             self.add(
                 Weight::Note,
                 text,
-                "Nothing is known of its disk, and nothing of its clock.",
+                "Its disk latency and clock were not checked.",
             );
         }
     }
@@ -182,7 +203,7 @@ impl Findings {
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
             let text = format!("{name} uses {percent} % of its quota of {quota}");
-            let advice = "`reevectl du` shows what fills the store. Delete, compact, or give it more: --quota-backend-bytes.";
+            let advice = "`reevectl du` shows usage by prefix. Delete keys, compact, or raise --quota-backend-bytes.";
             let weight = if percent >= 95 {
                 Weight::Problem
             } else {
@@ -194,7 +215,7 @@ impl Findings {
         if !is_reeve && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
             let text = format!("{free} of the file of {name} are free");
-            let advice = "`reevectl defrag` gives them back; etcd does not serve meanwhile, so take one member at a time.";
+            let advice = "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time.";
             self.add(Weight::Note, text, advice);
         }
     }
@@ -207,11 +228,11 @@ impl Findings {
             return;
         }
         let text = match times.slow.is_finite() {
-            true => format!("{:.0} ms", times.slow * 1000.0),
-            false => "longer than can be told".to_owned(),
+            true => format!("up to {:.0} ms", times.slow * 1000.0),
+            false => "above the largest histogram bucket".to_owned(),
         };
         let text = format!(
-            "one flush of {} in a hundred takes up to {text}",
+            "the p99 WAL fsync latency of {} is {text}",
             member.shown_name()
         );
         let weight = if times.slow > SLOW_FLUSH {
@@ -219,7 +240,7 @@ impl Findings {
         } else {
             Weight::Note
         };
-        let advice = "Each write waits for it. Give the log a disk of its own, or a faster one.";
+        let advice = "Every write waits for an fsync. Move the WAL to a dedicated or faster disk.";
         self.add(weight, text, advice);
     }
 
@@ -235,9 +256,8 @@ impl Findings {
         let hours = (now.map_or(0.0, |it| it.as_secs_f64()) - started).max(0.0) / 3600.0;
         if changes >= 5.0 && changes > hours {
             let name = member.shown_name();
-            let text =
-                format!("{name} has seen {changes:.0} changes of the leader in {hours:.1} hours");
-            let advice = "Slow disks, a slow network or too little processor time make members believe that the leader is gone.";
+            let text = format!("{name} has seen {changes:.0} leader changes in {hours:.1} hours");
+            let advice = "Slow disks, a slow network or CPU starvation cause election timeouts.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -250,10 +270,10 @@ impl Findings {
             );
             let text = match days {
                 ..0 => format!(
-                    "a certificate of {whose} ended {} days ago: {subject}",
+                    "a certificate of {whose} expired {} days ago: {subject}",
                     -days
                 ),
-                0..30 => format!("a certificate of {whose} ends in {days} days: {subject}"),
+                0..30 => format!("a certificate of {whose} expires in {days} days: {subject}"),
                 _ => continue,
             };
             let weight = if days < 7 {
@@ -261,7 +281,11 @@ impl Findings {
             } else {
                 Weight::Warning
             };
-            self.add(weight, text, "Put a new one into the same files.");
+            self.add(
+                weight,
+                text,
+                "Renew the certificate; the files are reloaded without a restart.",
+            );
         }
     }
 
@@ -291,8 +315,8 @@ impl Findings {
         // This machine's own counts, too.
         let apart = last.max(0.0) - first.min(0.0);
         if first <= last && apart >= CLOCKS_APART {
-            let text = format!("clocks are {apart:.0} s apart, this machine's among them");
-            let advice = "Certificates, tokens and logs need clocks that agree: run an NTP client on each machine.";
+            let text = format!("clocks are {apart:.0} s apart, including this machine's");
+            let advice = "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -318,14 +342,10 @@ mod tests {
             ..pb::StatusResponse::default()
         };
         Member {
-            id,
-            name: format!("m{id}"),
-            is_learner: false,
-            endpoint: String::new(),
             status: Ok(status),
             pages: vec![("metrics", Ok("reeve_version 1".to_owned()))],
             clock: Some(0.2),
-            certificates: Vec::new(),
+            ..Member::new(id, &format!("m{id}"), false)
         }
     }
 
@@ -374,6 +394,7 @@ mod tests {
         let ends = |ends| {
             vec![Certificate {
                 subject: "CN=x".to_owned(),
+                common_name: None,
                 ends,
             }]
         };
@@ -393,11 +414,11 @@ mod tests {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
         let found = texts(|picture| lost(&mut picture.members[2]));
         assert!(
-            found[0].1.contains("2 of 3 voters answer: one more"),
+            found[0].1.contains("2 of 3 voters are reachable: one more"),
             "{found:?}"
         );
         assert_eq!(found.len(), 2);
         let found = texts(|picture| picture.members[1..].iter_mut().for_each(lost));
-        assert!(found[0].1.contains("nothing can be written"), "{found:?}");
+        assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
     }
 }

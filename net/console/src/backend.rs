@@ -1,0 +1,91 @@
+//! What the console needs from the program that serves it.
+
+use bytes::Bytes;
+use reeve_doctor::Picture;
+
+/// The largest response that [`Backend::call`] accepts. Scans shrink their pages to stay below it.
+pub const MAX_PAGE_BYTES: usize = 32 << 20;
+
+/// Access to the cluster with the credentials of one request.
+pub trait Backend {
+    /// Calls a unary gRPC method. A response above [`MAX_PAGE_BYTES`] fails with [`ApiError::ResponseTooLarge`].
+    fn call(
+        &self,
+        method: &'static str,
+        request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, ApiError>>;
+
+    /// Queries all members. Fails unless the user is allowed to call the Status RPC.
+    fn picture(&self) -> impl Future<Output = Result<Picture, ApiError>>;
+}
+
+/// Why a request of the console failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ApiError {
+    /// The cluster returned an error.
+    #[error("{message}")]
+    Rpc {
+        /// The gRPC status code.
+        code: u8,
+        /// The gRPC status message.
+        message: String,
+    },
+    /// No such route.
+    #[error("not found")]
+    NotFound,
+    /// The request is not a POST with the guard header, so it may come from another site.
+    #[error("the console API only accepts POST requests from the console's own page")]
+    Foreign,
+    /// `reevectl console` did not issue this session.
+    #[error("invalid console session: open the link that reevectl console printed")]
+    NoSession,
+    /// The request would write, and the console is read-only.
+    #[error("the console is read-only")]
+    ReadOnly,
+    /// The request is malformed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The response exceeds [`MAX_PAGE_BYTES`].
+    #[error("the response is larger than {MAX_PAGE_BYTES} bytes")]
+    ResponseTooLarge,
+    /// The cluster's response cannot be decoded.
+    #[error("invalid response from the cluster")]
+    BadResponse,
+}
+
+impl ApiError {
+    /// The gRPC status code.
+    #[must_use]
+    pub fn code(&self) -> u8 {
+        match self {
+            ApiError::Rpc { code, .. } => *code,
+            ApiError::Invalid(_) => 3,
+            ApiError::NotFound => 5,
+            ApiError::Foreign | ApiError::NoSession | ApiError::ReadOnly => 7,
+            ApiError::ResponseTooLarge => 8,
+            ApiError::BadResponse => 13,
+        }
+    }
+
+    /// The HTTP status, mapped as in the JSON gateway.
+    #[must_use]
+    pub fn http_status(&self) -> u16 {
+        match self.code() {
+            3 | 9 | 11 => 400,
+            4 => 504,
+            5 => 404,
+            6 | 10 => 409,
+            7 => 403,
+            8 => 429,
+            14 => 503,
+            16 => 401,
+            _ => 500,
+        }
+    }
+
+    /// The response body, in the format of the JSON gateway.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        serde_json::json!({ "code": self.code(), "message": self.to_string() }).to_string()
+    }
+}

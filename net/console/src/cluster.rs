@@ -1,0 +1,140 @@
+//! The cluster report: status, chart counters and the findings of `reevectl doctor`.
+
+use reeve_api::etcdserverpb::AlarmMember;
+use reeve_doctor::certificates::Certificate;
+use reeve_doctor::{Finding, Member, Picture, Weight, findings, metrics};
+use serde_json::{Value, json};
+
+const STARTED: &str = "grpc_server_started_total";
+const LATENCY: &str = "etcd_server_request_duration_seconds";
+/// Older etcd releases have only this latency histogram, and only with `--metrics=extensive`.
+const GRPC_LATENCY: &str = "grpc_server_handling_seconds";
+const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+const KEYS: &str = "etcd_debugging_mvcc_keys_total";
+const REEVE_VERSION: &str = "reeve_version";
+
+/// The lines of a Reeve member's metrics that the report and the findings use.
+#[must_use]
+pub fn needed_metrics(text: &str) -> String {
+    const NAMES: [&str; 7] = [
+        STARTED,
+        LATENCY,
+        FSYNC,
+        KEYS,
+        REEVE_VERSION,
+        "etcd_server_leader_changes_seen_total",
+        "process_start_time_seconds",
+    ];
+    let is_needed = |line: &&str| NAMES.iter().any(|name| line.starts_with(name));
+    text.split_inclusive('\n').filter(is_needed).collect()
+}
+
+pub(crate) fn report(picture: &Picture) -> Value {
+    let members = picture.members.iter().map(|each| member(picture, each));
+    json!({
+        "members": Vec::from_iter(members),
+        "alarms": Vec::from_iter(picture.alarms.iter().map(alarm)),
+        "findings": Vec::from_iter(findings(picture).iter().map(finding)),
+    })
+}
+
+fn member(picture: &Picture, member: &Member) -> Value {
+    let version = member.metrics().and_then(|text| {
+        let (labels, _) = metrics::lines(text, REEVE_VERSION).next()?;
+        metrics::label(labels, "version")
+    });
+    let status = member.status.as_ref().ok().map(|status| {
+        json!({
+            "version": status.version,
+            "reeveVersion": version,
+            "leader": status.leader == member.id,
+            "term": status.raft_term,
+            "revision": status.header.map_or(0, |header| header.revision),
+            "lag": picture.behind(status),
+            // etcd counts the whole file against the quota, Reeve only the pages in use.
+            "size": if member.is_reeve() { status.db_size_in_use } else { status.db_size },
+            "quota": status.db_size_quota,
+            "keys": member.metrics().and_then(|text| metrics::value(text, KEYS)),
+        })
+    });
+    json!({
+        "id": format!("{:x}", member.id),
+        "name": member.name,
+        "endpoint": member.endpoint,
+        "learner": member.is_learner,
+        "up": member.status.is_ok() || member.lacks_report,
+        "status": status,
+        "counters": member.metrics().map(counters),
+        "certificates": Vec::from_iter(member.certificates.iter().map(certificate)),
+    })
+}
+
+fn counters(text: &str) -> Value {
+    let started = |methods: &[&str]| -> f64 {
+        let lines = metrics::lines(text, STARTED).filter(|(labels, _)| {
+            metrics::label(labels, "grpc_method").is_some_and(|name| methods.contains(&name))
+        });
+        lines.map(|(_, count)| count).sum()
+    };
+    let has_latency = metrics::has(text, &format!("{LATENCY}_count"));
+    json!({
+        "reads": started(&["Range", "RangeStream"]),
+        "writes": started(&["Put", "DeleteRange", "Txn"]),
+        "latency": histogram(text, if has_latency { LATENCY } else { GRPC_LATENCY }),
+        "fsync": histogram(text, FSYNC),
+    })
+}
+
+/// A histogram summed over its labels, without streaming calls and without the infinite bucket.
+fn histogram(text: &str, name: &str) -> Value {
+    let is_unary =
+        |labels: &str| metrics::label(labels, "grpc_type").is_none_or(|kind| kind == "unary");
+    let total = |suffix: &str| -> f64 {
+        let name = format!("{name}_{suffix}");
+        let lines = metrics::lines(text, &name).filter(|(labels, _)| is_unary(labels));
+        lines.map(|(_, value)| value).sum()
+    };
+    let mut buckets: Vec<(f64, f64)> = Vec::new();
+    for (labels, count) in metrics::lines(text, &format!("{name}_bucket")) {
+        let bound = metrics::label(labels, "le").and_then(|bound| bound.parse::<f64>().ok());
+        let Some(bound) = bound.filter(|bound| bound.is_finite() && is_unary(labels)) else {
+            continue;
+        };
+        match buckets.binary_search_by(|(known, _)| known.total_cmp(&bound)) {
+            Ok(index) => buckets[index].1 += count,
+            Err(index) => buckets.insert(index, (bound, count)),
+        }
+    }
+    json!({ "count": total("count"), "sum": total("sum"), "buckets": buckets })
+}
+
+fn certificate(certificate: &Certificate) -> Value {
+    json!({ "subject": certificate.subject, "expires": certificate.ends })
+}
+
+fn alarm(alarm: &AlarmMember) -> Value {
+    json!({ "member": format!("{:x}", alarm.member_id), "type": alarm.alarm().as_str_name() })
+}
+
+fn finding(finding: &Finding) -> Value {
+    let severity = match finding.weight {
+        Weight::Problem => "problem",
+        Weight::Warning => "warning",
+        Weight::Note => "note",
+    };
+    json!({ "severity": severity, "text": finding.text, "advice": finding.advice })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn histograms_are_summed_over_unary_methods() {
+        let text = "h_bucket{type=\"Put\",le=\"0.1\"} 1\nh_bucket{type=\"Put\",le=\"+Inf\"} 2\nh_count{type=\"Put\"} 2\n\
+                    h_bucket{type=\"Txn\",le=\"0.1\"} 3\nh_count{type=\"Txn\"} 3\nh_sum{type=\"Txn\"} 0.25\n\
+                    h_bucket{grpc_type=\"bidi_stream\",le=\"0.1\"} 9\nh_count{grpc_type=\"bidi_stream\"} 9\n";
+        let expected = json!({ "count": 5.0, "sum": 0.25, "buckets": [[0.1, 4.0]] });
+        assert_eq!(histogram(text, "h"), expected);
+    }
+}

@@ -1,0 +1,149 @@
+//! The routes of the console's API.
+
+use crate::backend::{ApiError, Backend};
+use crate::mode::Mode;
+use crate::{cluster, keyspace};
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{
+    RangeRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
+    maintenance_methods as maintenance, watch_methods as watch,
+};
+use reeve_api::schema::{self, Message, Method};
+
+/// The prefix of all API paths.
+pub const API: &str = "/console/api/";
+
+/// A header that every API request must carry. A browser sends its client certificate for any site's request, but lets another
+/// origin set this header only after a CORS preflight, which the console never approves.
+pub const GUARD_HEADER: &str = "x-reeve-console";
+
+/// The JSON gateway's routes that the console uses, by the mode that they need.
+const READS: &[(&str, &str)] = &[
+    ("kv/range", kv::RANGE),
+    ("watch", watch::WATCH),
+    ("lease/leases", lease::LEASE_LEASES),
+    ("lease/timetolive", lease::LEASE_TIME_TO_LIVE),
+    ("maintenance/status", maintenance::STATUS),
+    ("auth/status", auth::AUTH_STATUS),
+    ("auth/authenticate", auth::AUTHENTICATE),
+    ("auth/user/get", auth::USER_GET),
+    ("auth/user/list", auth::USER_LIST),
+    ("auth/role/get", auth::ROLE_GET),
+    ("auth/role/list", auth::ROLE_LIST),
+];
+const WRITES: &[(&str, &str)] = &[
+    ("kv/txn", kv::TXN),
+    ("lease/grant", lease::LEASE_GRANT),
+    ("lease/revoke", lease::LEASE_REVOKE),
+    ("auth/user/add", auth::USER_ADD),
+    ("auth/user/delete", auth::USER_DELETE),
+    ("auth/user/changepw", auth::USER_CHANGE_PASSWORD),
+    ("auth/user/grant", auth::USER_GRANT_ROLE),
+    ("auth/user/revoke", auth::USER_REVOKE_ROLE),
+    ("auth/role/add", auth::ROLE_ADD),
+    ("auth/role/delete", auth::ROLE_DELETE),
+    ("auth/role/grant", auth::ROLE_GRANT_PERMISSION),
+    ("auth/role/revoke", auth::ROLE_REVOKE_PERMISSION),
+];
+
+/// What an API path asks for.
+#[derive(Clone, Copy, Debug)]
+pub enum Route {
+    /// `v3/…`: a method of the JSON gateway.
+    Rpc(&'static Method),
+    /// `children/N`: one page of the tree below the first N bytes of a range's keys.
+    Children(usize),
+    /// `usage/N`: one page of sizes, grouped in the same way.
+    Usage(usize),
+    /// `cluster`: members, alarms, metrics and findings.
+    Cluster,
+}
+
+impl Route {
+    /// The route of a URL path.
+    ///
+    /// # Errors
+    /// The path is unknown, or the route writes and `mode` does not allow it.
+    pub fn find(path: &str, mode: Mode) -> Result<Route, ApiError> {
+        let path = path.strip_prefix(API).ok_or(ApiError::NotFound)?;
+        let length = |text: &str| text.parse().map_err(|_| ApiError::NotFound);
+        match path.split_once('/') {
+            Some(("v3", name)) => rpc(name, mode).map(Route::Rpc),
+            Some(("children", text)) => length(text).map(Route::Children),
+            Some(("usage", text)) => length(text).map(Route::Usage),
+            None if path == "cluster" => Ok(Route::Cluster),
+            _ => Err(ApiError::NotFound),
+        }
+    }
+
+    /// The message type of the request body.
+    #[must_use]
+    pub fn request(self) -> &'static Message {
+        match self {
+            Route::Rpc(method) => method.request,
+            Route::Children(_) | Route::Usage(_) => &schema::ETCDSERVERPB_RANGEREQUEST,
+            Route::Cluster => &schema::ETCDSERVERPB_STATUSREQUEST,
+        }
+    }
+
+    /// The JSON response to a request in protobuf form. Streaming methods are left to the caller.
+    ///
+    /// # Errors
+    /// The request is invalid, or the cluster refuses it.
+    pub async fn answer(self, backend: &impl Backend, request: Bytes) -> Result<Vec<u8>, ApiError> {
+        let range = |request: Bytes| {
+            RangeRequest::decode(request).map_err(|error| ApiError::Invalid(error.to_string()))
+        };
+        let response = match self {
+            Route::Rpc(method) => {
+                let response = backend.call(method.path, request).await?;
+                let json = reeve_json::to_json(&response, method.response);
+                return json.map_err(|_| ApiError::BadResponse);
+            }
+            Route::Children(depth) => keyspace::children(backend, range(request)?, depth).await?,
+            Route::Usage(depth) => keyspace::usage(backend, range(request)?, depth).await?,
+            Route::Cluster => cluster::report(&backend.picture().await?),
+        };
+        Ok(response.to_string().into_bytes())
+    }
+}
+
+fn rpc(name: &str, mode: Mode) -> Result<&'static Method, ApiError> {
+    let find = |routes: &[(&str, &'static str)]| {
+        let (_, path) = routes.iter().find(|(route, _)| *route == name)?;
+        schema::method(path)
+    };
+    match find(WRITES) {
+        Some(method) if mode == Mode::Write => Ok(method),
+        Some(_) => Err(ApiError::ReadOnly),
+        None => find(READS).ok_or(ApiError::NotFound),
+    }
+}
+
+/// The body of `settings`, the page's first request. `user` is the identity that requests have without a login.
+#[must_use]
+pub fn settings(mode: Mode, user: Option<&str>) -> String {
+    let version = env!("CARGO_PKG_VERSION");
+    serde_json::json!({ "mode": mode.name(), "user": user, "version": version }).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_write_mode_has_routes_that_write() {
+        let find = |name: &str, mode| Route::find(&format!("{API}v3/{name}"), mode).err();
+        for (name, _) in WRITES {
+            assert_eq!(find(name, Mode::Read), Some(ApiError::ReadOnly));
+            assert_eq!(find(name, Mode::Write), None);
+        }
+        for (name, _) in READS {
+            assert_eq!(find(name, Mode::Read), None);
+        }
+        for name in ["kv/put", "maintenance/snapshot", "cluster/member/remove"] {
+            assert_eq!(find(name, Mode::Write), Some(ApiError::NotFound));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+// Reading and writing keys. Reads are serializable, so they work without a quorum; every write is a compare-and-swap.
+import type { Bytes } from '../values/bytes';
+import { grantLease, revokeLease } from './leases';
+import { NO_END, type Range, clip, prefixRange, wireRange } from './ranges';
+import { readableRanges } from './session';
+import { Code, call, hasCode } from './transport';
+
+export interface WireKeyValue {
+  key: string;
+  value?: string;
+  create_revision?: string;
+  mod_revision?: string;
+  version?: string;
+  lease?: string;
+}
+
+export interface KeyValue {
+  key: Bytes;
+  value: Bytes;
+  created: number;
+  modified: number;
+  version: number;
+  lease?: string;
+}
+
+interface RangeResponse {
+  header: { revision: string };
+  kvs?: WireKeyValue[];
+  more?: boolean;
+  count?: string;
+}
+
+/** A row of the tree: a key, or a folder with the number of keys in it. */
+export interface Entry {
+  key: Bytes;
+  count?: number;
+  leased?: boolean;
+}
+
+export interface Listing {
+  entries: Entry[];
+  next?: Bytes;
+  total: number;
+}
+
+const toKeyValue = (wire: WireKeyValue): KeyValue => ({
+  key: atob(wire.key),
+  value: atob(wire.value ?? ''),
+  created: Number(wire.create_revision),
+  modified: Number(wire.mod_revision),
+  version: Number(wire.version),
+  lease: wire.lease,
+});
+
+export async function readRange(request: object) {
+  const {
+    header,
+    kvs = [],
+    more = false,
+    count = '0',
+  } = await call<RangeResponse>('v3/kv/range', { ...request, serializable: true });
+  return { revision: Number(header.revision), kvs: kvs.map(toKeyValue), more, count: Number(count) };
+}
+
+export async function getKey(key: Bytes, options: { revision?: number; keys_only?: boolean } = {}) {
+  return (await readRange({ key: btoa(key), ...options })).kvs[0];
+}
+
+/** Lists up to `limit` more children of a prefix. Only ranges that the user may read are requested. */
+export async function listChildren(prefix: Bytes, limit: number, before?: Listing): Promise<Listing> {
+  type Page = { entries: Entry[]; next: string | null; total: number };
+  const listing: Listing = { entries: [...(before?.entries ?? [])], total: before?.total ?? 0 };
+  const wanted = listing.entries.length + limit;
+  for (const range of clip(readableRanges(prefix), { start: before?.next ?? '', end: NO_END })) {
+    if (listing.entries.length >= wanted) listing.next ??= range.start;
+    if (listing.next !== undefined) {
+      if (!before) listing.total += (await readRange({ ...wireRange(range), count_only: true })).count;
+      continue;
+    }
+    const page = await call<Page>(`children/${prefix.length}`, { ...wireRange(range), limit: wanted - listing.entries.length });
+    for (const entry of page.entries) {
+      const [key, last] = [atob(entry.key), listing.entries.at(-1)];
+      // Several readable ranges may lie in one folder.
+      if (last?.key === key && last.count) listing.entries.splice(-1, 1, { key, count: last.count + (entry.count ?? 0) });
+      else listing.entries.push({ ...entry, key });
+    }
+    if (!before) listing.total += page.total;
+    if (page.next) listing.next = atob(page.next);
+  }
+  return listing;
+}
+
+export interface History {
+  versions: KeyValue[];
+  end: 'created' | 'compacted' | 'more';
+}
+
+/** Up to `limit` versions of a key, newest first, without their values. */
+export async function getHistory(newest: KeyValue, limit: number): Promise<History> {
+  const versions = [newest];
+  for (let last = newest; last.version > 1;) {
+    if (versions.length >= limit) return { versions, end: 'more' };
+    const previous = await getPrevious(last, true);
+    if (!previous) return { versions, end: 'compacted' };
+    versions.push((last = previous));
+  }
+  return { versions, end: 'created' };
+}
+
+/** The version before this one, unless there is none or it has been compacted. */
+export async function getPrevious({ key, modified, version }: KeyValue, keysOnly = false) {
+  try {
+    return version > 1 ? await getKey(key, { revision: modified - 1, keys_only: keysOnly }) : undefined;
+  } catch (error) {
+    if (hasCode(error, Code.OutOfRange)) return undefined;
+    throw error;
+  }
+}
+
+/** If a compare-and-swap fails, `current` is the key as it is now; it is undefined if the key has been deleted. */
+export type Outcome = { succeeded: true } | { succeeded: false; current?: KeyValue };
+
+/** Runs an operation if the key's last modification is still `revision`; 0 means that the key must not exist. */
+async function ifUnchanged(key: Bytes, revision: number, operation: object): Promise<Outcome> {
+  type Response = { succeeded?: boolean; responses: { response_range?: RangeResponse }[] };
+  const { succeeded, responses } = await call<Response>('v3/kv/txn', {
+    compare: [{ key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision }],
+    success: [operation],
+    failure: [{ request_range: { key: btoa(key) } }],
+  });
+  const current = responses[0]?.response_range?.kvs?.[0];
+  return succeeded ? { succeeded } : { succeeded: false, current: current && toKeyValue(current) };
+}
+
+/** Saves a key. It is attached to a new lease if `ttl` is given, and otherwise to `lease`, if any. */
+export async function saveKey(key: Bytes, revision: number, change: { value: Bytes; lease?: string; ttl?: number }) {
+  const granted = change.ttl ? await grantLease(change.ttl) : undefined;
+  const put = { key: btoa(key), value: btoa(change.value), lease: granted ?? change.lease };
+  const outcome = await ifUnchanged(key, revision, { request_put: put });
+  if (granted && !outcome.succeeded) await revokeLease(granted);
+  return outcome;
+}
+
+export const deleteKey = ({ key, modified }: KeyValue) =>
+  ifUnchanged(key, modified, { request_delete_range: { key: btoa(key) } });
+
+/** Deletes a prefix unless a key was created in it after `revision`. */
+export async function deletePrefix(prefix: Bytes, revision: number): Promise<boolean> {
+  const range = wireRange(prefixRange(prefix));
+  const compare = [{ ...range, target: 'CREATE', result: 'LESS', create_revision: revision + 1 }];
+  const response = await call<{ succeeded?: boolean }>('v3/kv/txn', { compare, success: [{ request_delete_range: range }] });
+  return response.succeeded ?? false;
+}
+
+/** One page of sizes by folder. Keys directly below the prefix are summed under the empty key. */
+export async function readUsage(prefix: Bytes, range: Range) {
+  type Page = { groups: { key: string; keys: number; bytes: number }[]; next: string | null; remaining: number };
+  const { groups, next, remaining } = await call<Page>(`usage/${prefix.length}`, wireRange(range));
+  return { groups: groups.map((group) => ({ ...group, key: atob(group.key) })), next: next && atob(next), remaining };
+}

@@ -1,0 +1,35 @@
+// Leases. IDs are 64-bit integers, which the page keeps as decimal strings and shows in hexadecimal, as etcdctl does.
+import type { Bytes } from '../values/bytes';
+import { call } from './transport';
+
+export interface Lease {
+  id: string;
+  granted: number;
+  /** On the `performance.now()` clock; undefined once the lease has expired. */
+  expires?: number;
+  keys: Bytes[];
+}
+
+export const leaseToHex = (id: string) => BigInt(id).toString(16);
+
+export function leaseFromHex(hex: string): string | undefined {
+  const [, sign, digits] = /^(-?)([0-9a-f]{1,16})$/i.exec(hex) ?? [];
+  return digits && `${sign}${BigInt(`0x${digits}`)}`;
+}
+
+export async function listLeases(): Promise<string[]> {
+  const { leases = [] } = await call<{ leases?: { ID: string }[] }>('v3/lease/leases');
+  // The cluster orders them by expiry, which would shuffle the rows at each renewal.
+  return leases.map((lease) => lease.ID).sort();
+}
+
+export async function getLease(id: string, withKeys = false): Promise<Lease> {
+  type Response = { TTL?: string; grantedTTL?: string; keys?: string[] };
+  const { TTL = '0', grantedTTL = '0', keys = [] } = await call<Response>('v3/lease/timetolive', { ID: id, keys: withKeys });
+  const expires = Number(TTL) < 0 ? undefined : performance.now() + Number(TTL) * 1000;
+  return { id, granted: Number(grantedTTL), expires, keys: keys.map((key) => atob(key)).sort() };
+}
+
+export const grantLease = async (ttl: number, id = '0') =>
+  (await call<{ ID: string }>('v3/lease/grant', { TTL: ttl, ID: id })).ID;
+export const revokeLease = (id: string) => call('v3/lease/revoke', { ID: id });

@@ -1,0 +1,55 @@
+import { render } from 'preact';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { generation, keepCheckingHealth, openSession } from './api/session';
+import { Code, hasCode, loginRequired, redeemLink } from './api/transport';
+import { language, t } from './i18n';
+import { Preferences, Shell } from './shell';
+import './styles/index.css';
+import { Empty, Failure, Loading } from './ui/states';
+import { useStore } from './ui/store';
+import { applyTheme } from './ui/theme';
+import { Login } from './views/login';
+
+function App() {
+  const [state, setState] = useState<'loading' | 'ready' | Error>('loading');
+  const needsLogin = useStore(loginRequired);
+  const start = () => {
+    setState('loading');
+    redeemLink()
+      .then(openSession)
+      .then(() => setState('ready'), setState);
+  };
+  document.documentElement.lang = useStore(language);
+  useLayoutEffect(() => {
+    if (state !== 'ready') start();
+  }, [useStore(generation)]);
+  useEffect(() => {
+    // Pasting a new link from reevectl into this tab changes only the fragment.
+    addEventListener('hashchange', () => location.hash.startsWith('#token=') && start());
+    void keepCheckingHealth();
+  }, []);
+  if (state === 'ready' && !needsLogin) return <Shell />;
+  const content = () => {
+    if (needsLogin) return <Login onDone={start} />;
+    if (!(state instanceof Error)) return <Loading />;
+    if (!hasCode(state, Code.Denied)) return <Failure error={state} />;
+    return (
+      <Empty
+        icon="lock"
+        title={t('This link is not valid')}
+        text={t('The link of reevectl console works once. Run the command again for a new one.')}
+      />
+    );
+  };
+  return (
+    <main class="entrance">
+      {content()}
+      <div class="preferences">
+        <Preferences />
+      </div>
+    </main>
+  );
+}
+
+applyTheme();
+render(<App />, document.getElementById('app') ?? document.body);

@@ -1,0 +1,24 @@
+import { useLayoutEffect, useState } from 'preact/hooks';
+
+/** A value that components can subscribe to. */
+export class Store<T> {
+  readonly listeners = new Set<() => void>();
+
+  constructor(public value: T) {}
+
+  set(value: T) {
+    this.value = value;
+    this.listeners.forEach((listener) => listener());
+  }
+}
+
+export function useStore<T>(store: Store<T>): T {
+  const [, setSeen] = useState(store.value);
+  useLayoutEffect(() => {
+    const listener = () => setSeen(store.value);
+    store.listeners.add(listener);
+    listener();
+    return () => store.listeners.delete(listener);
+  }, [store]);
+  return store.value;
+}

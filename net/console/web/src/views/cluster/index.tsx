@@ -1,0 +1,214 @@
+// The Cluster view.
+import { t } from '../../i18n';
+import { formatBytes, formatCount, formatDate, formatLatency, formatRate } from '../../i18n/format';
+import { Chart } from '../../ui/chart';
+import { Badge, Card, Meter, PageHeader, Stat, Table, type Tone } from '../../ui/controls';
+import { Icon } from '../../ui/icon';
+import { useLoad } from '../../ui/load';
+import { Await, Notice } from '../../ui/states';
+import { visible } from '../../values/bytes';
+import { type Member, type Report, type Sample, type Timeline, extendTimeline } from './report';
+
+const POLL_MS = 2000;
+const DAY_SECONDS = 86_400;
+
+const nameOf = (member: Member) => visible(member.name) || t('(not started)');
+
+function RoleBadge({ member }: { member: Member }) {
+  if (!member.up) return <Badge tone="bad">{t('Unreachable')}</Badge>;
+  if (member.learner) return <Badge tone="warn">{t('Learner')}</Badge>;
+  if (!member.status) return <Badge>{t('Voter')}</Badge>;
+  return member.status.leader ? <Badge tone="accent">{t('Leader')}</Badge> : <Badge>{t('Follower')}</Badge>;
+}
+
+function Quota({ size, quota }: { size: number; quota: number }) {
+  if (quota <= 0) return <>{formatBytes(size)}</>;
+  const fraction = size / quota;
+  return (
+    <span class="gauge">
+      <Meter fraction={fraction} tone={fraction >= 0.95 ? 'bad' : fraction >= 0.8 ? 'warn' : undefined} />
+      {formatBytes(size)} / {formatBytes(quota)}
+    </span>
+  );
+}
+
+function Members({ members }: Report) {
+  return (
+    <Card title={t('Members')}>
+      <Table headings={[t('Name'), t('State'), t('Client URL'), t('Version'), `>${t('Lag')}`, t('Size and quota')]}>
+        {members.map((member) => {
+          const { status } = member;
+          return (
+            <tr>
+              <td>
+                <span class={`dot ${member.up ? 'good' : 'bad'}`} /> <b>{nameOf(member)}</b>{' '}
+                <span class="key muted">{member.id}</span>
+              </td>
+              <td>
+                <RoleBadge member={member} />
+              </td>
+              <td class="key">{visible(member.endpoint)}</td>
+              <td>
+                {status
+                  ? status.reeveVersion
+                    ? `Reeve ${status.reeveVersion} · API ${status.version}`
+                    : `etcd ${status.version}`
+                  : '–'}
+              </td>
+              <td class="number">{typeof status?.lag === 'number' ? formatCount(status.lag) : '–'}</td>
+              <td>{status ? <Quota {...status} /> : '–'}</td>
+            </tr>
+          );
+        })}
+      </Table>
+    </Card>
+  );
+}
+
+function Summary({ members, alarms }: Report) {
+  const leader = members.find((member) => member.status?.leader);
+  const status = leader?.status ?? members.find((member) => member.status)?.status;
+  return (
+    <dl class="card stats large">
+      <Stat label={t('Members up')}>{`${members.filter((member) => member.up).length} / ${members.length}`}</Stat>
+      <Stat label={t('Leader')}>{leader ? nameOf(leader) : '–'}</Stat>
+      <Stat label={t('Keys')}>{typeof status?.keys === 'number' ? formatCount(status.keys) : '–'}</Stat>
+      <Stat label={t('Revision')}>{status?.revision ?? '–'}</Stat>
+      <Stat label={t('Raft term')}>{status?.term ?? '–'}</Stat>
+      <Stat label={t('Alarms')}>{alarms.length}</Stat>
+    </dl>
+  );
+}
+
+function Charts({ samples }: { samples: Sample[] }) {
+  const times = samples.map((sample) => sample.time);
+  const latencies = (name: 'latency' | 'fsync') => [
+    { name: 'p99', values: samples.map((sample) => sample[name]?.p99) },
+    { name: t('Mean'), values: samples.map((sample) => sample[name]?.mean) },
+  ];
+  const rates = [
+    { name: t('Reads'), values: samples.map((sample) => sample.reads) },
+    { name: t('Writes'), values: samples.map((sample) => sample.writes) },
+  ];
+  const shared = { times, idleText: t('No activity') };
+  return (
+    <div class="columns thirds">
+      <Chart title={t('Request rate')} series={rates} format={formatRate} {...shared} />
+      <Chart title={t('Request latency')} series={latencies('latency')} format={formatLatency} {...shared} />
+      <Chart title={t('WAL fsync')} series={latencies('fsync')} format={formatLatency} {...shared} />
+    </div>
+  );
+}
+
+/** Renders the `commands` in a finding as code. */
+const withCode = (text: string) =>
+  visible(text)
+    .split('`')
+    .map((part, index) => (index % 2 ? <code>{part}</code> : part));
+
+function Findings({ findings }: Report) {
+  const tones: Record<string, Tone> = { problem: 'bad', warning: 'warn', note: 'accent' };
+  return (
+    <Card title={t('Findings')} actions={<code>reevectl doctor</code>}>
+      <ul class="findings">
+        {findings.map(({ severity, text, advice }) => (
+          <li class={tones[severity]} lang="en">
+            <Icon name={severity === 'note' ? 'info' : 'warning'} />
+            <div>
+              <b>{visible(text)}</b>
+              <p>{withCode(advice)}</p>
+            </div>
+          </li>
+        ))}
+        {!findings.length && (
+          <li class="good">
+            <Icon name="check" />
+            <div>
+              <b>{t('No problems found')}</b>
+              <p>{t('Checked: quorum, leader, alarms, lag, quota, disk latency, certificates, versions and clocks.')}</p>
+            </div>
+          </li>
+        )}
+      </ul>
+    </Card>
+  );
+}
+
+function Certificates({ members }: Report) {
+  const rows = members.flatMap((member) => member.certificates.map((certificate) => ({ member, ...certificate })));
+  return (
+    <Card title={t('Certificates')}>
+      {rows.length ? (
+        <Table headings={[t('Member'), t('Subject'), t('Expires'), '']}>
+          {rows
+            .sort((a, b) => a.expires - b.expires)
+            .map(({ member, subject, expires }) => {
+              const days = Math.floor((expires - Date.now() / 1000) / DAY_SECONDS);
+              return (
+                <tr>
+                  <td>{nameOf(member)}</td>
+                  <td class="key grow">{visible(subject)}</td>
+                  <td>{formatDate(expires * 1000)}</td>
+                  <td class="number">
+                    <Badge tone={days < 7 ? 'bad' : days < 30 ? 'warn' : 'good'}>
+                      {days < 0 ? t('Expired') : t('{days} days', { days: formatCount(days) })}
+                    </Badge>
+                  </td>
+                </tr>
+              );
+            })}
+        </Table>
+      ) : (
+        <ul class="findings">
+          <li>
+            <Icon name="info" />
+            <div>
+              <b>{t('No certificates')}</b>
+              <p>{t('No reachable member reports a TLS certificate.')}</p>
+            </div>
+          </li>
+        </ul>
+      )}
+    </Card>
+  );
+}
+
+function Alarms({ alarms, members }: Report) {
+  return alarms.map((alarm) => {
+    const member = members.find(({ id }) => id === alarm.member);
+    return (
+      <Notice tone="bad">
+        {t('{type} alarm on {member}', { type: alarm.type, member: member ? nameOf(member) : t('the cluster') })}
+      </Notice>
+    );
+  });
+}
+
+function Verdict({ findings }: Report) {
+  const worst = findings[0]?.severity;
+  if (worst === 'problem') return <Badge tone="bad">{t('Needs attention')}</Badge>;
+  return worst === 'warning' ? <Badge tone="warn">{t('Warnings')}</Badge> : <Badge tone="good">{t('Healthy')}</Badge>;
+}
+
+export function ClusterView() {
+  const loaded = useLoad<Timeline>('cluster', extendTimeline, POLL_MS);
+  return (
+    <div class="page">
+      <PageHeader title={[t('Cluster'), loaded.data && !loaded.error && <Verdict {...loaded.data.report} />]} />
+      <Await loaded={loaded}>
+        {({ report, samples }) => (
+          <>
+            <Alarms {...report} />
+            <Summary {...report} />
+            <Charts samples={samples} />
+            <Members {...report} />
+            <div class="columns">
+              <Findings {...report} />
+              <Certificates {...report} />
+            </div>
+          </>
+        )}
+      </Await>
+    </div>
+  );
+}

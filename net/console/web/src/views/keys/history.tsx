@@ -1,0 +1,68 @@
+// The revisions of a key, each with its diff against the one before.
+import { useState } from 'preact/hooks';
+import { type History as Versions, type KeyValue, getHistory, getKey, getPrevious } from '../../api/keys';
+import { t } from '../../i18n';
+import { Diff, ShowMore } from '../../ui/code';
+import { Badge, Card } from '../../ui/controls';
+import { useLoad } from '../../ui/load';
+import { type Params, link } from '../../ui/router';
+import { Await, Empty, Notice } from '../../ui/states';
+import type { Bytes } from '../../values/bytes';
+import { isSecret } from '../../values/kubernetes';
+import { Masked } from './value';
+
+const PAGE_VERSIONS = 20;
+
+async function loadChange(key: Bytes, revision: number) {
+  const after = await getKey(key, { revision });
+  const before = after && (await getPrevious(after));
+  return { before, after, secret: [before, after].some((kv) => kv && isSecret(key, kv.value)) };
+}
+
+function Change({ name, revision, isRevealed }: { name: Bytes; revision: number; isRevealed: boolean }) {
+  const loaded = useLoad(revision, () => loadChange(name, revision));
+  return (
+    <Card title={t('Changes in revision {revision}', { revision })}>
+      <Await loaded={loaded}>
+        {({ before, after, secret }) => {
+          if (!after) return <Empty icon="search" title={t('Key not found')} />;
+          if (secret && !isRevealed) return <Masked />;
+          return (
+            <>
+              {!before && after.version > 1 && <Notice>{t('The previous version has been compacted.')}</Notice>}
+              <Diff before={before?.value ?? ''} after={after.value} />
+            </>
+          );
+        }}
+      </Await>
+    </Card>
+  );
+}
+
+export function History({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
+  const [limit, setLimit] = useState(PAGE_VERSIONS);
+  // The list stays as it was opened, so that a busy key does not move it under the pointer. Refreshing updates it.
+  const loaded = useLoad<Versions>(limit, () => getHistory(kv, limit));
+  return (
+    <Await loaded={loaded}>
+      {({ versions, end }) => {
+        const revision = Number(params.revision) || (versions[0] ?? kv).modified;
+        return (
+          <div class="history">
+            <nav class="card list" aria-label={t('History')}>
+              {versions.map(({ modified, version }) => (
+                <a href={link('keys', { ...params, revision: `${modified}` })} aria-current={modified === revision}>
+                  <span>{t('Revision {revision}', { revision: modified })}</span>
+                  <Badge tone={modified === kv.modified ? 'accent' : undefined}>v{version}</Badge>
+                </a>
+              ))}
+              {end === 'more' && <ShowMore onClick={() => setLimit(limit * 2)} />}
+              {end === 'compacted' && <p class="more">{t('Older revisions have been compacted.')}</p>}
+            </nav>
+            <Change name={kv.key} revision={revision} isRevealed={isRevealed} />
+          </div>
+        );
+      }}
+    </Await>
+  );
+}

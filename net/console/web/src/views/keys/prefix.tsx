@@ -1,0 +1,93 @@
+// The overview of a prefix.
+import { type Listing, listChildren } from '../../api/keys';
+import { prefixRange } from '../../api/ranges';
+import { mayWrite, session } from '../../api/session';
+import { t } from '../../i18n';
+import { formatCount, formatKeys } from '../../i18n/format';
+import { Breadcrumbs, Button, Card, KeyText, Meter, PageHeader, Table } from '../../ui/controls';
+import { openDialog } from '../../ui/dialog';
+import { Icon } from '../../ui/icon';
+import { useLoad } from '../../ui/load';
+import { link } from '../../ui/router';
+import { Await, Empty } from '../../ui/states';
+import type { Bytes } from '../../values/bytes';
+import { DeletePrefix, Export, Import } from './bulk';
+import { Editor } from './editor';
+
+const SHOWN_ENTRIES = 25;
+
+export const prefixLink = (prefix: Bytes) => link('keys', { prefix });
+
+function Contents({ prefix, listing }: { prefix: Bytes; listing: Listing }) {
+  if (!listing.entries.length) {
+    return (
+      <Empty
+        icon="key"
+        title={prefix ? t('No keys with this prefix') : t('The store is empty')}
+        text={t('Write a key with any etcd client, then refresh.')}
+      >
+        {session.value.editable ? (
+          <Button icon="plus" kind="primary" label={t('Create a key')} onClick={() => openDialog(<Editor folder={prefix} />)} />
+        ) : (
+          <code>reevectl put greeting hello</code>
+        )}
+      </Empty>
+    );
+  }
+  const hasFolders = listing.entries.some((entry) => entry.count);
+  return (
+    <Card title={t('Contents')}>
+      <Table headings={[t('Name'), ...(hasFolders ? [t('Share'), `>${t('Keys')}`] : [])]}>
+        {listing.entries.map(({ key, count }) => (
+          <tr>
+            <td class="grow">
+              <a class="entry" href={count === undefined ? link('keys', { key }) : prefixLink(key)}>
+                <Icon name={count === undefined ? 'file' : 'folder'} />
+                <KeyText bytes={key.slice(prefix.lastIndexOf('/') + 1) || key} />
+              </a>
+            </td>
+            {hasFolders && <td>{count !== undefined && <Meter fraction={count / listing.total} />}</td>}
+            {hasFolders && <td class="number">{count !== undefined && formatCount(count)}</td>}
+          </tr>
+        ))}
+      </Table>
+      {listing.next !== undefined && (
+        <p class="more">{t('Showing the first {count}. The tree lists the rest.', { count: SHOWN_ENTRIES })}</p>
+      )}
+    </Card>
+  );
+}
+
+export function PrefixDetail({ prefix }: { prefix: Bytes }) {
+  const loaded = useLoad(prefix, () => listChildren(prefix, SHOWN_ENTRIES));
+  const total = loaded.data?.total;
+  return (
+    <>
+      {prefix && <Breadcrumbs path={prefix} href={prefixLink} />}
+      <PageHeader
+        title={prefix ? <KeyText bytes={prefix} /> : t('All keys')}
+        subtitle={total === undefined ? '\u00a0' : formatKeys(total)}
+      >
+        <Button icon="live" label={t('Follow')} href={link('live', { prefix })} />
+        <Button icon="usage" label={t('Usage')} href={link('usage', { prefix })} />
+        <Button
+          icon="download"
+          label={t('Export')}
+          disabled={!total}
+          onClick={() => openDialog(<Export prefix={prefix} total={total ?? 0} />)}
+        />
+        {session.value.editable && <Button icon="upload" label={t('Import')} onClick={() => openDialog(<Import />)} />}
+        {prefix && mayWrite(prefixRange(prefix)) && (
+          <Button
+            icon="trash"
+            kind="danger"
+            label={t('Delete')}
+            disabled={!total}
+            onClick={() => openDialog(<DeletePrefix prefix={prefix} />)}
+          />
+        )}
+      </PageHeader>
+      <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
+    </>
+  );
+}

@@ -1,0 +1,38 @@
+import { useState } from 'preact/hooks';
+import { logIn } from '../api/transport';
+import { t } from '../i18n';
+import { Field } from '../ui/dialog';
+import { Notice } from '../ui/states';
+
+export function Login({ onDone }: { onDone: () => void }) {
+  const [name, setName] = useState('');
+  const [password, setPassword] = useState('');
+  const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
+  const submit = (event: Event) => {
+    event.preventDefault();
+    setState({ busy: true });
+    logIn(name, password).then(onDone, ({ message }: Error) => {
+      setState({ error: /invalid user ID or password/.test(message) ? t('Invalid user name or password.') : message });
+    });
+  };
+  return (
+    <form class="card login" onSubmit={submit}>
+      <img src="icon.svg" alt="" width={44} height={44} />
+      <h1>{t('Sign in to Reeve')}</h1>
+      <p class="muted">{t('Use the name and password of a cluster user.')}</p>
+      <Field label={t('User name')} autocomplete="username" autofocus required value={name} onValue={setName} />
+      <Field
+        label={t('Password')}
+        type="password"
+        autocomplete="current-password"
+        required
+        value={password}
+        onValue={setPassword}
+      />
+      {state.error && <Notice tone="bad">{state.error}</Notice>}
+      <button class="button primary" disabled={state.busy}>
+        {t('Sign in')}
+      </button>
+    </form>
+  );
+}

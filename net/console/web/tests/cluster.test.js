@@ -1,0 +1,49 @@
+// The Cluster view, and the console while members fail.
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { open, shutDown } from './harness/browser.js';
+import { startCluster, startCtlConsole, until } from './harness/cluster.js';
+
+after(shutDown);
+
+test('members, charts and alarms are shown, and the console follows members that die and return', async (t) => {
+  const members = await startCluster({ size: 3, flags: ['--quota-backend-bytes=1000000000'] });
+  const [first, second, third] = members;
+  const ui = await open(t, `${first.console}#/cluster`);
+  await ui.sees('3 / 3');
+  await ui.sees('No problems found');
+  await ui.sees(/m3.*(Leader|Follower).*Reeve \d.*API 3\.\d+\.\d+.* \/ 1 GB/, 'tr');
+  assert.equal(await ui.page.locator('tbody .badge', { hasText: 'Leader' }).count(), 1);
+  // Writes to another member count too.
+  await until(async () => {
+    await third.put('/load', 'x');
+    return /Writes [1-9].*p99 [\d.]+ m?s.*WAL fsyncp99 [\d.]+ m?s/.test(await ui.text('.thirds'));
+  });
+  const { header } = await second.call('maintenance/status');
+  const alarm = { memberID: header.member_id, alarm: 'NOSPACE' };
+  await first.call('maintenance/alarm', { action: 'ACTIVATE', ...alarm });
+  await ui.sees('NOSPACE alarm on m2');
+  await first.call('maintenance/alarm', { action: 'DEACTIVATE', ...alarm });
+
+  const viaCtl = await open(t, await startCtlConsole(members));
+  await viaCtl.sees('1 key');
+  await third.process.kill();
+  await viaCtl.go('#/cluster');
+  for (const each of [ui, viaCtl]) {
+    await each.sees(/m3.*Unreachable/, 'tr');
+    await each.sees('2 of 3 voters are reachable');
+  }
+
+  await ui.go('#/live');
+  await ui.sees('Watching');
+  await first.process.kill();
+  await ui.sees('Connection lost');
+  await viaCtl.sees('This member has no leader');
+  await viaCtl.go('#/keys?key=/load');
+  await viaCtl.sees('x', '.code');
+  await third.start();
+  await until(() => second.put('/missed', 'written during the outage').catch(() => false));
+  await first.start();
+  await ui.sees('written during the outage');
+  await ui.sees('Connected', '.connection');
+});

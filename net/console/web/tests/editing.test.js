@@ -1,0 +1,153 @@
+// Editing with --console=write.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { open, shutDown } from './harness/browser.js';
+import { base64, startCluster } from './harness/cluster.js';
+
+let member;
+
+before(async () => ([member] = await startCluster({ flags: ['--console=write'] })));
+after(shutDown);
+
+const count = async (folder) => {
+  const range = { key: base64(`${folder}/`), range_end: base64(`${folder}0`), count_only: true };
+  return Number((await member.call('kv/range', range)).count ?? 0);
+};
+
+async function choose(ui, text) {
+  await ui.page.locator('#file').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer: Buffer.from(text) });
+}
+
+test('a key is created, edited, given a TTL and deleted', async (t) => {
+  const ui = await open(t, member.console);
+  await ui.sees('The store is empty');
+  await ui.click('New key');
+  await ui.submit('Save', { Key: '/a/\\xff键', Value: '你好', 'TTL in seconds': '900' });
+  const key = Buffer.concat([Buffer.from('/a/'), Buffer.from([0xff]), Buffer.from('键')]);
+  const { lease } = await member.get(key);
+  await ui.row('\\xff键').waitFor();
+  await ui.click('Edit');
+  assert.equal(await ui.field('Value').inputValue(), '你好');
+  await ui.submit('Save', { Value: 'second' });
+  assert.equal((await member.get(key)).lease, lease, 'an edit keeps the lease');
+  await ui.sees('second', '.code');
+  await ui.click('Set TTL');
+  await ui.submit('Save', { 'TTL in seconds': '7200' });
+  assert.equal((await member.call('lease/timetolive', { ID: (await member.get(key)).lease })).grantedTTL, '7200');
+  await ui.sees(/1h 59m|2h 0m/);
+  await ui.click('Set TTL');
+  await ui.submit('Remove TTL');
+  assert.deepEqual([(await member.get(key)).lease, await member.text(key)], [undefined, 'second']);
+  await ui.sees('LeaseNone');
+  await ui.click('Delete');
+  await ui.submit('Delete');
+  assert.equal(await member.get(key), undefined);
+});
+
+test('a save or delete that races with another client shows a conflict', async (t) => {
+  await member.put('/race', 'base');
+  const ui = await open(t, `${member.console}#/keys?key=/race`);
+  await ui.click('Edit');
+  await member.put('/race', 'theirs');
+  await ui.attempt('Save', { Value: 'mine' });
+  await ui.sees('theirs', 'dialog .removed');
+  await member.put('/race', 'theirs again');
+  await ui.attempt('Overwrite');
+  await ui.sees('theirs again', 'dialog .removed');
+  assert.equal(await member.text('/race'), 'theirs again');
+  await ui.submit('Overwrite');
+  assert.equal(await member.text('/race'), 'mine');
+  await ui.sees('mine', '.code');
+  await ui.click('Delete');
+  await member.put('/race', 'keep me');
+  await ui.attempt('Delete');
+  await ui.sees('Conflict', 'dialog');
+  await ui.click('Cancel');
+  await ui.click('New key');
+  await ui.attempt('Save', { Key: '/race', Value: 'new' });
+  await ui.sees('Conflict', 'dialog');
+  assert.equal(await member.text('/race'), 'keep me');
+});
+
+test('saving keeps every byte, and a refused value stays in the editor', async (t) => {
+  const ui = await open(t, member.console);
+  const values = [
+    '\ufeffa\r\nb\r\n',
+    'a\r\nb\nc\r',
+    '\n\tx ',
+    Buffer.from([0xff, 0, 0x80]),
+    `${'x'.repeat(149)}\n`.repeat(10_000),
+  ];
+  for (const [index, value] of values.entries()) {
+    await member.put(`/bytes/${index}`, value);
+    await ui.go(`#/keys?key=/bytes/${index}`);
+    await ui.sees(`${index}`, 'h1');
+    await ui.click('Edit');
+    await ui.submit('Save');
+    const saved = await member.get(`/bytes/${index}`);
+    assert.ok(saved.version === '2' && saved.value.equals(Buffer.from(value)), `value ${index}`);
+  }
+  await ui.go('#/keys?key=/bytes/3');
+  await ui.sees('3', 'h1');
+  await ui.click('Edit');
+  await ui.attempt('Save', { Value: 'not base64!' });
+  await ui.sees('not valid base64', 'dialog');
+  assert.equal(await ui.field('Value').inputValue(), 'not base64!');
+});
+
+test('deleting a prefix previews it, and stops if keys were added since', async (t) => {
+  await member.fill(150, (index) => [`/old/${index}`, '']);
+  await member.put('/older', 'stays');
+  const ui = await open(t, `${member.console}#/keys?prefix=/old/`);
+  await ui.click('Delete');
+  await ui.sees(/\/old\/0.*and 50 more/, 'dialog');
+  await member.put('/old/unseen', '');
+  await ui.attempt('Delete 150 keys');
+  await ui.sees('Keys were added after the preview');
+  assert.equal(await count('/old'), 151);
+  await ui.submit('Delete 151 keys');
+  assert.deepEqual([await count('/old'), await member.text('/older')], [0, 'stays']);
+});
+
+test('an export equals that of reevectl, and an import restores it', async (t) => {
+  const { ID } = await member.call('lease/grant', { TTL: 900 });
+  await member.fill(200, (index) => [`/e/${index}`, `值 ${index}\n`]);
+  await member.put(Buffer.from('/e/\xff', 'latin1'), Buffer.from([0xfe, 0]), ID);
+  const expected = member.ctl('export', '/e/');
+  const ui = await open(t, `${member.console}#/keys?prefix=/e/`);
+  await ui.click('Export');
+  assert.equal(readFileSync(await ui.download(() => ui.submit('Export')), 'utf8'), expected);
+  await member.call('lease/revoke', { ID });
+  member.ctl('del', '/e/', '--prefix');
+  await member.put('/e/5', 'newer');
+  await ui.click('Import');
+  await choose(ui, `${expected}{"key":"/e/bad"}\n`);
+  await ui.sees('Line 202', 'dialog');
+  assert.ok(await ui.button('Import', ui.dialog).isDisabled());
+  await choose(ui, `\ufeff${expected.replaceAll('}\n', '}\r\n')}`);
+  await ui.submit('Import');
+  await ui.sees('200 written, 1 skipped');
+  assert.equal(await member.text('/e/5'), 'newer');
+  await ui.click('Import');
+  await choose(ui, expected);
+  await ui.page.getByLabel('Overwrite existing keys').check();
+  await ui.submit('Import');
+  assert.equal(member.ctl('export', '/e/'), expected);
+});
+
+test('a lease is granted, listed and revoked with its keys', async (t) => {
+  const ui = await open(t, `${member.console}#/leases`);
+  await ui.click('Grant a lease');
+  await ui.submit('Grant', { 'TTL in seconds': '4000' });
+  await ui.sees('Attached keys');
+  const hex = await ui.text('h1');
+  await member.put('/leased', '', `${BigInt(`0x${hex}`)}`);
+  await ui.go('#/leases');
+  await ui.sees(`${hex}1h 6m`, 'tr');
+  await ui.follow(hex);
+  await ui.click('Revoke');
+  await ui.sees('This also deletes 1 key');
+  await ui.submit('Revoke');
+  assert.equal(await member.get('/leased'), undefined);
+});

@@ -1,0 +1,133 @@
+//! The observed state of a cluster.
+
+use crate::certificates::Certificate;
+use crate::metrics::{self, Times};
+use reeve_api::etcdserverpb as pb;
+
+/// The input of [`findings`](crate::findings).
+#[derive(Clone, Debug, Default)]
+pub struct Picture {
+    /// All members, reachable or not.
+    pub members: Vec<Member>,
+    /// Active alarms.
+    pub alarms: Vec<pb::AlarmMember>,
+    /// The observer's own client and CA certificates.
+    pub own_certificates: Vec<Certificate>,
+}
+
+/// The observed state of one member.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The member ID.
+    pub id: u64,
+    /// The member name; empty until its first start.
+    pub name: String,
+    /// The name in a form that is safe to print.
+    pub label: String,
+    /// Whether the member is a learner.
+    pub is_learner: bool,
+    /// Its client URL; empty until its first start.
+    pub endpoint: String,
+    /// Its status, or why there is none.
+    pub status: Result<pb::StatusResponse, String>,
+    /// The member is up, but its release does not report a status to peers.
+    pub lacks_report: bool,
+    /// Its HTTP endpoints (`metrics`, `health`, `version`) by name.
+    pub pages: Vec<(&'static str, Result<String, String>)>,
+    /// Its clock minus the observer's, in seconds, accurate to half a second.
+    pub clock: Option<f64>,
+    /// Its certificates.
+    pub certificates: Vec<Certificate>,
+}
+
+impl Member {
+    /// A member that has not been queried yet.
+    #[must_use]
+    pub fn new(id: u64, name: &str, is_learner: bool) -> Self {
+        Member {
+            id,
+            name: name.to_owned(),
+            label: reeve_client::harmless(name),
+            is_learner,
+            endpoint: String::new(),
+            status: Err("it has never been started".to_owned()),
+            lacks_report: false,
+            pages: Vec::new(),
+            clock: None,
+            certificates: Vec::new(),
+        }
+    }
+
+    /// The name to use in findings.
+    #[must_use]
+    pub fn shown_name(&self) -> String {
+        if self.name.is_empty() {
+            "(not started)".to_owned()
+        } else {
+            self.label.clone()
+        }
+    }
+
+    /// Its metrics in the Prometheus text format.
+    #[must_use]
+    pub fn metrics(&self) -> Option<&str> {
+        let page = self.pages.iter().find(|(name, _)| *name == "metrics");
+        page.and_then(|(_, page)| page.as_deref().ok())
+    }
+
+    /// WAL fsync latency since the member started.
+    #[must_use]
+    pub fn log_flush(&self) -> Option<Times> {
+        metrics::times(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
+    }
+
+    /// Whether the member runs Reeve rather than etcd.
+    #[must_use]
+    pub fn is_reeve(&self) -> bool {
+        self.metrics()
+            .is_some_and(|text| metrics::has(text, "reeve_version"))
+    }
+}
+
+impl Picture {
+    /// The number of entries that the leader has committed and this member has not applied.
+    #[must_use]
+    pub fn behind(&self, status: &pb::StatusResponse) -> Option<u64> {
+        let is_leader = |status: &&pb::StatusResponse| {
+            let header = status.header;
+            header.is_some_and(|header| header.member_id == status.leader)
+        };
+        let leaders = self.statuses().filter(is_leader);
+        let committed = leaders.map(|leader| leader.raft_index).max()?;
+        Some(committed.saturating_sub(status.raft_applied_index))
+    }
+
+    /// The alarms listed in the members' statuses. Unlike the Alarm RPC, this needs no quorum and appends nothing to the Raft log.
+    #[must_use]
+    pub fn alarms_in_statuses(&self) -> Vec<pb::AlarmMember> {
+        let mut alarms = Vec::new();
+        for error in self.statuses().flat_map(|status| &status.errors) {
+            let field = |name: &str| {
+                let (_, rest) = error.split_once(name)?;
+                rest.split_whitespace().next()
+            };
+            let Some(kind) = field("alarm:").and_then(pb::AlarmType::from_str_name) else {
+                continue;
+            };
+            let member_id = field("memberID:").and_then(|id| id.parse().ok());
+            let alarm = pb::AlarmMember {
+                member_id: member_id.unwrap_or(0),
+                alarm: kind.into(),
+            };
+            if !alarms.contains(&alarm) {
+                alarms.push(alarm);
+            }
+        }
+        alarms
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &pb::StatusResponse> {
+        let members = self.members.iter();
+        members.filter_map(|member| member.status.as_ref().ok())
+    }
+}

@@ -1,0 +1,107 @@
+//! The console's API calls. Unlike calls to `/v3/`, they are authenticated by the client certificate if they carry no token.
+
+use super::call::{Answer, AnswerReceiver};
+use super::requests::{JsonRequests, Requests};
+use super::{Gateway, answer};
+use crate::endpoints::Console;
+use crate::grpc::{Metadata, Status};
+use crate::http::{BodyStream, Request, Response};
+use crate::reactor::yield_if_needed;
+use bytes::{Bytes, BytesMut};
+use reeve_api::etcdserverpb::maintenance_methods;
+use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, Route};
+use reeve_doctor::Picture;
+use std::future::poll_fn;
+use std::rc::Rc;
+
+/// The caller of one API request.
+struct Caller<'a> {
+    gateway: &'a Gateway,
+    console: &'a Console,
+    request: &'a Request,
+}
+
+impl Gateway {
+    /// Responds to a request that has passed the checks of [`Console`].
+    pub(crate) async fn answer_console(
+        &self,
+        console: &Console,
+        request: &Request,
+        body: BodyStream,
+    ) -> Response {
+        let caller = Caller {
+            gateway: self,
+            console,
+            request,
+        };
+        let response = caller.answer(body).await;
+        Console::secured(response.unwrap_or_else(|error| Console::failure(&error)))
+    }
+}
+
+impl Caller<'_> {
+    async fn answer(&self, body: BodyStream) -> Result<Response, ApiError> {
+        let route = Route::find(&self.request.path, self.console.mode)?;
+        let (limit, held) = (
+            self.gateway.max_message_bytes,
+            Rc::clone(&self.gateway.held),
+        );
+        let mut requests = JsonRequests::new(body, route.request(), limit, held);
+        if let Route::Rpc(method) = route
+            && method.streams_requests
+        {
+            let responses = self.start(method.path, Requests::Read(requests))?;
+            return Ok(answer::stream(responses, method.response).await);
+        }
+        let message = poll_fn(|cx| requests.poll_next(cx)).await?;
+        let message = message.unwrap_or_default();
+        if let Route::Rpc(method) = route {
+            let responses = self.start(method.path, Requests::Known(Some(message)))?;
+            return Ok(answer::single(responses, method.response).await);
+        }
+        let json = route.answer(self, message).await?;
+        Ok(Response::new(200, "application/json", json))
+    }
+
+    fn start(&self, path: &str, requests: Requests) -> Result<AnswerReceiver, Status> {
+        let token = self.request.header("authorization");
+        let token = token.map(|token| ("authorization".to_owned(), token.into()));
+        let metadata = Metadata::of_fields(token.into_iter().collect());
+        let connection = Rc::clone(&self.gateway.connection);
+        self.gateway
+            .start(path, metadata, connection, None, requests)
+    }
+}
+
+impl Backend for Caller<'_> {
+    async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
+        // A scan makes many calls, and each may complete without waiting.
+        yield_if_needed().await;
+        let responses = self.start(method, Requests::Known(Some(request)))?;
+        let mut message = BytesMut::new();
+        loop {
+            match poll_fn(|cx| responses.poll_next(cx)).await {
+                Answer::Begin(length) if length > MAX_PAGE_BYTES => {
+                    return Err(ApiError::ResponseTooLarge);
+                }
+                Answer::Begin(length) => message.reserve(length),
+                Answer::More(piece) => message.extend_from_slice(&piece),
+                Answer::End(outcome) => return Ok(outcome.map(|()| message.freeze())?),
+            }
+        }
+    }
+
+    async fn picture(&self) -> Result<Picture, ApiError> {
+        self.call(maintenance_methods::STATUS, Bytes::new()).await?;
+        Rc::clone(&self.console.survey).picture().await
+    }
+}
+
+impl From<Status> for ApiError {
+    fn from(status: Status) -> Self {
+        ApiError::Rpc {
+            code: status.code as u8,
+            message: status.message.into_owned(),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The data of the console's cluster view.
+//!
+//! Members exchange reports on the peer port: peer URLs are always reachable from a member, and no user credentials are forwarded.
+
+use super::cluster::Cluster;
+use super::{maintenance, readings};
+use crate::config::{Config, Url, is_unset};
+use crate::endpoints::{Later, Survey};
+use crate::grpc::Status;
+use crate::peer::http::{CLUSTER_ID, PeerClient, REPORT};
+use crate::tls::Credentials;
+use crate::{metrics, reactor};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use prost::Message as _;
+use reeve_api::etcdserverpb::StatusResponse;
+use reeve_console::ApiError;
+use reeve_doctor::certificates::{self, Certificate};
+use reeve_doctor::{Member, Picture};
+use reeve_node::MemberRecord;
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The timeout of a request to one peer URL.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A survey is reused for this long, so that the load does not grow with the number of open consoles.
+const MAX_AGE: Duration = Duration::from_millis(500);
+
+/// How often a request checks for the result of a survey that is already running.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A CA bundle may be large; only the certificates that expire first are reported.
+const MAX_CERTIFICATES: usize = 16;
+
+/// Surveys the cluster for one reactor, one survey at a time.
+pub(crate) struct Surveyor {
+    cluster: Rc<Cluster>,
+    client: PeerClient,
+    certificate_files: Vec<PathBuf>,
+    state: RefCell<State>,
+}
+
+enum State {
+    Idle,
+    Running,
+    Done(Instant, Result<Picture, ApiError>),
+}
+
+impl Surveyor {
+    pub(crate) fn new(
+        cluster: &Rc<Cluster>,
+        config: &Config,
+        credentials: &Arc<Credentials>,
+    ) -> Rc<Self> {
+        let mut certificate_files = Vec::new();
+        for (side, security) in [
+            ("client", &config.client_transport_security),
+            ("peer", &config.peer_transport_security),
+        ] {
+            let files = [
+                &security.cert_file,
+                &security.client_cert_file,
+                &security.trusted_ca_file,
+            ];
+            certificate_files.extend(files.into_iter().filter(|path| !is_unset(path)).cloned());
+            if security.auto_tls && security.is_empty() {
+                let fixtures = config.data_directory().join("fixtures");
+                certificate_files.push(fixtures.join(side).join("cert.pem"));
+            }
+        }
+        Rc::new(Surveyor {
+            cluster: Rc::clone(cluster),
+            client: PeerClient {
+                timeout: PEER_TIMEOUT,
+                credentials: Arc::clone(credentials),
+            },
+            certificate_files,
+            state: RefCell::new(State::Idle),
+        })
+    }
+
+    /// This member's report, as JSON.
+    pub(super) async fn report(&self) -> Result<String, Status> {
+        let gate = self.cluster.gate();
+        let readings = readings::take(gate).await;
+        let status = maintenance::own_status(gate).await?;
+        let files = self.certificate_files.clone();
+        let encode = move || {
+            let files = files.iter();
+            let mut found: Vec<_> = files.flat_map(|path| certificates::in_file(path)).collect();
+            found.sort_by(|a, b| (a.ends, &a.subject).cmp(&(b.ends, &b.subject)));
+            found.dedup();
+            let found = found.iter().take(MAX_CERTIFICATES);
+            let found = found.map(|each| json!({ "subject": each.subject, "expires": each.ends }));
+            let report = json!({
+                "status": STANDARD.encode(status.encode_to_vec()),
+                "metrics": reeve_console::needed_metrics(&metrics::expose(readings)),
+                "certificates": Vec::from_iter(found),
+                "time": unix_time(),
+            });
+            report.to_string()
+        };
+        Ok(reactor::spawn_blocking(encode).await)
+    }
+
+    async fn survey(&self) -> Result<Picture, Status> {
+        let identity = self.cluster.gate().identity;
+        let records = self.cluster.records().await?;
+        let own_report = self.report().await?;
+        let client = self.client.clone();
+        let query_all = move || {
+            let query = |record: &MemberRecord| {
+                let mut member = Member::new(record.id, &record.name, record.learner);
+                member.endpoint = record.client_urls.first().cloned().unwrap_or_default();
+                if record.id == identity.member {
+                    read_report(own_report.as_bytes(), &mut member);
+                } else {
+                    query_peer(&client, identity.cluster, &record.peer_urls, &mut member);
+                }
+                member
+            };
+            in_parallel(&records, query)
+        };
+        let mut picture = Picture {
+            members: reactor::spawn_blocking(query_all).await,
+            ..Picture::default()
+        };
+        picture.alarms = picture.alarms_in_statuses();
+        Ok(picture)
+    }
+}
+
+impl Survey for Surveyor {
+    fn picture(self: Rc<Self>) -> Later<Result<Picture, ApiError>> {
+        Box::pin(async move {
+            let is_stale = match &*self.state.borrow() {
+                State::Idle => true,
+                State::Running => false,
+                State::Done(at, _) => at.elapsed() > MAX_AGE,
+            };
+            if is_stale {
+                self.state.replace(State::Running);
+                // Detached, because other requests wait for it even if this one is canceled.
+                let surveyor = Rc::clone(&self);
+                let task = async move {
+                    let picture = surveyor.survey().await.map_err(ApiError::from);
+                    surveyor.state.replace(State::Done(Instant::now(), picture));
+                };
+                reactor::spawn(task).detach();
+            }
+            loop {
+                if let State::Done(_, picture) = &*self.state.borrow() {
+                    return picture.clone();
+                }
+                reactor::sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+}
+
+/// Queries each member on its own thread, so that timeouts do not add up.
+fn in_parallel(
+    records: &[MemberRecord],
+    query: impl Fn(&MemberRecord) -> Member + Sync,
+) -> Vec<Member> {
+    std::thread::scope(|scope| {
+        let query = &query;
+        let spawn = |record| std::thread::Builder::new().spawn_scoped(scope, move || query(record));
+        let threads: Vec<_> = records.iter().map(spawn).collect();
+        let results = threads.into_iter().map(|thread| thread.ok()?.join().ok());
+        let results = results.zip(records);
+        results
+            .map(|(member, record)| member.unwrap_or_else(|| query(record)))
+            .collect()
+    })
+}
+
+fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut Member) {
+    let cluster = format!("{cluster:x}");
+    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let error = match client.ask("GET", &url, REPORT) {
+            Ok(answer) if answer.status == 404 => {
+                member.lacks_report = true;
+                "its release does not report its status".to_owned()
+            }
+            Ok(answer) if answer.status != 200 => format!("{url}: HTTP status {}", answer.status),
+            Ok(answer) if answer.header(CLUSTER_ID) != Some(&cluster) => {
+                format!("{url} belongs to another cluster")
+            }
+            Ok(answer) if read_report(&answer.body, member).is_some() => return,
+            Ok(_) => format!("{url}: invalid report"),
+            Err(error) => error.to_string().replace(REPORT, ""),
+        };
+        member.status = Err(error);
+    }
+}
+
+/// Fills in a member from its report. Returns `None` if the report is malformed or from another member.
+fn read_report(json: &[u8], member: &mut Member) -> Option<()> {
+    let report: Value = serde_json::from_slice(json).ok()?;
+    let status = STANDARD.decode(report.get("status")?.as_str()?).ok()?;
+    let status = StatusResponse::decode(status.as_slice()).ok()?;
+    status
+        .header
+        .filter(|header| header.member_id == member.id)?;
+    let certificate = |json: &Value| {
+        Some(Certificate {
+            subject: json.get("subject")?.as_str()?.to_owned(),
+            common_name: None,
+            ends: json.get("expires")?.as_i64()?,
+        })
+    };
+    let certificates = report.get("certificates")?.as_array()?;
+    member.certificates = certificates.iter().filter_map(certificate).collect();
+    member.pages = vec![("metrics", Ok(report.get("metrics")?.as_str()?.to_owned()))];
+    member.clock = Some(report.get("time")?.as_f64()? - unix_time());
+    member.status = Ok(status);
+    Some(())
+}
+
+fn unix_time() -> f64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.unwrap_or_default().as_secs_f64()
+}

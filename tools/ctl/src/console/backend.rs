@@ -1,0 +1,262 @@
+//! The console's access to the cluster, with the credentials from the flags or with the token of a login in the browser.
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::doctor;
+use crate::failure::{Failure, described};
+use crate::options::Globals;
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
+use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES};
+use reeve_doctor::{Member, Picture, certificates};
+use reeve_utl::client;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Code, Status};
+
+/// Clients that are kept for reuse, one for each pair of token and endpoints.
+const MAX_CLIENTS: usize = 64;
+
+/// How long a read is retried on other endpoints before the page reports the cluster as unreachable.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The timeout of the Status RPC to one member.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+type ClientKey = (Option<String>, Vec<String>);
+
+/// The connections of the process.
+#[derive(Clone)]
+pub(super) struct Cluster {
+    globals: Rc<Globals>,
+    user: Option<String>,
+    clients: Rc<RefCell<HashMap<ClientKey, Rc<client::Client>>>>,
+    /// The configured endpoint of each member. It is preferred to the advertised URL, which a tunnel or container may hide.
+    endpoints: Rc<RefCell<HashMap<u64, String>>>,
+}
+
+/// The cluster as seen by one request.
+#[derive(Clone)]
+pub(super) struct Caller {
+    cluster: Cluster,
+    token: Option<String>,
+}
+
+impl Cluster {
+    /// Fails early on invalid flags or a wrong password.
+    pub(super) async fn connect(context: &Context) -> Result<Self, Failure> {
+        let globals = &context.globals;
+        context.connect().await?;
+        let common_name = || {
+            let chain = certificates::in_file(Path::new(globals.cert.as_ref()?));
+            chain.into_iter().next()?.common_name
+        };
+        Ok(Cluster {
+            user: globals.login()?.map(|(name, _)| name).or_else(common_name),
+            globals: Rc::new(globals.clone()),
+            clients: Rc::default(),
+            endpoints: Rc::default(),
+        })
+    }
+
+    /// The user that the flags name.
+    pub(super) fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    pub(super) fn caller(&self, token: Option<&str>) -> Caller {
+        Caller {
+            cluster: self.clone(),
+            token: token.map(str::to_owned),
+        }
+    }
+}
+
+impl Caller {
+    fn client(&self, endpoints: &[String]) -> Result<Rc<client::Client>, ApiError> {
+        let key = (self.token.clone(), endpoints.to_vec());
+        let mut clients = self.cluster.clients.borrow_mut();
+        if let Some(client) = clients.get(&key) {
+            return Ok(Rc::clone(client));
+        }
+        if clients.len() >= MAX_CLIENTS {
+            clients.clear();
+        }
+        let client = Client::unconnected(&self.cluster.globals, endpoints, self.token.clone());
+        let client = Rc::new(client.map_err(|failure| ApiError::Invalid(failure.text))?);
+        clients.insert(key, Rc::clone(&client));
+        Ok(client)
+    }
+
+    /// Opens a stream, sends the requests, and keeps it open.
+    pub(super) async fn stream(
+        &self,
+        method: &'static str,
+        requests: Vec<Bytes>,
+    ) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
+        let client = self.client(&self.cluster.globals.endpoints)?;
+        let requests = tokio_stream::iter(requests).chain(tokio_stream::pending());
+        let responses = client.stream(method, requests).await.map_err(api_error)?;
+        Ok(responses.map(|response| response.map_err(api_error)))
+    }
+
+    async fn status(&self, endpoint: &str) -> Result<pb::StatusResponse, String> {
+        let client = self.client(&[endpoint.to_owned()]);
+        let client = client.map_err(|error| error.to_string())?;
+        let request = pb::StatusRequest::default();
+        match timeout(
+            STATUS_TIMEOUT,
+            client.ask(maintenance_methods::STATUS, &request),
+        )
+        .await
+        {
+            Ok(status) => status.map_err(|status| described(&status)),
+            Err(_) => Err(format!("{endpoint}: no response within {STATUS_TIMEOUT:?}")),
+        }
+    }
+
+    /// Finds out which member is behind a configured endpoint.
+    async fn identify(self, endpoint: String) {
+        if let Ok(status) = self.status(&endpoint).await {
+            let id = status.header.map_or(0, |header| header.member_id);
+            self.cluster.endpoints.borrow_mut().insert(id, endpoint);
+        }
+    }
+
+    async fn query(self, listed: pb::Member) -> Member {
+        let mut member = Member::new(listed.id, &listed.name, listed.is_learner);
+        let configured = self.cluster.endpoints.borrow().get(&listed.id).cloned();
+        for endpoint in configured.into_iter().chain(listed.client_ur_ls) {
+            let is_own = |status: &pb::StatusResponse| {
+                status
+                    .header
+                    .is_some_and(|header| header.member_id == listed.id)
+            };
+            member.status = match self.status(&endpoint).await {
+                Ok(status) if !is_own(&status) => {
+                    Err(format!("{endpoint} leads to another member"))
+                }
+                status => status,
+            };
+            member.endpoint = endpoint;
+            if member.status.is_ok() {
+                let http = doctor::Http::new(&self.cluster.globals, &member.endpoint);
+                let mut with_pages = member.clone();
+                let read = move || {
+                    doctor::read_pages(http, &["metrics"], &mut with_pages);
+                    with_pages
+                };
+                return tokio::task::spawn_blocking(read).await.unwrap_or(member);
+            }
+        }
+        member
+    }
+}
+
+impl Backend for Caller {
+    async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
+        let client = self.client(&self.cluster.globals.endpoints)?;
+        let request = Encoded(request);
+        if method != kv_methods::RANGE {
+            return client.call(method, &request).await.map_err(api_error);
+        }
+        match timeout(
+            READ_TIMEOUT,
+            client.call_again(method, &request, MAX_PAGE_BYTES),
+        )
+        .await
+        {
+            // The cluster uses this code too, for revisions that are out of range.
+            Ok(Err(status))
+                if status.code() == Code::OutOfRange
+                    && !status.message().starts_with("etcdserver") =>
+            {
+                Err(ApiError::ResponseTooLarge)
+            }
+            Ok(response) => response.map_err(api_error),
+            Err(_) => Err(api_error(Status::unavailable("no endpoint is reachable"))),
+        }
+    }
+
+    async fn picture(&self) -> Result<Picture, ApiError> {
+        let list = self
+            .call(cluster_methods::MEMBER_LIST, Bytes::new())
+            .await?;
+        let list = pb::MemberListResponse::decode(list).map_err(|_| ApiError::BadResponse)?;
+        let known: Vec<String> = self.cluster.endpoints.borrow().values().cloned().collect();
+        let unknown = self
+            .cluster
+            .globals
+            .endpoints
+            .iter()
+            .filter(|endpoint| !known.contains(endpoint));
+        let lookups: Vec<_> = unknown
+            .map(|endpoint| spawn_local(self.clone().identify(endpoint.clone())))
+            .collect();
+        // Later surveys do not wait for endpoints that are down.
+        for lookup in lookups.into_iter().filter(|_| known.is_empty()) {
+            lookup.await.map_err(|_| ApiError::BadResponse)?;
+        }
+        let members = list.members.into_iter();
+        let queries: Vec<_> = members
+            .map(|member| spawn_local(self.clone().query(member)))
+            .collect();
+        let mut picture = Picture {
+            own_certificates: doctor::own_certificates(&self.cluster.globals),
+            ..Picture::default()
+        };
+        for query in queries {
+            picture
+                .members
+                .push(query.await.map_err(|_| ApiError::BadResponse)?);
+        }
+        picture.alarms = picture.alarms_in_statuses();
+        Ok(picture)
+    }
+}
+
+fn api_error(status: Status) -> ApiError {
+    let code = if client::is_lost(&status) {
+        Code::Unavailable
+    } else {
+        status.code()
+    };
+    ApiError::Rpc {
+        code: code as u8,
+        message: status.message().to_owned(),
+    }
+}
+
+/// A request that is already in protobuf form.
+struct Encoded(Bytes);
+
+impl prost::Message for Encoded {
+    fn encode_raw(&self, buffer: &mut impl bytes::BufMut) {
+        buffer.put_slice(&self.0);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: prost::encoding::WireType,
+        buffer: &mut impl bytes::Buf,
+        context: prost::encoding::DecodeContext,
+    ) -> Result<(), prost::DecodeError> {
+        prost::encoding::skip_field(wire_type, tag, buffer, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
+}
