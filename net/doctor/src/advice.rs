@@ -410,6 +410,16 @@ mod tests {
     }
 
     #[test]
+    fn a_member_without_a_report_still_counts_for_the_quorum() {
+        let (weight, text) = one(|member| {
+            member.status = Err("404".to_owned());
+            member.lacks_report = true;
+        });
+        assert_eq!(weight, Weight::Note);
+        assert!(text.contains("m2 runs an older release"), "{text}");
+    }
+
+    #[test]
     fn members_that_are_away_count_by_the_majority() {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
         let found = texts(|picture| lost(&mut picture.members[2]));

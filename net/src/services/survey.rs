@@ -8,6 +8,7 @@ use crate::config::{Config, Url, is_unset};
 use crate::endpoints::{Later, Survey};
 use crate::grpc::Status;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REPORT};
+use crate::thread_reply::ThreadReply;
 use crate::tls::Credentials;
 use crate::{metrics, reactor};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -125,8 +126,14 @@ impl Surveyor {
             };
             in_parallel(&records, query)
         };
+        // Not on the reactor's single blocking thread: a peer that times out would delay `/metrics`.
+        let reply = Arc::new(ThreadReply::default());
+        let sender = Arc::clone(&reply);
+        let thread = std::thread::Builder::new().name("survey".to_owned());
+        let spawned = thread.spawn(move || sender.give(query_all()));
+        spawned.map_err(|error| Status::unavailable(format!("cannot start a thread: {error}")))?;
         let mut picture = Picture {
-            members: reactor::spawn_blocking(query_all).await,
+            members: reply.wait().await,
             ..Picture::default()
         };
         picture.alarms = picture.alarms_in_statuses();

@@ -1,14 +1,14 @@
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
-import { generation, keepCheckingHealth, openSession } from './api/session';
-import { Code, hasCode, loginRequired, redeemLink } from './api/transport';
+import { generation, keepCheckingHealth, openSession, refresh, session } from './api/session';
+import { Code, hasCode, loggedInUser, loginRequired, redeemLink } from './api/transport';
 import { language, t } from './i18n';
 import { Preferences, Shell } from './shell';
 import './styles/index.css';
 import { Empty, Failure, Loading } from './ui/states';
 import { useStore } from './ui/store';
 import { applyTheme } from './ui/theme';
-import { Login } from './views/login';
+import { Login, LoginDialog } from './views/login';
 
 function App() {
   const [state, setState] = useState<'loading' | 'ready' | Error>('loading');
@@ -28,7 +28,14 @@ function App() {
     addEventListener('hashchange', () => location.hash.startsWith('#token=') && start());
     void keepCheckingHealth();
   }, []);
-  if (state === 'ready' && !needsLogin) return <Shell />;
+  if (state === 'ready') {
+    const resume = () => {
+      if (loggedInUser() !== session.value.user) return start();
+      loginRequired.set(false);
+      refresh();
+    };
+    return [<Shell />, needsLogin && <LoginDialog onDone={resume} />];
+  }
   const content = () => {
     if (needsLogin) return <Login onDone={start} />;
     if (!(state instanceof Error)) return <Loading />;

@@ -56,6 +56,21 @@ test('a user signs in and can do only what their roles allow', async (t) => {
   await ui.sees('Sign in to Reeve');
 });
 
+test('an expired token asks for the password and keeps the unsaved edit', async (t) => {
+  const ui = await open(t, `${member.console}#/keys?key=/app/config`);
+  await ui.logIn('alice');
+  await ui.page.reload();
+  await ui.click('Edit');
+  await ui.field('Value').fill('draft');
+  member.ctl(ROOT, 'role', 'add', 'invalidates-tokens');
+  await ui.field('User name').fill('alice');
+  await ui.field('Password').fill('alice-password');
+  await ui.click('Sign in');
+  await ui.page.locator('.login').waitFor({ state: 'detached' });
+  await ui.submit('Save');
+  assert.equal(member.ctl(ROOT, 'get', '/app/config'), '/app/config\ndraft\n');
+});
+
 test('the API returns nothing without a login', async () => {
   const body = JSON.stringify({ key: 'AA==', range_end: 'AA==', limit: 10 });
   for (const route of ['cluster', 'children/0', 'usage/0', 'v3/kv/range']) {

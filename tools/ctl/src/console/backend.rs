@@ -186,6 +186,8 @@ impl Backend for Caller {
     }
 
     async fn picture(&self) -> Result<Picture, ApiError> {
+        // Without this, a denial would make every member look unreachable.
+        self.call(maintenance_methods::STATUS, Bytes::new()).await?;
         let list = self
             .call(cluster_methods::MEMBER_LIST, Bytes::new())
             .await?;

@@ -96,7 +96,9 @@ export interface History {
 }
 
 /** Up to `limit` versions of a key, newest first, without their values. */
-export async function getHistory(newest: KeyValue, limit: number): Promise<History> {
+export async function getHistory(key: Bytes, limit: number): Promise<History> {
+  const newest = await getKey(key, { keys_only: true });
+  if (!newest) return { versions: [], end: 'created' };
   const versions = [newest];
   for (let last = newest; last.version > 1;) {
     if (versions.length >= limit) return { versions, end: 'more' };

@@ -20,7 +20,6 @@ export interface Session {
 
 export interface Health {
   state: 'connected' | 'leaderless' | 'disconnected';
-  revision?: number;
 }
 
 export const session = new Store<Session>({
@@ -46,10 +45,9 @@ export function readableRanges(prefix: Bytes): Range[] {
 }
 
 async function checkHealth() {
-  type Status = { header?: { revision?: string }; leader?: string };
   try {
-    const status = await call<Status>('v3/maintenance/status', {}, AbortSignal.timeout(HEARTBEAT_TIMEOUT_MS));
-    health.set({ state: status.leader ? 'connected' : 'leaderless', revision: Number(status.header?.revision) });
+    const status = await call<{ leader?: string }>('v3/maintenance/status', {}, AbortSignal.timeout(HEARTBEAT_TIMEOUT_MS));
+    health.set({ state: status.leader ? 'connected' : 'leaderless' });
   } catch (error) {
     health.set({ state: error instanceof ApiError && error.isDisconnected ? 'disconnected' : 'connected' });
   }
@@ -60,7 +58,8 @@ export async function keepCheckingHealth() {
     await new Promise((resolve) => setTimeout(resolve, HEARTBEAT_MS));
     const before = health.value.state;
     if (!loginRequired.value) await checkHealth();
-    if (before !== 'connected' && health.value.state === 'connected') refresh();
+    // Permissions cannot be read without a leader, so they are read again once there is one.
+    if (before !== 'connected' && health.value.state === 'connected') await openSession().then(refresh, refresh);
   }
 }
 

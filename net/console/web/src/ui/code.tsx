@@ -43,7 +43,7 @@ export function Code({ value, format }: { value: Bytes; format: Format }) {
     const grammar = format === 'json' || format === 'yaml' ? Prism.languages[format] : undefined;
     const row = (line: string) => (
       <div>
-        <span>{grammar && line.length <= MAX_LINE ? tokens(Prism.tokenize(line, grammar)) : line}</span>
+        <span>{grammar && line.length <= MAX_LINE ? tokens(Prism.tokenize(`${line}\n`, grammar)) : line}</span>
       </div>
     );
     return [lines.map(row), format === 'hex' ? value.length > pages * HEX_PAGE_BYTES : lines.join('\n').length < whole.length];

@@ -1,5 +1,5 @@
-import { useState } from 'preact/hooks';
-import { logIn } from '../api/transport';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { logIn, loginRequired } from '../api/transport';
 import { t } from '../i18n';
 import { Field } from '../ui/dialog';
 import { Notice } from '../ui/states';
@@ -34,5 +34,16 @@ export function Login({ onDone }: { onDone: () => void }) {
         {t('Sign in')}
       </button>
     </form>
+  );
+}
+
+/** A login above the current view, so that an expired token does not discard an unsaved edit. */
+export function LoginDialog({ onDone }: { onDone: () => void }) {
+  const element = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => element.current?.showModal(), []);
+  return (
+    <dialog ref={element} class="reentry" aria-label={t('Sign in')} onClose={() => loginRequired.set(false)}>
+      <Login onDone={onDone} />
+    </dialog>
   );
 }

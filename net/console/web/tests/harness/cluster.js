@@ -124,8 +124,8 @@ export async function startCluster({ size = 1, flags = [], program = REEVE, sche
   for (let index = 1; index <= size; index++) {
     members.push(new Member(`m${index}`, `${scheme}://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`));
   }
-  const start = (member, index) =>
-    member.start(Array.isArray(program) ? program[index] : program, [
+  const start = (member) =>
+    member.start(program, [
       `--name=${member.name}`,
       `--data-dir=${mkdtempSync(join(scratch, 'data-'))}`,
       `--listen-client-urls=${member.url}`,

@@ -42,7 +42,7 @@ function Change({ name, revision, isRevealed }: { name: Bytes; revision: number;
 export function History({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
   const [limit, setLimit] = useState(PAGE_VERSIONS);
   // The list stays as it was opened, so that a busy key does not move it under the pointer. Refreshing updates it.
-  const loaded = useLoad<Versions>(limit, () => getHistory(kv, limit));
+  const loaded = useLoad<Versions>(limit, () => getHistory(kv.key, limit));
   return (
     <Await loaded={loaded}>
       {({ versions, end }) => {
