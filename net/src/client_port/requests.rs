@@ -64,6 +64,9 @@ impl Handler for Requests {
             {
                 return response;
             }
+            if let Some(console) = self.server.endpoints.console_for(request) {
+                return self.gateway.answer_console(console, request, body).await;
+            }
             let response = match &self.server.endpoints.v2 {
                 Some(v2) if request.is_for_v2() => {
                     let (router, buffered) = (&self.server.router, &self.v2_body_bytes);

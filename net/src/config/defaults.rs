@@ -168,6 +168,7 @@ pub struct Config {
     pub host_whitelist: BTreeSet<String>,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
+    pub console: reeve_console::Mode,
     /// `simple`, or `jwt` with its options behind commas.
     pub auth_token: String,
     /// From 4 to 31.
@@ -281,6 +282,7 @@ impl Default for Config {
             host_whitelist: BTreeSet::from(["*".to_owned()]),
             enable_grpc_gateway: true,
             enable_v2: false,
+            console: reeve_console::Mode::Read,
             auth_token: "simple".to_owned(),
             bcrypt_cost: DEFAULT_BCRYPT_COST,
             auth_token_ttl: DEFAULT_AUTH_TOKEN_TTL,

@@ -176,6 +176,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("memory-mlock", "false", switch!(memory_mlock), "Lock the process's memory to prevent swapping."),
     Flag::new("enable-grpc-gateway", "true", switch!(enable_grpc_gateway), "Serve the v3 API as JSON over HTTP (gRPC gateway)."),
     Flag::new("enable-v2", "false", switch!(enable_v2), "Serve etcd's v2 API below /v2/ and expire v2 keys. Set it on every member."),
+    Flag::new("console", "read", text!(console, str::parse), "Web console at /console/ on the client URLs: 'read', 'write' to enable editing, or 'off'. Requires --enable-grpc-gateway."),
 ];
 
 #[rustfmt::skip]

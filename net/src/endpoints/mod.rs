@@ -1,12 +1,14 @@
-//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles.
+//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles, the console.
 
 mod access;
+mod console;
 mod debug;
 mod probes;
 mod profiles;
 mod redirect;
 
 pub use access::BrowserAccess;
+pub(crate) use console::{Console, Survey, console_mode};
 pub(crate) use profiles::takes_long;
 
 use crate::config::Config;
@@ -141,6 +143,8 @@ pub struct Endpoints {
     pub options: HttpOptions,
     /// The v2 API, with `--enable-v2`.
     pub(crate) v2: Option<V2Api>,
+    /// The web console, unless it is disabled.
+    pub(crate) console: Option<Console>,
 }
 
 impl std::fmt::Debug for Endpoints {
@@ -156,6 +160,7 @@ impl Endpoints {
             source,
             options: HttpOptions::default(),
             v2: None,
+            console: None,
         }
     }
 
@@ -164,6 +169,7 @@ impl Endpoints {
         Endpoints {
             source: Rc::clone(&self.source),
             v2: None,
+            console: None,
             options: HttpOptions {
                 gateway: false,
                 only_observes: true,
@@ -188,6 +194,9 @@ impl Endpoints {
         {
             return Some(refusal);
         }
+        if let Some(console) = self.console_for(request) {
+            return console.answer(request, asker.certificate_name);
+        }
         let is_for_gateway = options.gateway && request.is_for_gateway();
         if is_for_gateway
             && asker.certificate_name.is_some_and(|name| !name.is_empty())
@@ -205,6 +214,13 @@ impl Endpoints {
             self.look_up(request).await
         };
         Some(options.access.mark(request, response))
+    }
+
+    /// The console, if it is enabled and the request is for it.
+    pub(crate) fn console_for(&self, request: &Request) -> Option<&Console> {
+        self.console
+            .as_ref()
+            .filter(|_| Console::owns(&request.path))
     }
 
     async fn look_up(&self, request: &Request) -> Response {
