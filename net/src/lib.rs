@@ -5,6 +5,7 @@ pub mod bootstrap;
 mod client;
 pub mod client_port;
 pub mod config;
+mod console;
 mod duration;
 pub mod endpoints;
 mod gateway;

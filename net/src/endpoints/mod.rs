@@ -1,17 +1,16 @@
 //! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles, the console.
 
 mod access;
-mod console;
 mod debug;
 mod probes;
 mod profiles;
 mod redirect;
 
 pub use access::BrowserAccess;
-pub(crate) use console::{Console, Survey, console_mode};
 pub(crate) use profiles::takes_long;
 
 use crate::config::Config;
+use crate::console::Console;
 use crate::grpc::compress;
 use crate::http::{Request, Response};
 use crate::log::Level;

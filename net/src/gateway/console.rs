@@ -3,7 +3,7 @@
 use super::call::{Answer, AnswerReceiver};
 use super::requests::{JsonRequests, Requests};
 use super::{Gateway, answer};
-use crate::endpoints::Console;
+use crate::console::Console;
 use crate::grpc::{Metadata, Status};
 use crate::http::{BodyStream, Request, Response};
 use crate::reactor::yield_if_needed;

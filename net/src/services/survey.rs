@@ -5,7 +5,7 @@
 use super::cluster::Cluster;
 use super::{maintenance, readings};
 use crate::config::{Config, Url, is_unset};
-use crate::endpoints::{Later, Survey};
+use crate::console::{Survey, Surveyed};
 use crate::grpc::Status;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REPORT};
 use crate::thread_reply::ThreadReply;
@@ -142,7 +142,7 @@ impl Surveyor {
 }
 
 impl Survey for Surveyor {
-    fn picture(self: Rc<Self>) -> Later<Result<Picture, ApiError>> {
+    fn picture(self: Rc<Self>) -> Surveyed {
         Box::pin(async move {
             let is_stale = match &*self.state.borrow() {
                 State::Idle => true,

@@ -11,7 +11,8 @@ use super::waiting;
 use crate::auth::{Authentication, TokenOptions};
 use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, regain_vote};
 use crate::config::{Config, DEFAULT_QUOTA_BYTES};
-use crate::endpoints::{Console, HttpOptions, console_mode};
+use crate::console::{Console, console_mode};
+use crate::endpoints::HttpOptions;
 use crate::peer::http::{PeerSource, handler};
 use crate::reactor::{
     self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, client_reactors, mailbox,

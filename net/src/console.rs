@@ -1,10 +1,10 @@
 //! `/console/`: the files of the web console, and the checks in front of its API.
 
-use super::Later;
 use crate::config::Config;
 use crate::http::{Request, Response};
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT};
 use reeve_doctor::Picture;
+use std::pin::Pin;
 use std::rc::Rc;
 
 /// The console's mode, or `None` if it is disabled. Disabling the JSON gateway disables the console too.
@@ -12,10 +12,13 @@ pub(crate) fn console_mode(config: &Config) -> Option<Mode> {
     (config.enable_grpc_gateway && config.console != Mode::Off).then_some(config.console)
 }
 
+/// The result of a survey.
+pub(crate) type Surveyed = Pin<Box<dyn Future<Output = Result<Picture, ApiError>>>>;
+
 /// Queries all members for the console's cluster view.
 pub(crate) trait Survey {
     /// The state of the cluster, at most a second old.
-    fn picture(self: Rc<Self>) -> Later<Result<Picture, ApiError>>;
+    fn picture(self: Rc<Self>) -> Surveyed;
 }
 
 /// The console on one reactor.
@@ -26,12 +29,12 @@ pub(crate) struct Console {
 
 impl Console {
     /// Whether a path belongs to the console.
-    pub(super) fn owns(path: &str) -> bool {
+    pub(crate) fn owns(path: &str) -> bool {
         path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
     }
 
     /// Responds to a request, or returns `None` for an API call that the gateway serves.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &self,
         request: &Request,
         certificate_name: Option<&str>,
