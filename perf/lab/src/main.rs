@@ -30,7 +30,7 @@ use error::LabResult;
 use measure::{Lab, Row, Scale};
 use server::Kind;
 
-/// Measures etcd and reeve side by side.
+/// Benchmarks etcd and Reeve on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "lab")]
 struct Cli {
@@ -52,12 +52,12 @@ enum Command {
     },
     /// List the rows, with the time each takes
     List,
-    /// Bring the README's figures and pictures up to date with the newest results of each row
+    /// Publish the newest run of both servers in the README and in docs/performance.md
     Readme {
-        /// Where the results are
+        /// Directory with the results
         #[arg(long, default_value = "perf/results")]
         results: PathBuf,
-        /// The text to change
+        /// Path to the README
         #[arg(long, default_value = "README.md")]
         readme: PathBuf,
     },
@@ -80,10 +80,10 @@ struct RunArguments {
     /// Rounds; each measures both servers [default: 5, or fewer of long rows: `list` says how many]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Compactions beside the mixed loads of rows 11 to 14 [default: 3]; with more they run longer
+    /// Number of compactions during the mixed load of rows 11 to 14; more make the run longer [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     compactions: Option<u64>,
-    /// Short runs over few keys: to see that all works, not to quote
+    /// Smoke test with short runs over few keys; the results are not published
     #[arg(long)]
     quick: bool,
     /// Measure only this server

@@ -164,7 +164,7 @@ impl Lab {
         fs::create_dir_all(&run.data).map_err(LabError::file(&run.data))?;
         let wanted = |kind: Kind| run.only.is_none_or(|only| only == kind);
         let find = |kind: Kind, given: &Option<PathBuf>| match given {
-            _ if !wanted(kind) => Err(format!("{} was left out", kind.name())),
+            _ if !wanted(kind) => Err("excluded by --only".to_owned()),
             Some(path) => Ok(path.clone()),
             None if kind == Kind::Etcd => build::etcd().map_err(|error| error.to_string()),
             None => build::workspace_binary("reeve").map_err(|error| error.to_string()),
@@ -261,12 +261,12 @@ impl Lab {
                 let part = if figures.is_empty() {
                     "this row"
                 } else {
-                    "all of this row"
+                    "part of this row"
                 };
                 say(progress(round, kind, &figures));
                 measured.add(kind, figures);
                 if let Err(error) = outcome {
-                    let remark = format!("{} cannot run {part} yet: {error}", kind.name());
+                    let remark = format!("{} was not measured in {part}: {error}", kind.name());
                     say(format!("  {remark}"));
                     if !measured.remarks.contains(&remark) {
                         measured.remarks.push(remark);

@@ -1,4 +1,4 @@
-//! The pictures of the README: what each shows, out of which rows.
+//! The charts and tables of the performance page, and the benchmark rows that they come from.
 
 use reeve_bench::compare::median;
 
@@ -19,8 +19,8 @@ impl Better {
     /// As a title says it.
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Self::More => "more is better",
-            Self::Less => "less is better",
+            Self::More => "higher is better",
+            Self::Less => "lower is better",
         }
     }
 }
@@ -37,8 +37,10 @@ pub(crate) struct Picture {
     figures: &'static [(usize, &'static str, &'static str)],
 }
 
-/// All pictures, in the order of the README.
-pub(crate) const PICTURES: [Picture; 11] = [
+const MIXED_RATE: &str = "with compactions: puts/s, and as many gets";
+
+/// All charts, in the order of the performance page.
+pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "rate",
         title: "Requests per second",
@@ -58,7 +60,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "cpu",
-        title: "Server CPU per request, us",
+        title: "Server CPU per request, µs",
         better: Better::Less,
         figures: &[
             (
@@ -70,7 +72,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
             (
                 4,
                 "CPU us per put, three servers",
-                "put, three members together",
+                "put, sum of three members",
             ),
             (2, "linearizable server CPU us per get", "linearizable get"),
             (2, "serializable server CPU us per get", "serializable get"),
@@ -83,7 +85,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "latency",
-        title: "Latency of a put, ms",
+        title: "Put latency under load, ms",
         better: Better::Less,
         figures: &[
             (1, "p50 ms, 1,000 clients", "1,000 clients, p50"),
@@ -95,7 +97,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "one-client",
-        title: "Latency of one client's put, us",
+        title: "Put latency with a single client, µs",
         better: Better::Less,
         figures: &[
             (1, "p50 us, one client", "one member, p50"),
@@ -103,28 +105,28 @@ pub(crate) const PICTURES: [Picture; 11] = [
             (
                 4,
                 "p50 us, one client at the leader",
-                "three, at the leader, p50",
+                "three members, leader, p50",
             ),
             (
                 4,
                 "p99 us, one client at the leader",
-                "three, at the leader, p99",
+                "three members, leader, p99",
             ),
             (
                 4,
                 "p50 us, one client at a follower",
-                "three, at a follower, p50",
+                "three members, follower, p50",
             ),
             (
                 4,
                 "p99 us, one client at a follower",
-                "three, at a follower, p99",
+                "three members, follower, p99",
             ),
         ],
     },
     Picture {
         file: "watch",
-        title: "From a put to its event at 1,000 watchers, ms",
+        title: "Latency from a put to its event with 1,000 watchers, ms",
         better: Better::Less,
         figures: &[
             (
@@ -143,7 +145,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "ranges",
-        title: "Server CPU per read of a million keys, us",
+        title: "Server CPU per range over 1 million keys, µs",
         better: Better::Less,
         figures: &[
             (5, "count: server CPU us", "count of all keys"),
@@ -157,23 +159,23 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "memory",
-        title: "A million keys of 64 + 256 B, MB",
+        title: "Footprint of 1 million keys (64-byte keys, 256-byte values), MB",
         better: Better::Less,
         figures: &[
-            (7, "RSS MB, loaded", "resident, loaded"),
-            (7, "cgroup MB, loaded", "control group, loaded"),
-            (7, "RSS MB, after a full range", "resident, all read"),
+            (7, "RSS MB, loaded", "RSS after loading"),
+            (7, "cgroup MB, loaded", "cgroup memory after loading"),
+            (7, "RSS MB, after a full range", "RSS after a full range"),
             (
                 7,
                 "cgroup MB, after a full range",
-                "control group, all read",
+                "cgroup memory after a full range",
             ),
             (7, "MB on disk", "on disk"),
         ],
     },
     Picture {
         file: "restart",
-        title: "Restart with a million keys to the first read, ms",
+        title: "Time from restart to the first read with 1 million keys, ms",
         better: Better::Less,
         figures: &[
             (
@@ -186,7 +188,7 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "stalls",
-        title: "Longest put at 2,000 a second, ms",
+        title: "Maximum put latency at 2,000 puts/s, ms",
         better: Better::Less,
         figures: &[
             (8, "idle: longest put ms", "idle"),
@@ -197,12 +199,6 @@ pub(crate) const PICTURES: [Picture; 11] = [
                 8,
                 "during defragmentation: longest put ms",
                 "during defragmentation",
-            ),
-            // As one before the two were measured apart.
-            (
-                8,
-                "during compaction and defragmentation: longest put ms",
-                "compaction, defragmentation",
             ),
         ],
     },
@@ -225,13 +221,24 @@ pub(crate) const PICTURES: [Picture; 11] = [
     },
     Picture {
         file: "large",
-        title: "p99 at 2,000 a second in 512 MiB of memory, ms",
+        title: "p99 latency at 2,000 requests/s with 512 MiB of memory, ms",
         better: Better::Less,
         figures: &[
             (10, "small store: put p99 ms", "put, 64 MB of values"),
             (10, "large store: put p99 ms", "put, 4 GB of values"),
             (10, "small store: get p99 ms", "get, 64 MB of values"),
             (10, "large store: get p99 ms", "get, 4 GB of values"),
+        ],
+    },
+    Picture {
+        file: "stores",
+        title: "Puts per second, plus as many gets, during compaction",
+        better: Better::More,
+        figures: &[
+            (11, MIXED_RATE, "100,000 keys"),
+            (12, MIXED_RATE, "1 million keys"),
+            (13, MIXED_RATE, "3 million keys"),
+            (14, MIXED_RATE, "10 million keys"),
         ],
     },
 ];

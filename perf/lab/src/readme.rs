@@ -1,8 +1,10 @@
-//! Keeps the figures and pictures of the README, and the page with all of them, those of the newest results.
+//! Publishes one benchmark run: its headline figures in the README, and all of them on the performance page.
+//!
+//! Only the text between the two markers is replaced, so both files keep their other sections.
 
 use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use reeve_bench::compare::median;
 use reeve_bench::report::number::{number, spread};
@@ -10,229 +12,171 @@ use reeve_bench::report::table::{latency, size};
 
 use crate::charts::bars;
 use crate::error::{LabError, LabResult};
+use crate::measure::Compared;
 use crate::pictures::PICTURES;
 use crate::results::{RESULTS, Table};
 use crate::say;
 
-/// What the section stands between.
 const BEGIN: &str = "<!-- figures: written by perf/run readme -->";
 const END: &str = "<!-- end of figures -->";
 
-/// The page with all figures, beside the results.
-const PAGE: &str = "comparison.md";
+/// The performance page, relative to the README's directory.
+const PAGE: &str = "docs/performance.md";
 
-/// The pictures that the README shows.
-const SHOWN: [&str; 2] = ["cpu", "latency"];
+/// An optional file in a run's directory with caveats that apply to that run only. The page includes it.
+const NOTES: &str = "notes.md";
 
-/// The figures that it tells: by picture and label.
-const TOLD: [(&str, &str); 4] = [
-    ("cpu", "put, 1,000 clients"),
-    ("cpu", "linearizable get"),
-    ("latency", "1,000 clients, p50"),
-    ("memory", "resident, loaded"),
+/// The README's figures: the chart and label of each, and its description in the README.
+#[rustfmt::skip]
+const HEADLINES: [(&str, &str, &str); 5] = [
+    ("rate", "durable puts, 1,000 clients", "Durable puts per second, 256-byte values, 1,000 clients"),
+    ("rate", "linearizable gets", "Linearizable gets per second, 1,000 clients"),
+    ("cpu", "put, 1,000 clients", "Server CPU per put (µs)"),
+    ("latency", "1,000 clients, p99", "Put latency with 1,000 clients, p99 (ms)"),
+    ("memory", "RSS after loading", "RSS with 1 million keys (MB)"),
 ];
 
-/// Results of one day and commit, with the rows that are shown of them.
-struct Source {
-    directory: PathBuf,
-    date: String,
-    commit: String,
-    rows: Vec<usize>,
-}
-
-/// Draws the pictures of the newest results below `results`; writes them and their table into the page beside, and some of them
-/// into the section of `readme`.
+/// Draws the charts of the newest run in `results`, and updates `readme` and the performance page.
 pub(crate) fn refresh(results: &Path, readme: &Path) -> LabResult<()> {
-    let (table, sources) = newest(results)?;
-    let directory = &sources[0].directory;
-    let mut pictures = Vec::new();
-    for picture in &PICTURES {
-        let title = picture.full_title();
-        if let Some(svg) = bars(&title, &picture.bars(&table)) {
-            let path = directory.join(format!("{}.svg", picture.file));
-            fs::write(&path, svg).map_err(LabError::file(&path))?;
-            pictures.push((picture.file, path, title));
-        }
+    let (directory, table) = newest(results)?;
+    let page = readme.with_file_name(PAGE);
+    let link = relative(&directory, &page)?;
+    let mut section = introduction(&table, &link);
+    let notes = directory.join(NOTES);
+    if notes.exists() {
+        let notes = fs::read_to_string(&notes).map_err(LabError::file(&notes))?;
+        let _ = write!(section, "\n{notes}");
     }
-    let text = fs::read_to_string(readme).map_err(LabError::file(readme))?;
-    let page = results.with_file_name(PAGE);
-    let text = replaced(&text, &summary(&table, &page, &pictures)).ok_or_else(|| {
-        let shown = readme.display();
-        LabError::Impossible(format!("{shown} has no lines {BEGIN} and {END}"))
-    })?;
-    fs::write(readme, text).map_err(LabError::file(readme))?;
-    // Its links begin where it lies.
-    let here = results
-        .parent()
-        .map_or(String::new(), |folder| format!("{}/", folder.display()));
-    let whole = section(&table, &sources, &pictures).replace(&here, "");
-    fs::write(&page, format!("# Figures beside etcd\n\n{whole}")).map_err(LabError::file(&page))?;
-    for source in &sources {
-        let (readme, rows) = (readme.display(), numbers(&source.rows));
-        say(format!(
-            "{readme}: {rows} of {}",
-            source.directory.display()
-        ));
+    section += &figures(&table, &directory, &link)?;
+    section += &remarks(&table);
+    let updated = [
+        (readme, with_section(readme, &headlines(&table))?),
+        (&page, with_section(&page, &section)?),
+    ];
+    for (path, text) in updated {
+        fs::write(path, text).map_err(LabError::file(path))?;
+        say(format!("{}: {}", path.display(), directory.display()));
     }
     Ok(())
 }
 
-/// The newest results that may be quoted, with where they come from, the newest first. What they
-/// lack is taken from older ones of the same machine and the same etcd, row by row.
-fn newest(results: &Path) -> LabResult<(Table, Vec<Source>)> {
-    let mut found: Vec<(PathBuf, Table)> = Vec::new();
+/// The newest full-length run that measured both servers. Runs are never merged: their commits and host conditions differ.
+fn newest(results: &Path) -> LabResult<(PathBuf, Table)> {
+    let mut runs: Vec<(PathBuf, Table)> = Vec::new();
     for entry in fs::read_dir(results).map_err(LabError::file(results))? {
         let directory = entry.map_err(LabError::file(results))?.path();
         if directory.join(RESULTS).exists() {
             let table = Table::read(&directory)?;
-            found.push((directory, table));
+            runs.push((directory, table));
         }
     }
-    found.retain(|(_, table)| !table.quick && !table.rows.is_empty());
-    found.sort_by(|(_, one), (_, other)| other.date.cmp(&one.date));
-    let mut found = found.into_iter();
-    let Some((directory, mut table)) = found.next() else {
-        let shown = results.display();
-        let text = format!("no results to quote in {shown}: perf/run table");
-        return Err(LabError::Impossible(text));
-    };
-    let mut sources = vec![Source::new(directory, &table, &[])];
-    for (directory, older) in found {
-        if !older.is_beside(&table) {
-            continue;
-        }
-        let known: Vec<usize> = table.rows.iter().map(|row| row.number).collect();
-        let source = Source::new(directory, &older, &known);
-        if !source.rows.is_empty() {
-            let fresh = older
-                .rows
-                .into_iter()
-                .filter(|row| !known.contains(&row.number));
-            table.rows.extend(fresh);
-            sources.push(source);
-        }
-    }
-    table.rows.sort_by_key(|row| row.number);
-    Ok((table, sources))
+    runs.into_iter()
+        .filter(|(_, table)| !table.quick && compares_both(table))
+        .max_by(|(_, one), (_, other)| one.date.cmp(&other.date))
+        .ok_or_else(|| {
+            LabError::Impossible(format!(
+                "no full-length run of both servers in {}; run `perf/run table`",
+                results.display()
+            ))
+        })
 }
 
-impl Source {
-    /// The rows of `table` but for those that are `known`.
-    fn new(directory: PathBuf, table: &Table, known: &[usize]) -> Self {
-        let rows = table.rows.iter().map(|row| row.number);
-        Self {
-            directory,
-            date: table.date.clone(),
-            commit: table.commit.clone(),
-            rows: rows.filter(|row| !known.contains(row)).collect(),
-        }
-    }
+fn compares_both(table: &Table) -> bool {
+    let mut figures = table.rows.iter().flat_map(|row| &row.measured.figures);
+    figures.any(|figure| figure.ratio().is_some())
 }
 
-/// Row numbers in words: "row 4", "rows 1, 2, 5".
-fn numbers(rows: &[usize]) -> String {
-    let all: Vec<String> = rows.iter().map(usize::to_string).collect();
-    let word = if rows.len() == 1 { "row" } else { "rows" };
-    format!("{word} {}", all.join(", "))
+/// The path of `target` as a link in the file `page`.
+fn relative(target: &Path, page: &Path) -> LabResult<String> {
+    let target = fs::canonicalize(target).map_err(LabError::file(target))?;
+    let mut folder = fs::canonicalize(page).map_err(LabError::file(page))?;
+    folder.pop();
+    let pairs = target.components().zip(folder.components());
+    let shared = pairs.take_while(|(one, other)| one == other).count();
+    let up = folder
+        .components()
+        .skip(shared)
+        .map(|_| Component::ParentDir);
+    let link: PathBuf = up.chain(target.components().skip(shared)).collect();
+    Ok(link.display().to_string())
 }
 
-/// A picture's name, where it lies, and its title.
-type Drawn = (&'static str, PathBuf, String);
-
-fn image((_, path, title): &Drawn) -> String {
-    let path = path.display();
-    format!("<img src=\"{path}\" width=\"49%\" alt=\"{title}\">\n")
+/// The medians of etcd and Reeve as two table cells.
+fn medians(compared: &Compared) -> String {
+    let shown = |values: &[f64]| median(values.to_vec()).map_or("not run".into(), number);
+    format!("{} | {}", shown(&compared.etcd), shown(&compared.reeve))
 }
 
-/// What the README has of it.
-fn summary(table: &Table, page: &Path, pictures: &[Drawn]) -> String {
-    let shown = pictures.iter().filter(|(file, _, _)| SHOWN.contains(file));
-    let mut text: String = shown.map(image).collect();
-    text += "\n| | etcd | reeve | reeve / etcd |\n|---|---:|---:|---:|\n";
+fn headlines(table: &Table) -> String {
+    let mut text = format!(
+        "| One member on {} cores shared with the load generator | etcd {} | Reeve |\n|---|---:|---:|\n",
+        table.environment.processors,
+        table.etcd.trim_start_matches('v')
+    );
     for picture in &PICTURES {
         for (label, compared, _) in picture.compared(table) {
-            if TOLD.contains(&(picture.file, label)) {
-                let shown = |values: &[f64]| median(values.to_vec()).map_or("-".into(), number);
-                let ratio = compared.ratio();
-                let ratio = ratio.map_or("-".to_owned(), |(middle, _, _)| number(middle));
-                let (etcd, reeve) = (shown(&compared.etcd), shown(&compared.reeve));
-                let title = picture.title;
-                let _ = writeln!(text, "| {title}: {label} | {etcd} | {reeve} | {ratio} |");
+            let wanted = HEADLINES
+                .iter()
+                .find(|(file, name, _)| (*file, *name) == (picture.file, label));
+            if let Some((_, _, description)) = wanted {
+                let _ = writeln!(text, "| {description} | {} |", medians(compared));
             }
         }
     }
-    let _ = write!(
-        text,
-        "\n[All figures, and how they were measured]({}).\n",
-        page.display()
-    );
     text
 }
 
-fn section(table: &Table, sources: &[Source], pictures: &[Drawn]) -> String {
-    let mut text = introduction(table, sources);
-    text.extend(pictures.iter().map(image));
-    text += "\n| | etcd | reeve | reeve / etcd | spread |\n|---|---:|---:|---:|---:|\n";
+/// The run's date, commit and host.
+fn introduction(table: &Table, link: &str) -> String {
+    let host = &table.environment;
+    let mut text = format!(
+        "## Reeve and etcd {}\n\nThe figures in this section come from one run on {} at commit {} \
+         ([full results]({link}/table.md)).\nHost: {}, {} cores, {} of memory, Linux {}.",
+        table.etcd.trim_start_matches('v'),
+        table.date.split(' ').next().unwrap_or_default(),
+        table.commit,
+        host.processor,
+        host.processors,
+        size(host.memory_bytes),
+        host.kernel
+    );
+    if let Some(flush) = &host.flush {
+        let took = latency(flush.overwrite_p50_us);
+        let _ = write!(text, " A 4 KiB overwrite plus fsync takes {took}.");
+    }
+    text + "\n"
+}
+
+/// One chart and table per group of figures. The charts are written to `directory`, which the page reaches as `link`.
+fn figures(table: &Table, directory: &Path, link: &str) -> LabResult<String> {
+    let mut text = String::new();
     for picture in &PICTURES {
-        let compared = picture.compared(table);
-        if !compared.is_empty() {
-            let (title, better) = (picture.title, picture.better.words());
-            let _ = writeln!(text, "| **{title}**, {better} | | | | |");
-        }
-        for (label, compared, rounds) in compared {
-            let shown = |values: &[f64]| median(values.to_vec()).map_or("-".into(), number);
+        let title = picture.full_title();
+        let Some(svg) = bars(&title, &picture.bars(table)) else {
+            continue;
+        };
+        let path = directory.join(format!("{}.svg", picture.file));
+        fs::write(&path, svg).map_err(LabError::file(&path))?;
+        let _ = write!(
+            text,
+            "\n### {}\n\n![{title}]({link}/{}.svg)\n\n\
+             | | etcd | Reeve | Reeve / etcd | Range of the ratio |\n|---|---:|---:|---:|---:|\n",
+            picture.title, picture.file
+        );
+        for (label, compared, rounds) in picture.compared(table) {
             let (ratio, spread) = match compared.ratio() {
-                // One round has no spread.
                 Some((middle, _, _)) if rounds < 2 => (number(middle), "one round".to_owned()),
                 Some((middle, least, greatest)) => (number(middle), spread(least, greatest)),
                 None => ("-".to_owned(), "-".to_owned()),
             };
-            let (etcd, reeve) = (shown(&compared.etcd), shown(&compared.reeve));
-            let _ = writeln!(text, "| {label} | {etcd} | {reeve} | {ratio} | {spread} |");
+            let medians = medians(compared);
+            let _ = writeln!(text, "| {label} | {medians} | {ratio} | {spread} |");
         }
     }
-    text + &remarks(table)
+    Ok(text)
 }
 
-/// What was measured, where, when and how.
-fn introduction(table: &Table, sources: &[Source]) -> String {
-    let machine = &table.environment;
-    let mut text = format!(
-        "etcd {} and reeve in turn on one machine: {}, {} processors, {}, Linux {}",
-        table.etcd.trim_start_matches('v'),
-        machine.processor,
-        machine.processors,
-        size(machine.memory_bytes),
-        machine.kernel
-    );
-    if let Some(flush) = &machine.flush {
-        let _ = write!(
-            text,
-            "; a 4 KiB write and flush takes {}",
-            latency(flush.overwrite_p50_us)
-        );
-    }
-    text += ". The load generator shares the processors with the server, so rates say what the two \
-             together reach; CPU per request is the server's alone. Figures are medians of the rounds \
-             (up to five; long rows fewer), ratios the medians of the rounds' ratios with the least and \
-             the greatest.";
-    let shown: Vec<String> = sources
-        .iter()
-        .map(|source| {
-            let day = source.date.split(' ').next().unwrap_or_default();
-            format!(
-                "[{}]({}/table.md) of {day} at commit {}",
-                numbers(&source.rows),
-                source.directory.display(),
-                source.commit
-            )
-        })
-        .collect();
-    let _ = write!(text, " All figures: {}.\n\n", shown.join("; "));
-    text
-}
-
-/// What could not be measured.
+/// The measurements that failed or were skipped.
 fn remarks(table: &Table) -> String {
     let mut text = String::new();
     for row in &table.rows {
@@ -244,14 +188,20 @@ fn remarks(table: &Table) -> String {
     if text.is_empty() {
         return text;
     }
-    format!("\nNot measured:\n{text}\n")
+    format!("\nIncomplete measurements:\n{text}\n")
 }
 
-/// `text` with its section replaced; `None` when it has no such section.
-fn replaced(text: &str, section: &str) -> Option<String> {
-    let (before, rest) = text.split_once(BEGIN)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{BEGIN}\n\n{section}\n{END}{after}"))
+/// The text of the file at `path` with its generated section replaced.
+fn with_section(path: &Path, section: &str) -> LabResult<String> {
+    let text = fs::read_to_string(path).map_err(LabError::file(path))?;
+    let replaced = text.split_once(BEGIN).and_then(|(before, rest)| {
+        let (_, after) = rest.split_once(END)?;
+        Some(format!("{before}{BEGIN}\n\n{section}\n{END}{after}"))
+    });
+    replaced.ok_or_else(|| {
+        let path = path.display();
+        LabError::Impossible(format!("{path} lacks the markers {BEGIN} and {END}"))
+    })
 }
 
 #[cfg(test)]
@@ -259,138 +209,114 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::measure::{Compared, Measured};
+    use crate::measure::Measured;
     use reeve_bench::environment::Environment;
 
-    fn compared(name: &str, etcd: f64, reeve: Option<f64>) -> Compared {
-        Compared {
-            name: name.to_owned(),
-            etcd: vec![etcd],
-            reeve: reeve.into_iter().collect(),
+    const KUBERNETES: &str = "<!-- kubernetes -->\npods\n<!-- end of kubernetes -->\n";
+    const PUT: (usize, &str) = (1, "server CPU us per put, 1,000 clients");
+    const THREE_MEMBERS: (usize, &str) = (4, "puts/s, 1,020 clients");
+
+    /// A repository with a README, a performance page and no results.
+    struct Tree(tempfile::TempDir);
+
+    impl Tree {
+        fn new() -> Self {
+            let tree = Tree(tempfile::tempdir().unwrap());
+            fs::create_dir(tree.path("docs")).unwrap();
+            for name in ["README.md", PAGE] {
+                let text = format!("head\n{BEGIN}\nstale\n{END}\n{KUBERNETES}");
+                fs::write(tree.path(name), text).unwrap();
+            }
+            tree
+        }
+
+        fn path(&self, name: &str) -> PathBuf {
+            self.0.path().join(name)
+        }
+
+        fn read(&self, name: &str) -> String {
+            fs::read_to_string(self.path(name)).unwrap()
+        }
+
+        /// Stores a run with one figure, for which Reeve has 10.
+        fn add_run(&self, day: u32, figure: (usize, &str), etcd: &[f64], quick: bool) {
+            let mut table = Table {
+                date: format!("2026-01-0{day} 03:04"),
+                commit: format!("commit{day}"),
+                etcd: "v3.7.3".to_owned(),
+                quick,
+                environment: Environment::default(),
+                rows: Vec::new(),
+            };
+            let compared = Compared {
+                name: figure.1.to_owned(),
+                etcd: etcd.to_vec(),
+                reeve: vec![10.0],
+            };
+            let measured = Measured {
+                figures: vec![compared],
+                remarks: vec![format!("remark {day}")],
+                rounds: 1,
+                ..Measured::default()
+            };
+            table.add(figure.0, "title", measured);
+            table.write(&self.path("results")).unwrap();
+        }
+
+        fn refresh(&self) -> LabResult<()> {
+            refresh(&self.path("results"), &self.path("README.md"))
         }
     }
 
-    fn keep(results: &Path, name: &str, date: &str, quick: bool) {
-        let mut table = Table {
-            date: date.to_owned(),
-            commit: name.to_owned(),
-            etcd: "v3.7.3".to_owned(),
-            quick,
-            environment: Environment::default(),
-            rows: Vec::new(),
-        };
-        let figures = vec![
-            compared("server CPU us per put, 1,000 clients", 40.0, Some(10.0)),
-            compared("server CPU us per put, one client", 90.0, None),
-        ];
-        let measured = Measured {
-            figures,
-            rounds: 3,
-            ..Measured::default()
-        };
-        table.add(1, "Puts", measured);
-        table.write(results).unwrap();
-    }
-
-    /// Results of row 4 alone, in one round, on a machine of so many processors.
-    fn keep_row_4(results: &Path, name: &str, date: &str, processors: usize) {
-        let environment = Environment {
-            processors,
-            ..Environment::default()
-        };
-        let mut table = Table {
-            date: date.to_owned(),
-            commit: name.to_owned(),
-            etcd: "v3.7.3".to_owned(),
-            quick: false,
-            environment,
-            rows: Vec::new(),
-        };
-        let measured = Measured {
-            figures: vec![compared("puts/s, 1,020 clients", 1000.0, Some(30_000.0))],
-            remarks: vec!["reeve cannot do it".to_owned()],
-            rounds: 1,
-            ..Measured::default()
-        };
-        table.add(4, "Three", measured);
-        table.write(results).unwrap();
-    }
-
     #[test]
-    fn rows_that_the_newest_results_lack_are_taken_from_older_ones() {
-        let folder = tempfile::tempdir().unwrap();
-        let (results, readme) = (folder.path().join("results"), folder.path().join("README"));
-        fs::write(&readme, format!("{BEGIN}\n{END}\n")).unwrap();
-        keep(&results, "first", "2026-01-02 03:04", false);
-        keep_row_4(&results, "second", "2026-01-03 03:04", 0);
-        keep_row_4(&results, "elsewhere", "2026-01-01 03:04", 64);
-        refresh(&results, &readme).unwrap();
-        let page = folder.path().join(PAGE);
-        let text = fs::read_to_string(&page).unwrap();
-        let wanted = [
-            "| put, 1,000 clients | 40.0 | 10.0 | 0.25 | 0.25 to 0.25 |",
-            "| puts, three members | 1,000 | 30,000 | 30.0 | one round |",
-            "[row 4](",
-            "2026-01-03-second/table.md) of 2026-01-03 at commit second; [row 1](",
-            "- Row 4: reeve cannot do it",
-        ];
-        for wanted in wanted {
-            assert!(text.contains(wanted), "{wanted} in {text}");
-        }
-        assert!(!text.contains("elsewhere"), "another machine's: {text}");
-        keep_row_4(&results, "third", "2026-01-04 03:04", 64);
-        refresh(&results, &readme).unwrap();
-        let text = fs::read_to_string(&page).unwrap();
-        assert!(
-            !text.contains("| put, 1,000 clients |"),
-            "another machine's: {text}"
-        );
-    }
-
-    #[test]
-    fn the_newest_results_that_may_be_quoted_are_shown() {
-        let folder = tempfile::tempdir().unwrap();
-        let (results, readme) = (folder.path().join("results"), folder.path().join("README"));
-        fs::write(&readme, format!("head\n{BEGIN}\nold\n{END}\nfoot\n")).unwrap();
-        keep(&results, "first", "2026-01-02 03:04", false);
-        keep(&results, "second", "2026-01-03 03:04", false);
-        keep(&results, "third", "2026-01-04 03:04", true);
-        refresh(&results, &readme).unwrap();
-        let text = fs::read_to_string(&readme).unwrap();
-        assert!(
-            text.starts_with("head\n") && text.ends_with("\nfoot\n"),
-            "{text}"
-        );
-        assert!(
-            text.contains("us: put, 1,000 clients | 40.0 | 10.0 | 0.25 |") && !text.contains("old"),
-            "{text}"
-        );
-        let page = fs::read_to_string(folder.path().join(PAGE)).unwrap();
-        let wanted = [
-            "commit second",
-            "| put, 1,000 clients | 40.0 | 10.0 | 0.25 | 0.25 to 0.25 |",
-            "| put, one client | 90.0 | - | - | - |",
-            "src=\"results/2026-01-03-second/cpu.svg\"",
-        ];
-        for wanted in wanted {
+    fn only_the_newest_full_run_of_both_servers_is_published() {
+        let tree = Tree::new();
+        tree.add_run(1, THREE_MEMBERS, &[5.0], false);
+        tree.add_run(2, PUT, &[40.0], false);
+        tree.add_run(3, PUT, &[50.0], true);
+        tree.add_run(4, PUT, &[], false);
+        let run = tree.path("results/2026-01-02-commit2");
+        fs::write(run.join(NOTES), "A noisy host.\n").unwrap();
+        tree.refresh().unwrap();
+        let (readme, page) = (tree.read("README.md"), tree.read(PAGE));
+        assert!(readme.contains("per put (µs) | 40.0 | 10.0 |"), "{readme}");
+        for wanted in [
+            "at commit commit2",
+            "A noisy host.",
+            "| put, 1,000 clients | 40.0 | 10.0 | 0.25 | one round |",
+            "](../results/2026-01-02-commit2/cpu.svg)",
+            "- Row 1: remark 2",
+        ] {
             assert!(page.contains(wanted), "{wanted} in {page}");
         }
-        let picture = results.join("2026-01-03-second").join("cpu.svg");
-        assert!(text.contains(&format!("src=\"{}\"", picture.display())));
-        assert!(picture.exists());
-        refresh(&results, &readme).unwrap();
-        assert_eq!(fs::read_to_string(&readme).unwrap(), text, "a second time");
+        assert!(!page.contains("three members"), "{page}");
+        assert!(run.join("cpu.svg").exists());
     }
 
     #[test]
-    fn without_results_or_section_nothing_is_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let (results, readme) = (folder.path().join("results"), folder.path().join("README"));
-        fs::write(&readme, "no section\n").unwrap();
-        keep(&results, "quick", "2026-01-02 03:04", true);
-        assert!(refresh(&results, &readme).is_err());
-        keep(&results, "whole", "2026-01-02 03:04", false);
-        assert!(refresh(&results, &readme).is_err());
-        assert_eq!(fs::read_to_string(&readme).unwrap(), "no section\n");
+    fn text_outside_the_markers_is_preserved() {
+        let tree = Tree::new();
+        tree.add_run(1, PUT, &[40.0], false);
+        tree.refresh().unwrap();
+        let first = ["README.md", PAGE].map(|name| tree.read(name));
+        for text in &first {
+            assert!(text.starts_with("head\n") && text.ends_with(KUBERNETES));
+            assert!(!text.contains("stale"), "{text}");
+        }
+        tree.refresh().unwrap();
+        assert_eq!(["README.md", PAGE].map(|name| tree.read(name)), first);
+    }
+
+    #[test]
+    fn without_results_or_markers_nothing_is_written() {
+        let tree = Tree::new();
+        let readme = tree.read("README.md");
+        tree.add_run(1, PUT, &[40.0], true);
+        assert!(tree.refresh().is_err());
+        tree.add_run(2, PUT, &[40.0], false);
+        fs::write(tree.path(PAGE), "no markers\n").unwrap();
+        assert!(tree.refresh().is_err());
+        assert_eq!(tree.read("README.md"), readme);
+        assert_eq!(tree.read(PAGE), "no markers\n");
     }
 }

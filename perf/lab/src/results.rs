@@ -76,19 +76,6 @@ impl Table {
             .map_err(|error| LabError::Command(format!("{}: {error}", path.display())))
     }
 
-    /// Whether this was measured on the same machine, beside the same etcd, as `other`.
-    pub(crate) fn is_beside(&self, other: &Self) -> bool {
-        let machine = |table: &Self| {
-            let environment = &table.environment;
-            (
-                environment.processor.clone(),
-                environment.processors,
-                environment.memory_bytes,
-            )
-        };
-        self.etcd == other.etcd && machine(self) == machine(other)
-    }
-
     /// Adds a measured row, in the place of what was measured of it before.
     pub(crate) fn add(&mut self, number: usize, title: &str, measured: Measured) {
         self.rows.retain(|row| row.number != number);
@@ -112,7 +99,7 @@ impl Table {
     /// The table as Markdown.
     pub(crate) fn markdown(&self) -> String {
         let machine = &self.environment;
-        let mut text = format!("# etcd {} and reeve, {}\n\n", self.etcd, self.date);
+        let mut text = format!("# etcd {} and Reeve, {}\n\n", self.etcd, self.date);
         let _ = writeln!(
             text,
             "Commit {}; {}, {} processors, {}, Linux {}.",
@@ -125,7 +112,7 @@ impl Table {
         if let Some(flush) = &machine.flush {
             let _ = writeln!(
                 text,
-                "A 4 KiB write and flush takes {} (p50, growing file), {} (overwriting).",
+                "A 4 KiB write plus fsync takes {} (p50, growing file), {} (overwriting).",
                 latency(flush.growing_p50_us),
                 latency(flush.overwrite_p50_us)
             );
