@@ -2,7 +2,7 @@
 //!
 //! A page that a reader can see is never changed. Changed pages get a new number and live as images in
 //! memory until a checkpoint writes them; all others are read through one mapping of the file. See
-//! `docs/architecture.md` for how this module and [`crate::btree`] fit together.
+//! `docs/internals/architecture.md` for how this module and [`crate::btree`] fit together.
 
 mod ahead;
 mod allocator;

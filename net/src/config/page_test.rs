@@ -1,4 +1,4 @@
-//! The table of flags in docs/settings.md is what the server offers.
+//! The table of flags in docs/reference/flags.md is what the server offers.
 
 use super::{table::SECTIONS, without_effect};
 use std::{fmt::Write as _, path::Path};
@@ -13,7 +13,7 @@ fn table() -> String {
     for (section, flags) in SECTIONS.iter().filter(|(section, _)| !section.is_empty()) {
         let _ = write!(
             out,
-            "\n### {section}\n\n| flag | default | |\n| --- | --- | --- |\n"
+            "\n### {section}\n\n| Flag | Default | Description |\n| --- | --- | --- |\n"
         );
         for flag in *flags {
             let default = match flag.default {
@@ -21,11 +21,11 @@ fn table() -> String {
                 text => format!("`{text}`"),
             };
             let state = match without_effect::reason(flag.name) {
-                Some(reason) => format!("No effect: {reason}. "),
+                Some(reason) => format!(" No effect: {reason}."),
                 None => String::new(),
             };
             let help = flag.help.replace('|', "\\|");
-            let _ = writeln!(out, "| `--{}` | {default} | {state}{help} |", flag.name);
+            let _ = writeln!(out, "| `--{}` | {default} | {help}{state} |", flag.name);
         }
     }
     out.push('\n');
@@ -34,7 +34,7 @@ fn table() -> String {
 
 #[test]
 fn settings_page_tells_what_the_server_offers() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/flags.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = page.split_once(BEGIN).expect("the begin of the table");
     let (found, after) = rest.split_once(END).expect("the end of the table");
@@ -43,5 +43,8 @@ fn settings_page_tells_what_the_server_offers() {
         std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
         return;
     }
-    assert!(found == table, "docs/settings.md is out of date: {BEGIN}");
+    assert!(
+        found == table,
+        "docs/reference/flags.md is out of date: {BEGIN}"
+    );
 }

@@ -1,9 +1,9 @@
-//! The section "What there is" of docs/compatibility.md: methods, paths and metrics are those that the server has.
-//! `REEVE_WRITE_DOCS=1 cargo test --workspace --test end_to_end surface` writes it anew.
+//! Checks that docs/reference/api.md and docs/reference/metrics.md list the methods, paths and metrics that the server has.
+//! `REEVE_WRITE_DOCS=1 cargo test --workspace --test end_to_end surface` regenerates the tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -87,15 +87,22 @@ fn has(port: u16, method: &str, path: &str) -> bool {
     !status.contains(" 404 ") || !String::from_utf8_lossy(&body).contains("404 page not found")
 }
 
-/// The names of all metrics.
-fn metrics(server: &Server) -> BTreeSet<String> {
+/// The type and help text of each metric, by name.
+type Metrics = BTreeMap<String, (String, String)>;
+
+fn metrics(server: &Server) -> Metrics {
     let text = Http::connect(&server.endpoint())
         .ask("GET", "/metrics", &[], "")
         .body;
-    let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    declared
-        .filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))
-        .collect()
+    let mut metrics = Metrics::new();
+    for line in text.lines() {
+        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", "TYPE", name, kind] => metrics.entry(name.into()).or_default().0 = kind.into(),
+            ["#", "HELP", name, help] => metrics.entry(name.into()).or_default().1 = help.into(),
+            _ => {}
+        }
+    }
+    metrics
 }
 
 /// What tells of Go's runtime, and of its library for Prometheus, needs no names one by one.
@@ -108,44 +115,84 @@ fn in_short(name: String) -> String {
     }
 }
 
-fn names<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let quoted = names.into_iter().map(|name| format!("`{name}`"));
-    quoted.collect::<Vec<_>>().join(", ")
-}
-
-/// The section, as it is true of a server. `missing` are metrics of etcd that it lacks.
-fn section(server: &Server, metrics_port: u16, missing: &BTreeSet<String>) -> String {
-    let mut out = "\n| service | methods |\n| --- | --- |\n".to_owned();
+/// The tables of gRPC methods and HTTP paths.
+fn api_section(server: &Server, metrics_port: u16) -> String {
+    let mut out = "\n| Service | Methods |\n| --- | --- |\n".to_owned();
     for (service, methods) in services(server) {
         let _ = writeln!(out, "| `{service}` | {} |", methods.join(", "));
     }
-    out += "\n| path | clients | metrics | members |\n| --- | --- | --- | --- |\n";
+    out += "\n| Path | Client port | Metrics port | Peer port |\n| --- | --- | --- | --- |\n";
     let all = [server.client_port(), metrics_port, server.peer_port()];
     for (method, path) in PATHS {
         let marks = all.map(|port| if has(port, method, path) { "yes" } else { "" });
         let _ = writeln!(out, "| {method} `{path}` | {} |", marks.join(" | "));
     }
-    let there = metrics(server);
-    let (own, etcds): (Vec<_>, Vec<_>) = there.iter().partition(|name| name.starts_with("reeve_"));
-    let _ = write!(
-        out,
-        "\nMetrics under etcd's names: {}.\n\nOf Reeve's own: {}.\n\nMetrics of etcd that are not there: {}.\n\n",
-        names(etcds),
-        names(own),
-        names(missing)
-    );
-    out
+    out + "\n"
 }
 
-/// What the page says is missing.
+/// Begins the line that lists the metrics which only etcd has.
+const ETCD_ONLY: &str = "etcd metrics that Reeve does not export: ";
+
+fn metrics_section(own: &Metrics, missing: &BTreeSet<String>) -> String {
+    let mut out = "\n| Metric | Type | Description |\n| --- | --- | --- |\n".to_owned();
+    for (name, (kind, help)) in own {
+        let _ = writeln!(out, "| `{name}` | {kind} | {help} |");
+    }
+    let missing: Vec<String> = missing.iter().map(|name| format!("`{name}`")).collect();
+    format!("{out}\n{ETCD_ONLY}{}.\n\n", missing.join(", "))
+}
+
+/// The metrics that the page lists as missing.
 fn said_to_be_missing(section: &str) -> BTreeSet<String> {
     let line = section
         .lines()
-        .find_map(|line| line.strip_prefix("Metrics of etcd that are not there: "));
+        .find_map(|line| line.strip_prefix(ETCD_ONLY));
     let names = line
         .into_iter()
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     names.map(str::to_owned).collect()
+}
+
+fn regenerates() -> bool {
+    std::env::var_os("REEVE_WRITE_DOCS").is_some()
+}
+
+/// A page of docs/reference, split around its generated section.
+struct Page {
+    path: PathBuf,
+    before: String,
+    section: String,
+    after: String,
+}
+
+impl Page {
+    fn read(name: &str) -> Self {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
+        let path = folder.join(name);
+        let text = std::fs::read_to_string(&path).expect("the page");
+        let (before, rest) = text.split_once(BEGIN).expect("the start marker");
+        let (section, after) = rest.split_once(END).expect("the end marker");
+        Page {
+            path,
+            before: before.to_owned(),
+            section: section.to_owned(),
+            after: after.to_owned(),
+        }
+    }
+
+    /// Asserts that the page has this section, or writes it there.
+    fn expect_section(&self, section: &str) {
+        if regenerates() {
+            let text = format!("{}{BEGIN}{section}{END}{}", self.before, self.after);
+            std::fs::write(&self.path, text).expect("the page");
+            return;
+        }
+        let path = self.path.display();
+        assert!(
+            self.section == section,
+            "{path} is out of date: {BEGIN}\n{section}"
+        );
+    }
 }
 
 #[test]
@@ -160,21 +207,17 @@ fn the_page_tells_what_there_is() {
         .argument("--metrics=extensive")
         .argument("--enable-pprof")
         .start();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
-    let page = std::fs::read_to_string(&path).expect("the page");
-    let (before, rest) = page.split_once(BEGIN).expect("the begin of the section");
-    let (found, after) = rest.split_once(END).expect("the end of the section");
-    let writes = std::env::var_os("REEVE_WRITE_DOCS").is_some();
+    let page = Page::read("metrics.md");
     let own = metrics(&server);
-    let mut missing = said_to_be_missing(found);
+    let mut missing = said_to_be_missing(&page.section);
     if let Some(oracle) = Oracle::find("surface") {
         let etcd = Launch::program(oracle.etcd())
             .argument("--metrics=extensive")
             .start();
-        let lacking = metrics(&etcd).into_iter();
-        let lacking = lacking.filter(|name| !own.contains(name));
+        let lacking = metrics(&etcd).into_keys();
+        let lacking = lacking.filter(|name| !own.contains_key(name));
         let lacking: BTreeSet<String> = lacking.map(in_short).collect();
-        if writes {
+        if regenerates() {
             missing = lacking;
         } else {
             let unsaid: Vec<_> = lacking.difference(&missing).collect();
@@ -184,14 +227,7 @@ fn the_page_tells_what_there_is() {
             );
         }
     }
-    missing.retain(|name| !own.contains(name));
-    let section = section(&server, port, &missing);
-    if writes {
-        std::fs::write(&path, format!("{before}{BEGIN}{section}{END}{after}")).expect("the page");
-        return;
-    }
-    assert!(
-        found == section,
-        "docs/compatibility.md is out of date: {BEGIN}\n{section}"
-    );
+    missing.retain(|name| !own.contains_key(name));
+    Page::read("api.md").expect_section(&api_section(&server, port));
+    page.expect_section(&metrics_section(&metrics(&server), &missing));
 }

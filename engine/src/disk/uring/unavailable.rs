@@ -96,7 +96,7 @@ mod unavailable_test {
     fn the_documents_name_the_same_kernel() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let named = format!("Linux {LEAST_LINUX} or newer");
-        for document in ["README.md", "docs/operations.md"] {
+        for document in ["README.md", "docs/operating/install.md"] {
             let text = fs::read_to_string(root.join(document)).unwrap();
             assert!(text.contains(&named), "{document} names another one");
         }

@@ -1,5 +1,5 @@
-//! The section "The command-line tools" of docs/compatibility.md: commands and flags of etcd's tools, as they print them, are all in
-//! ours. `REEVE_WRITE_DOCS=1 cargo test --workspace --test served surface` writes it anew.
+//! Checks that `reevectl` and `reeveutl` have every command and flag of etcd's tools, and that their pages in docs/reference match
+//! their `--help`. `REEVE_WRITE_DOCS=1 cargo test --workspace --test served surface` regenerates the tables.
 
 use crate::servers::{beside, command, oracle};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,66 +66,74 @@ fn commands(program: &Path) -> Commands {
     found
 }
 
-fn list(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
-    let names: Vec<String> = names.into_iter().map(|name| format!("`{name}`")).collect();
-    names.join(", ")
+/// The first line of a command's help.
+fn summary(program: &Path, path: &str) -> String {
+    let mut help = command(program);
+    let help = help.args(path.split_whitespace()).arg("--help");
+    let text = String::from_utf8(help.output().unwrap().stdout).unwrap();
+    let first = text.lines().next().unwrap_or_default();
+    first.trim_end_matches('.').to_owned()
 }
 
-/// The table of one tool, and what is missing.
-fn table(theirs: &Path, ours: &Path, text: &mut String) -> Vec<String> {
-    let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
-    let (their_name, our_name) = (name(theirs), name(ours));
-    let (theirs, ours) = (commands(theirs), commands(ours));
+/// The commands and flags of `etcds` that `ours` lacks.
+fn missing(etcds: &Commands, ours: &Commands) -> Vec<String> {
     let mut missing = Vec::new();
-    writeln!(
-        text,
-        "\n| `{their_name}` | its flags | `{our_name}` besides |"
-    )
-    .unwrap();
-    writeln!(text, "| --- | --- | --- |").unwrap();
-    for (path, flags) in &theirs {
-        let Some(own) = ours.get(path) else {
-            missing.push(format!("{our_name} {path}"));
-            continue;
-        };
-        let lacking = flags.difference(own);
-        missing.extend(lacking.map(|flag| format!("{our_name} {path} --{flag}")));
-        let shown = |names: Vec<&String>| list(names.iter().map(|name| format!("--{name}")));
-        let path = match path.is_empty() {
-            true => "every command".to_owned(),
-            false => format!("`{path}`"),
-        };
-        let flags_shown = shown(flags.iter().collect());
-        let more = shown(own.difference(flags).collect());
-        writeln!(text, "| {path} | {flags_shown} | {more} |").unwrap();
+    for (path, flags) in etcds {
+        match ours.get(path) {
+            Some(own) => {
+                let lacking = flags.difference(own);
+                missing.extend(lacking.map(|flag| format!("{path} --{flag}")));
+            }
+            None => missing.push(path.clone()),
+        }
     }
-    let is_new = |path: &&String| !theirs.contains_key(*path);
-    let new = list(ours.keys().filter(is_new));
-    writeln!(text, "\nOf `{our_name}`'s own: {new}.").unwrap();
     missing
+}
+
+/// One row per command. Commands and flags that etcd's tool does not have are bold.
+fn table(program: &Path, etcds: &Commands, ours: &Commands) -> String {
+    let marked = |name: &str, is_etcds: bool| {
+        let bold = if is_etcds { "" } else { "**" };
+        format!("{bold}`{name}`{bold}")
+    };
+    let mut text = "\n| Command | Description | Flags |\n| --- | --- | --- |\n".to_owned();
+    for (path, flags) in ours {
+        let known = etcds.get(path);
+        let flags = flags.iter().map(|flag| {
+            let is_etcds = known.is_some_and(|known| known.contains(flag));
+            marked(&format!("--{flag}"), is_etcds)
+        });
+        let flags = flags.collect::<Vec<_>>().join(", ");
+        let (name, summary) = if path.is_empty() {
+            ("all".to_owned(), "Global flags".to_owned())
+        } else {
+            (marked(path, known.is_some()), summary(program, path))
+        };
+        writeln!(text, "| {name} | {summary} | {flags} |").unwrap();
+    }
+    text + "\n"
 }
 
 #[test]
 fn surface_of_the_tools_is_that_of_etcds() {
-    let tools = [("etcdctl", "reevectl"), ("etcdutl", "reeveutl")];
-    let mut text = String::new();
-    let mut missing = Vec::new();
-    for (theirs, ours) in tools {
-        let (Some(theirs), Some(ours)) = (oracle(theirs), beside(ours)) else {
+    for (etcd_tool, tool) in [("etcdctl", "reevectl"), ("etcdutl", "reeveutl")] {
+        let (Some(etcd_program), Some(program)) = (oracle(etcd_tool), beside(tool)) else {
             return;
         };
-        missing.extend(table(&theirs, &ours, &mut text));
-    }
-    assert_eq!(missing, Vec::<String>::new());
-    let text = text.trim_start().to_owned() + "\n";
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
-    let page = std::fs::read_to_string(&path).unwrap();
-    let (before, rest) = page.split_once(BEGIN).unwrap();
-    let (old, behind) = rest.split_once(END).unwrap();
-    if std::env::var_os("REEVE_WRITE_DOCS").is_some() {
-        let page = format!("{before}{BEGIN}\n{text}{END}{behind}");
-        std::fs::write(&path, page).unwrap();
-    } else {
-        assert_eq!(old.trim(), text.trim(), "docs/compatibility.md is outdated");
+        let (etcds, ours) = (commands(&etcd_program), commands(&program));
+        assert_eq!(missing(&etcds, &ours), Vec::<String>::new(), "{tool}");
+        let table = table(&program, &etcds, &ours);
+        let name = format!("docs/reference/{tool}.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../..")
+            .join(&name);
+        let page = std::fs::read_to_string(&path).unwrap();
+        let (before, rest) = page.split_once(BEGIN).unwrap();
+        let (old, after) = rest.split_once(END).unwrap();
+        if std::env::var_os("REEVE_WRITE_DOCS").is_some() {
+            std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
+        } else {
+            assert_eq!(old, table, "{name} is out of date: {BEGIN}");
+        }
     }
 }
