@@ -9,7 +9,7 @@ pub enum ConfigurationError {
     #[error("member id 0 is not allowed")]
     ZeroId,
     /// A member is named twice, or is added although it is there already.
-    #[error("member {member:x} is in the configuration already")]
+    #[error("member {member:x} is already in the configuration")]
     Repeated {
         /// The member.
         member: MemberId,
@@ -85,7 +85,7 @@ pub enum ProposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// [`Config::max_waiting_reads`](crate::Config::max_waiting_reads) are waiting already.
-    #[error("{limit} reads are waiting already")]
+    #[error("{limit} reads are already waiting")]
     TooMany {
         /// The limit.
         limit: usize,
@@ -108,7 +108,7 @@ pub enum TransferError {
         to: MemberId,
     },
     /// The target leads already.
-    #[error("member {to:x} is the leader already")]
+    #[error("member {to:x} is already the leader")]
     AlreadyLeader {
         /// The target.
         to: MemberId,

@@ -71,7 +71,7 @@ pub enum DiskError {
         path: PathBuf,
     },
     /// The file or directory exists already.
-    #[error("cannot {action} {}: it exists already", path.display())]
+    #[error("cannot {action} {}: it already exists", path.display())]
     AlreadyExists {
         /// What was being done.
         action: Action,

@@ -21,7 +21,9 @@ pub enum DiskUnavailable {
     #[error(transparent)]
     Ring(#[from] UringUnavailable),
     /// Not through threads.
-    #[error("the disk cannot be reached: {0}. Check the limits of open files and processes")]
+    #[error(
+        "failed to start the disk I/O threads: {0}. Check the limits on open files and processes"
+    )]
     Threads(#[from] io::Error),
 }
 

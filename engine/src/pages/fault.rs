@@ -28,7 +28,7 @@ pub enum Stop {
 
 /// A record that says what no writer could have written.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-#[error("record {key:02x?} of tree {tree:?} is damaged: {what}")]
+#[error("record {key:02x?} of tree {tree:?} is corrupt: {what}")]
 pub struct BadRecord {
     /// The tree.
     pub tree: TreeId,
@@ -62,7 +62,7 @@ pub struct PageFault {
 
 /// The file holds something else than what was written there.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-#[error("page {page} at offset {offset} of the page file is damaged: {kind}")]
+#[error("page {page} at offset {offset} of the page file is corrupt: {kind}")]
 pub struct Damage {
     /// The damaged page.
     pub page: PageNumber,

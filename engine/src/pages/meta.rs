@@ -132,13 +132,13 @@ pub(crate) struct Meta {
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum MetaError {
     /// The bytes do not fit their checksum: torn by a crash, or rotten.
-    #[error("its checksum does not fit")]
+    #[error("checksum mismatch")]
     Checksum,
     /// The medium does not give it.
     #[error("{0}")]
     Unreadable(String),
     /// It is not a page file, or the page is another.
-    #[error("it is no meta page of a page file")]
+    #[error("not a meta page")]
     NotMeta,
     /// It was written by a later version.
     #[error(
@@ -156,7 +156,7 @@ pub enum MetaError {
     #[error("pages of {0} bytes")]
     PageBytes(u32),
     /// It contradicts itself.
-    #[error("it contradicts itself: {0}")]
+    #[error("inconsistent meta page: {0}")]
     Malformed(&'static str),
 }
 

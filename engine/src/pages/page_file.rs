@@ -58,7 +58,7 @@ pub enum OpenError {
         error: MetaError,
     },
     /// No checkpoint in the file can be continued from the log.
-    #[error("{}: the log does not continue from any checkpoint: newest is {} at index {}", path.display(), newest.generation, newest.applied_index)]
+    #[error("{}: the WAL does not continue from any checkpoint: newest is {} at index {}", path.display(), newest.generation, newest.applied_index)]
     NotContinued {
         /// The page file.
         path: PathBuf,

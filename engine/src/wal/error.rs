@@ -22,7 +22,7 @@ impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} is damaged at byte {}: {}",
+            "{} is corrupt at byte {}: {}",
             self.path.display(),
             self.offset,
             self.what
@@ -62,7 +62,7 @@ pub enum WalError {
         what: String,
     },
     /// A file in the directory looks like a log but is not one of this engine's.
-    #[error("{} is no segment of this log; its directory is left alone", path.display())]
+    #[error("{} is not a segment of this WAL; the directory was not modified", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -79,7 +79,7 @@ pub enum WalError {
         first: u64,
     },
     /// A write or flush has failed earlier; the log takes nothing more until it is opened anew.
-    #[error("the log has stopped after an earlier failure: {0}")]
+    #[error("the WAL has stopped after an earlier failure: {0}")]
     Poisoned(Box<WalError>),
 }
 
@@ -87,10 +87,10 @@ pub enum WalError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// A write or flush has failed earlier.
-    #[error("the log has stopped after an earlier failure: {0}")]
+    #[error("the WAL has stopped after an earlier failure: {0}")]
     Poisoned(Box<WalError>),
     /// The record does not fit in a segment.
-    #[error("a record of {size} bytes exceeds the log's limit of {limit}")]
+    #[error("a record of {size} bytes exceeds the WAL's limit of {limit}")]
     TooLarge {
         /// Bytes of the record's data.
         size: usize,
@@ -154,7 +154,7 @@ pub enum Notice {
         /// The file.
         path: PathBuf,
     },
-    /// The file system refuses direct I/O; the log is written through the page cache.
+    /// The file system does not support direct I/O; the log is written through the page cache.
     Buffered {
         /// The segment.
         path: PathBuf,
@@ -172,22 +172,22 @@ impl fmt::Display for Notice {
                 last_index,
             } => write!(
                 f,
-                "cut the torn end of the log: {}, bytes {from} to {to}, group {group}; it was never \
+                "truncated the torn tail of the WAL: {}, bytes {from} to {to}, group {group}; it was never \
                  acknowledged; the last entry is {last_index}",
                 path.display()
             ),
             Self::NotSealed { group } => {
                 write!(
                     f,
-                    "the log was not closed cleanly; its last durable group is {group}"
+                    "the WAL was not closed cleanly; its last durable group is {group}"
                 )
             }
             Self::RemovedSpare { path } => {
-                write!(f, "removed the half-made segment {}", path.display())
+                write!(f, "removed the incomplete WAL segment {}", path.display())
             }
             Self::Buffered { path } => write!(
                 f,
-                "the file system of {} refuses direct I/O; writing through the page cache",
+                "the file system of {} does not support direct I/O; writing through the page cache",
                 path.display()
             ),
         }

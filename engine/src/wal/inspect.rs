@@ -135,7 +135,7 @@ impl SegmentInspector {
         } else if self.open.is_none() {
             if self.lost != header.group {
                 self.lost = header.group;
-                let what = "the first blocks of this group are damaged";
+                let what = "the first blocks of this group are corrupt";
                 found.push(damaged(offset, header.group, what));
             }
             return found;

@@ -197,7 +197,7 @@ fn scan_all(
         scan = begin();
         dirt = scan.run(blocking, found)?;
         if scan.displaced.is_some() {
-            let what = "its last group cannot be written back: look after the disk";
+            let what = "its last group cannot be written back: check the disk";
             return Err(damaged(&found[at], 0, what.into()));
         }
     }
@@ -208,7 +208,7 @@ fn scan_all(
             return Err(WalError::Damaged(Damage {
                 path: found[first.at].path.clone(),
                 offset: first.from,
-                what: "it is read differently the second time: look after the disk".into(),
+                what: "it is read differently the second time: check the disk".into(),
             }));
         }
     }

@@ -369,7 +369,7 @@ impl Scan {
                     Block::Readable(block) => self.judge(block, file.id),
                     Block::Unreadable if self.unreadable == UNREADABLE_BLOCKS => {
                         let what = format!(
-                            "more than {UNREADABLE_BLOCKS} blocks behind group {} cannot be read: look after the disk",
+                            "more than {UNREADABLE_BLOCKS} blocks behind group {} cannot be read: check the disk",
                             self.expected.saturating_sub(1)
                         );
                         return Err(damaged(file, offset, what));

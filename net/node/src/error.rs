@@ -40,7 +40,7 @@ pub enum NodeError {
     },
     /// A committed change of the members cannot be read.
     #[error(
-        "entry {index} of the log: a change of the members that this release cannot read: {source}"
+        "entry {index} of the log: a membership change that this release cannot read: {source}"
     )]
     UnreadableChange {
         /// Index of the entry.
@@ -50,7 +50,7 @@ pub enum NodeError {
     },
     /// The cluster has gone on to what this release does not know.
     #[error(
-        "the members of the cluster have agreed on commands of format {agreed}, and this release reads format {own} at most: \
+        "the cluster uses command format {agreed}, but this release supports only formats up to {own}: \
          start this member with the release that the other members run"
     )]
     TooOld {
@@ -90,13 +90,13 @@ pub enum NodeError {
     Configuration(#[from] ConfigurationError),
     /// There is no room where none may be missing: while the node starts.
     #[error(
-        "the disk is full and the reserve of the page file is used up: free space on its file system, then start again"
+        "the disk is full and the reserve of the page file is used up: free space on its file system, then restart"
     )]
     NoSpace,
     /// This member has come to another state than the majority.
     #[error(
-        "{member:x} found data inconsistency with peers: at entry {index} the majority of the members has the digest \
-         {majority:016x}, and this member has another one. It stops, so that it misleads nobody"
+        "{member:x} found data inconsistency with peers: at entry {index} the majority has the digest \
+         {majority:016x}, but this member has a different one. It stops to avoid serving incorrect data"
     )]
     Differs {
         /// This member.
@@ -107,7 +107,7 @@ pub enum NodeError {
         majority: u64,
     },
     /// Pages could not be brought in while the node started.
-    #[error("the store asks for the same pages again and again")]
+    #[error("the store keeps requesting the same pages without making progress")]
     Stuck,
 }
 

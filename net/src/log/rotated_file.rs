@@ -57,7 +57,7 @@ impl RotatedFile {
         let limit = self.rules.max_megabytes.saturating_mul(MEGABYTE);
         if self.size > 0 && self.size.saturating_add(length) > limit {
             if let Err(error) = self.rotate(SystemTime::now()) {
-                crate::warn!("cannot put a full log file aside; going on with it", "error" => error.to_string());
+                crate::warn!("failed to rotate the log file; continuing with the current one", "error" => error.to_string());
             }
             self.size = 0;
         }
@@ -79,7 +79,7 @@ impl RotatedFile {
         let tidy = move || {
             let _alone = tidying.lock().unwrap_or_else(PoisonError::into_inner);
             if let Err(error) = place.tidy(&rules, SystemTime::now()) {
-                crate::warn!("cannot look after old log files", "error" => error.to_string());
+                crate::warn!("failed to clean up old log files", "error" => error.to_string());
             }
         };
         std::thread::Builder::new()
@@ -109,8 +109,8 @@ struct Place {
 impl Place {
     fn new(path: &Path) -> io::Result<Place> {
         let name = path.file_name().and_then(|name| name.to_str());
-        let name = name
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not the name of a file"))?;
+        let name =
+            name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file name"))?;
         let dot = name.rfind('.').unwrap_or(name.len());
         Ok(Place {
             folder: path.parent().unwrap_or(Path::new("")).to_path_buf(),

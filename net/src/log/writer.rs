@@ -126,7 +126,7 @@ fn write_lines(lines: &Receiver<Item>, format: Format, mut outputs: Vec<Output>)
         let dropped = DROPPED.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             let caller = concat!(file!(), ":", line!());
-            let message = "log lines were dropped, as they could not be written fast enough";
+            let message = "log lines were dropped because the output is too slow";
             let now = SystemTime::now();
             let fields: [(&str, &dyn LogValue); 1] = [("lines", &dropped)];
             let line = line::format(format, Level::Warn, now, caller, message, &fields);

@@ -23,7 +23,7 @@ pub(super) fn tell(state: &str) {
     };
     if let Err(error) = send(&socket, state) {
         crate::warn!(
-            "cannot tell the service manager how far the server is",
+            "failed to notify systemd",
             "socket" => socket.to_string_lossy().into_owned(),
             "state" => state,
             "error" => error.to_string(),

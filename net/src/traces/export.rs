@@ -25,7 +25,9 @@ pub(super) enum Told {
 pub(super) fn run(options: &Tracing, told: &Receiver<Told>) {
     let client = match client(options) {
         Ok(client) => client,
-        Err(error) => return crate::warn!("no traces are sent", "error" => error.to_string()),
+        Err(error) => {
+            return crate::warn!("failed to start the trace exporter", "error" => error.to_string());
+        }
     };
     let (mut ends, mut has_failed) = (None, false);
     while ends.is_none() {
@@ -36,7 +38,7 @@ pub(super) fn run(options: &Tracing, told: &Receiver<Told>) {
                 && !has_failed
             {
                 let (address, error) = (&options.address, error.to_string());
-                crate::warn!("traces cannot be sent", "address" => address, "error" => error);
+                crate::warn!("failed to export traces", "address" => address, "error" => error);
             }
             has_failed = sent.is_err();
         }

@@ -36,7 +36,10 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
         bundle::write(path, &picture, &report, &json(&picture, &findings))
             .map_err(Failure::file)?;
         // An answer in JSON stays one.
-        crate::output::say(&format!("Written for a bug report: {}", path.display()));
+        crate::output::say(&format!(
+            "Wrote the diagnostics archive: {}",
+            path.display()
+        ));
     }
     match findings.iter().any(|it| it.weight == Weight::Problem) {
         true => Err(Failure::said(1)),
@@ -106,7 +109,7 @@ fn report(picture: &Picture, findings: &[Finding], paint: Paint) -> Text {
     }
     let is_well = findings.iter().all(|it| it.weight == Weight::Note);
     if is_well {
-        let well = paint.paint(Colour::Green, "All is well.");
+        let well = paint.paint(Colour::Green, "No problems found.");
         text.line(well);
     }
     text

@@ -165,7 +165,7 @@ impl<'a> Caller<'a> {
         if revision < known {
             let path = method.path();
             return Err(wrong!(
-                "{path} answers as of revision {revision}, but {known} was answered before"
+                "{path} returned revision {revision} after revision {known} had been returned"
             ));
         }
         self.course.newest.fetch_max(revision, SeqCst);
@@ -183,7 +183,7 @@ impl<'a> Caller<'a> {
             return Ok(answer.revision);
         }
         Err(wrong!(
-            "a write got revision {}, which was there before it",
+            "a write returned revision {}, which already existed",
             answer.revision
         ))
     }

@@ -70,7 +70,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             printer::complain(format!(
-                "reeve-soak: seed {seed}: {error}\nwhat the server has left is in {}",
+                "reeve-soak: seed {seed}: {error}\nthe server's data and log are in {}",
                 options.folder.display()
             ));
             ExitCode::from(error.exit_code())
@@ -129,10 +129,10 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
         server = start()?;
     }
     for (text, count) in Server::warnings(folder) {
-        printer::line(format!("the server has warned {count} times: {text}"));
+        printer::line(format!("the server warned {count} times: {text}"));
     }
     record.judge()?;
-    printer::line("every answer was right");
+    printer::line("all responses were correct");
     fs::remove_dir_all(folder).map_err(in_folder())
 }
 

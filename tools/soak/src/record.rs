@@ -44,7 +44,7 @@ impl Record {
             let next = begin + SECOND * (record.0.len() as u64 + 1);
             course.pause(Duration::from_nanos(next.saturating_sub(now())));
             let Some(seen) = ProcessSample::read(pid) else {
-                return Err(BenchError::Unreachable("the server has ended".into()));
+                return Err(BenchError::Unreachable("the server has exited".into()));
             };
             let (answers, longest) = course.take_counts();
             record.0.push(Sample {

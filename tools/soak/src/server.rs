@@ -82,7 +82,7 @@ impl Server {
             if ended.is_some() || now() > deadline {
                 let log = self.log.display();
                 return Err(BenchError::Unreachable(format!(
-                    "the server does not start: {error}; see {log}"
+                    "the server failed to start: {error}; see {log}"
                 )));
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -111,9 +111,9 @@ impl Server {
         if status.as_ref().is_some_and(is_orderly) {
             return Ok(());
         }
-        let how = status.map_or("not at all".into(), |status| status.to_string());
+        let how = status.map_or("still running".into(), |status| status.to_string());
         Err(BenchError::Unreachable(format!(
-            "the server was told to stop, and ended with {how}, expected that signal as its end; see {}",
+            "the server did not stop cleanly on SIGTERM: {how}; see {}",
             self.log.display()
         )))
     }

@@ -54,7 +54,7 @@ fn every_answer_is_right_on_a_store_four_times_the_cache() {
     let text = text(&output);
     println!("{text}");
     assert!(output.status.success(), "{text}");
-    assert!(text.contains("every answer was right"), "{text}");
+    assert!(text.contains("all responses were correct"), "{text}");
     assert!(text.contains("anonymous"), "{text}");
 }
 

@@ -19,8 +19,8 @@ static MAPPINGS: [(AtomicUsize, AtomicUsize); WATCHED] =
 
 static INSTALLED: Once = Once::new();
 
-const MESSAGE: &[u8] = b"{\"level\":\"fatal\",\"msg\":\"the page file cannot be read: the disk has failed, or the file was cut \
-while the server ran (SIGBUS in its mapping). Check the disk; what was acknowledged is in the write-ahead log\"}\n";
+const MESSAGE: &[u8] = b"{\"level\":\"fatal\",\"msg\":\"the page file cannot be read: the disk has failed, or the file was truncated \
+while the server ran (SIGBUS in its mapping). Check the disk; acknowledged writes are in the WAL\"}\n";
 
 /// A mapping whose read errors are told as such, until this is dropped.
 #[derive(Debug)]

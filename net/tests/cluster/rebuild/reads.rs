@@ -100,7 +100,7 @@ fn a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt() {
         assert_eq!(end.code, DATA_DAMAGED, "{}", end.stderr);
         let ended = end.stderr.lines().find(|it| it.contains("cannot go on"));
         let ended = ended.unwrap_or_else(|| panic!("{}", end.stderr));
-        for told in ["reeve.pages", "page ", "is damaged", "reeve rebuild"] {
+        for told in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
             assert!(ended.contains(told), "{ended}");
         }
         rebuild(&cluster, 1);

@@ -75,24 +75,22 @@ impl Findings {
         let well = voters().filter(|it| it.status.is_ok()).count();
         let needed = all / 2 + 1;
         if well < needed {
-            let text =
-                format!("{well} of {all} voters answer: nothing can be written without {needed}");
-            let advice = "Start members until a majority is back. If it is gone for good, see --force-new-cluster.";
+            let text = format!("{well} of {all} voters respond: writes need a quorum of {needed}");
+            let advice = "Start members until quorum is restored. If quorum is lost permanently, see --force-new-cluster.";
             self.add(Weight::Problem, text, advice);
         } else if well < all && well == needed {
-            let text =
-                format!("{well} of {all} voters answer: one more that fails stops all writing");
+            let text = format!("{well} of {all} voters respond: one more failure loses quorum");
             self.add(
                 Weight::Problem,
                 text,
                 "Bring the missing member back or replace it.",
             );
         } else if all == 1 {
-            let text = "there is one voter: while it is away, nothing is served".to_owned();
-            self.add(Weight::Note, text, "Three members go on when one fails.");
+            let text = "there is one voter: the cluster is unavailable while it is down".to_owned();
+            self.add(Weight::Note, text, "Three members tolerate one failure.");
         } else if all.is_multiple_of(2) {
-            let text = format!("{all} voters bear no more faults than {}", all - 1);
-            self.add(Weight::Note, text, "Add one, or do with one less.");
+            let text = format!("{all} voters tolerate no more failures than {}", all - 1);
+            self.add(Weight::Note, text, "Add or remove one voter.");
         }
     }
 
@@ -103,13 +101,13 @@ impl Findings {
             .filter_map(|it| it.status.as_ref().ok());
         let leaders: BTreeSet<u64> = answers.map(|it| it.leader).collect();
         if leaders.contains(&0) {
-            let text = "a member knows no leader".to_owned();
-            let advice = "Its peer port must reach the others, and theirs must reach it. Elections take a second.";
+            let text = "a member has no leader".to_owned();
+            let advice =
+                "Check peer connectivity in both directions. An election takes about a second.";
             self.add(Weight::Problem, text, advice);
         } else if leaders.len() > 1 {
-            let text = "members name different leaders".to_owned();
-            let advice =
-                "Look again in a few seconds; if it stays so, links between members are broken.";
+            let text = "members report different leaders".to_owned();
+            let advice = "Retry in a few seconds; if this persists, check peer connectivity.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -121,13 +119,13 @@ impl Findings {
         };
         let (text, advice) = match AlarmType::try_from(alarm.alarm) {
             Ok(AlarmType::Nospace) => (
-                format!("{member} has run out of space: nothing can be written"),
-                "Delete what is not needed (`reevectl du` shows what fills the store), compact, and with etcd defragment; \
+                format!("{member} has run out of space: writes are rejected"),
+                "Delete unneeded keys (see `reevectl du`), compact, and on etcd also defragment; \
                  then `reevectl alarm disarm`.",
             ),
             Ok(AlarmType::Corrupt) => (
                 format!("the data of {member} differs from that of the others"),
-                "Give that member new data from the others (`member replace`), then `reevectl alarm disarm`.",
+                "Replace that member (`reevectl member replace`), then `reevectl alarm disarm`.",
             ),
             _ => (format!("{member} has raised an alarm"), "See its log."),
         };
@@ -139,14 +137,15 @@ impl Findings {
         let status = match &member.status {
             Ok(status) => status,
             Err(error) => {
-                let text = format!("member {:x} {name} does not answer: {error}", member.id);
-                let advice = "Start it, or put another in its place: `reevectl member replace`.";
+                let text = format!("member {:x} {name} does not respond: {error}", member.id);
+                let advice = "Start it, or replace it with `reevectl member replace`.";
                 return self.add(Weight::Problem, text, advice);
             }
         };
         if let Some(behind @ USUAL_DISTANCE..) = picture.behind(status) {
             let text = format!("{name} is {behind} entries behind");
-            let advice = "It may have started just now. If that number grows, its disk or its network is too slow.";
+            let advice =
+                "It may have just started. If the lag grows, its disk or its network is too slow.";
             self.add(Weight::Warning, text, advice);
         }
         if member.is_learner {
@@ -154,19 +153,15 @@ impl Findings {
             self.add(
                 Weight::Note,
                 text,
-                "`reevectl member promote` gives it one.",
+                "Promote it with `reevectl member promote`.",
             );
         }
         self.of_space(member, status);
         self.of_disk(member);
         self.of_elections(member);
         if let Some((_, Err(error))) = member.pages.iter().find(|it| it.0 == "metrics") {
-            let text = format!("{name} does not show its metrics: {error}");
-            self.add(
-                Weight::Note,
-                text,
-                "Nothing is known of its disk, and nothing of its clock.",
-            );
+            let text = format!("{name} does not serve metrics: {error}");
+            self.add(Weight::Note, text, "Its disk and clock were not checked.");
         }
     }
 
@@ -182,7 +177,8 @@ impl Findings {
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
             let text = format!("{name} uses {percent} % of its quota of {quota}");
-            let advice = "`reevectl du` shows what fills the store. Delete, compact, or give it more: --quota-backend-bytes.";
+            let advice =
+                "Delete keys (see `reevectl du`) and compact, or raise --quota-backend-bytes.";
             let weight = if percent >= 95 {
                 Weight::Problem
             } else {
@@ -193,8 +189,8 @@ impl Findings {
         let free = status.db_size - status.db_size_in_use;
         if !is_reeve && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
-            let text = format!("{free} of the file of {name} are free");
-            let advice = "`reevectl defrag` gives them back; etcd does not serve meanwhile, so take one member at a time.";
+            let text = format!("{free} of the database file of {name} are unused");
+            let advice = "`reevectl defrag` releases the space. etcd does not serve meanwhile, so defragment one member at a time.";
             self.add(Weight::Note, text, advice);
         }
     }
@@ -208,10 +204,10 @@ impl Findings {
         }
         let text = match times.slow.is_finite() {
             true => format!("{:.0} ms", times.slow * 1000.0),
-            false => "longer than can be told".to_owned(),
+            false => "an unknown time (beyond the largest bucket)".to_owned(),
         };
         let text = format!(
-            "one flush of {} in a hundred takes up to {text}",
+            "the p99 WAL fsync latency of {} is up to {text}",
             member.shown_name()
         );
         let weight = if times.slow > SLOW_FLUSH {
@@ -219,7 +215,7 @@ impl Findings {
         } else {
             Weight::Note
         };
-        let advice = "Each write waits for it. Give the log a disk of its own, or a faster one.";
+        let advice = "Every write waits for an fsync. Move the WAL to a dedicated or faster disk.";
         self.add(weight, text, advice);
     }
 
@@ -235,9 +231,8 @@ impl Findings {
         let hours = (now.map_or(0.0, |it| it.as_secs_f64()) - started).max(0.0) / 3600.0;
         if changes >= 5.0 && changes > hours {
             let name = member.shown_name();
-            let text =
-                format!("{name} has seen {changes:.0} changes of the leader in {hours:.1} hours");
-            let advice = "Slow disks, a slow network or too little processor time make members believe that the leader is gone.";
+            let text = format!("{name} has seen {changes:.0} leader changes in {hours:.1} hours");
+            let advice = "Slow disks, network latency or CPU starvation cause missed heartbeats.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -250,10 +245,10 @@ impl Findings {
             );
             let text = match days {
                 ..0 => format!(
-                    "a certificate of {whose} ended {} days ago: {subject}",
+                    "a certificate of {whose} expired {} days ago: {subject}",
                     -days
                 ),
-                0..30 => format!("a certificate of {whose} ends in {days} days: {subject}"),
+                0..30 => format!("a certificate of {whose} expires in {days} days: {subject}"),
                 _ => continue,
             };
             let weight = if days < 7 {
@@ -261,7 +256,7 @@ impl Findings {
             } else {
                 Weight::Warning
             };
-            self.add(weight, text, "Put a new one into the same files.");
+            self.add(weight, text, "Replace the certificate and key files.");
         }
     }
 
@@ -291,8 +286,8 @@ impl Findings {
         // This machine's own counts, too.
         let apart = last.max(0.0) - first.min(0.0);
         if first <= last && apart >= CLOCKS_APART {
-            let text = format!("clocks are {apart:.0} s apart, this machine's among them");
-            let advice = "Certificates, tokens and logs need clocks that agree: run an NTP client on each machine.";
+            let text = format!("clocks are {apart:.0} s apart, including this machine's");
+            let advice = "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine.";
             self.add(Weight::Warning, text, advice);
         }
     }
@@ -393,11 +388,11 @@ mod tests {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
         let found = texts(|picture| lost(&mut picture.members[2]));
         assert!(
-            found[0].1.contains("2 of 3 voters answer: one more"),
+            found[0].1.contains("2 of 3 voters respond: one more"),
             "{found:?}"
         );
         assert_eq!(found.len(), 2);
         let found = texts(|picture| picture.members[1..].iter_mut().for_each(lost));
-        assert!(found[0].1.contains("nothing can be written"), "{found:?}");
+        assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
     }
 }

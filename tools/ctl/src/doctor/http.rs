@@ -121,12 +121,17 @@ fn exchange(mut stream: impl Read + Write, host: &str, path: &str) -> Result<Pag
 
 fn page(answer: &[u8]) -> Result<Page, String> {
     let answer = String::from_utf8_lossy(answer);
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("that is no HTTP")?;
+    let (head, body) = answer
+        .split_once("\r\n\r\n")
+        .ok_or("the response is not HTTP")?;
     let mut lines = head.lines();
     let status = lines.next().and_then(|line| line.split(' ').nth(1));
     // An ill member says so with 503.
     if !matches!(status, Some("200" | "503")) {
-        return Err(format!("the answer is {}", status.unwrap_or("no HTTP")));
+        return Err(format!(
+            "unexpected response: {}",
+            status.unwrap_or("no HTTP")
+        ));
     }
     let date = lines.find_map(|line| {
         let (name, value) = line.split_once(':')?;

@@ -79,7 +79,7 @@ pub(super) async fn look(context: &Context) -> Result<Picture, Failure> {
     // A cluster without a leader must be able to answer.
     let request = pb::MemberListRequest::default();
     let answer = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let answer = answer.map_err(|it| it.within("no endpoint tells who belongs to the cluster"))?;
+    let answer = answer.map_err(|it| it.within("no endpoint returned the member list"))?;
     let list: pb::MemberListResponse = answer.read()?;
     // Their own addresses need not be known here, such as those of containers.
     let mut known = Vec::new();

@@ -98,9 +98,9 @@ fn the_doctor_sees_what_is_wrong_and_keeps_secrets() {
         assert_eq!(told.code, Some(0), "{told:?}");
         assert!(told.stdout.contains("leader"), "{told:?}");
         assert!(told.stdout.contains("there is one voter"), "{told:?}");
-        assert!(told.stdout.ends_with("All is well.\n"), "{told:?}");
+        assert!(told.stdout.ends_with("No problems found.\n"), "{told:?}");
         let text = unpacked(&file);
-        assert!(text.contains("All is well.") && text.contains("etcd_server_has_leader 1"));
+        assert!(text.contains("No problems found.") && text.contains("etcd_server_has_leader 1"));
         for secret in ["name-of-key", "value-of-key", "password-of-root"] {
             assert!(!text.contains(secret), "{secret}");
         }
@@ -144,9 +144,6 @@ fn certificates_that_end_soon_are_named() {
             told.stdout.contains("a certificate of m1 ends in 10 days"),
             "{told:?}"
         );
-        assert!(
-            !told.stdout.contains("does not show its metrics"),
-            "{told:?}"
-        );
+        assert!(!told.stdout.contains("does not serve metrics"), "{told:?}");
     }
 }

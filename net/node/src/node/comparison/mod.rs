@@ -325,8 +325,8 @@ impl<D: Disk> Node<D> {
         // Told once, though it is found again and again.
         if was != Standing::Undecided {
             turn.notices.push(format!(
-                "members differ from each other at entry {}, and no majority of them agrees, so that nobody can say which are \
-                 right: {}",
+                "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
+                 unknown: {}",
                 comparison.index,
                 shown(&comparison.digests)
             ));
@@ -433,7 +433,7 @@ impl<D: Disk> Node<D> {
             let is_other = *member != own && members.contains(*member);
             if is_other && self.comparisons.differing.insert(*member) {
                 self.comparisons.told.push(format!(
-                    "member {member:x} differs from the majority of the members at entry {}, as member {from:x} has found: it \
+                    "member {member:x} differs from the majority of the members at entry {}, as reported by member {from:x}: it \
                      must be rebuilt",
                     finding.index
                 ));

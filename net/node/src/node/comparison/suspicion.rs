@@ -73,7 +73,7 @@ impl<D: Disk> Node<D> {
             Some(_) => {
                 turn.notices.push(format!(
                     "member {:x} says that this member differs from the majority at entry {}, and the majority says otherwise: \
-                     look after member {:x}",
+                     check member {:x}",
                     suspicion.from, suspicion.index, suspicion.from
                 ));
                 return;

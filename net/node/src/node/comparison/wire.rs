@@ -44,7 +44,9 @@ impl Question {
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
         if body.len() != QUESTION_BYTES {
-            return Err(ParcelError::Malformed("a question of another length"));
+            return Err(ParcelError::Malformed(
+                "digest request with an invalid length",
+            ));
         }
         Ok(Question {
             index: body.get_u64_le(),
@@ -68,7 +70,9 @@ impl Reply {
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
         if body.len() != REPLY_BYTES {
-            return Err(ParcelError::Malformed("a reply of another length"));
+            return Err(ParcelError::Malformed(
+                "digest response with an invalid length",
+            ));
         }
         let (index, digest) = get(&mut body);
         Ok(Reply { index, digest })
@@ -113,16 +117,16 @@ impl Finding {
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
         if body.len() < REPLY_BYTES + NUMBER_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
-            return Err(ParcelError::Malformed("a finding of another length"));
+            return Err(ParcelError::Malformed(
+                "corruption report with an invalid length",
+            ));
         }
         let (index, digest) = get(&mut body);
         let count = body.get_u64_le();
         let mut members = numbers(body);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         if count > members.len() {
-            return Err(ParcelError::Malformed(
-                "a finding with fewer names than it says",
-            ));
+            return Err(ParcelError::Malformed("truncated corruption report"));
         }
         let differing = members.split_off(count);
         Ok(Finding {
@@ -135,7 +139,9 @@ impl Finding {
 
     pub(crate) fn decode_verdict(mut body: Bytes) -> Result<Self, ParcelError> {
         if body.len() < REPLY_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
-            return Err(ParcelError::Malformed("a verdict of another length"));
+            return Err(ParcelError::Malformed(
+                "corruption verdict with an invalid length",
+            ));
         }
         let (index, digest) = get(&mut body);
         Ok(Finding {

@@ -375,8 +375,8 @@ impl<D: Disk> Node<D> {
             _ => Standing::Failed,
         };
         turn.notices.push(format!(
-            "a snapshot from member {from:x} cannot be stored: {error}. The member goes on with what it has; the snapshot is \
-             sent again after a while"
+            "a snapshot from member {from:x} cannot be stored: {error}. The member keeps its current state, and the leader \
+             will retry later"
         ));
         self.incoming.end(from, id, standing);
     }

@@ -101,13 +101,13 @@ impl Setback {
     fn text(self) -> &'static str {
         match self {
             Setback::NoSpace => "its disk is full",
-            Setback::NotStored => "it could not store it; its own log says why",
-            Setback::Forgotten => "it has forgotten the beginning, as after a restart",
-            Setback::Silent => "it does not answer",
+            Setback::NotStored => "it failed to store the snapshot; see its log",
+            Setback::Forgotten => "it lost the transfer state, probably in a restart",
+            Setback::Silent => "it does not respond",
             Setback::TooLong => {
-                "it takes too long, and the pages that it needs cannot be reused meanwhile"
+                "the transfer took too long, and its pinned pages could not be reused"
             }
-            Setback::Unpinned => "its pin was ended",
+            Setback::Unpinned => "its pinned pages were released",
         }
     }
 
@@ -479,7 +479,7 @@ impl<D: Disk> Node<D> {
         self.outgoing.sendings.push(sending);
         self.outgoing.note(peer, TransferStep::Begun);
         turn.reports.push(format!(
-            "member {peer:x} is too far behind for the log: it gets a snapshot of entry {}",
+            "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
             point.index
         ));
         true
@@ -495,7 +495,7 @@ impl<D: Disk> Node<D> {
         self.outgoing.pause(peer, setback, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
         turn.reports.push(format!(
-            "the snapshot of entry {} for member {peer:x} is given up: {}",
+            "the snapshot of entry {} for member {peer:x} was aborted: {}",
             sending.point.index,
             setback.text()
         ));

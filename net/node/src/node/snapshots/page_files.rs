@@ -93,15 +93,10 @@ pub fn recover_page_files(
             for operation in naming(pages, path) {
                 drive::perform(disk, operation)?;
             }
-            notices.push(
-                "a snapshot that was installed when the member stopped is taken up".to_owned(),
-            );
+            notices.push("resuming an interrupted snapshot installation".to_owned());
         } else {
             drive::perform(disk, Operation::Remove { path })?;
-            notices.push(format!(
-                "{}, a snapshot that was not complete, is removed",
-                entry.name
-            ));
+            notices.push(format!("removed the incomplete snapshot {}", entry.name));
         }
     }
     Ok(notices)

@@ -103,7 +103,7 @@ impl Part {
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        let short = |_| ParcelError::Malformed("a part of a snapshot is cut short");
+        let short = |_| ParcelError::Malformed("truncated snapshot chunk");
         let id = SnapshotId {
             incarnation: body.try_get_u64_le().map_err(short)?,
             number: body.try_get_u64_le().map_err(short)?,
@@ -127,13 +127,11 @@ impl Part {
             }
             MIDDLE => Content::Middle(body),
             LAST => Content::Last(decode_summary(body)?),
-            _ => return Err(ParcelError::Malformed("an unknown part of a snapshot")),
+            _ => return Err(ParcelError::Malformed("unknown snapshot chunk type")),
         };
         let is_first = matches!(content, Content::First(_));
         if is_first != (place == 0) {
-            return Err(ParcelError::Malformed(
-                "a part of a snapshot in a wrong place",
-            ));
+            return Err(ParcelError::Malformed("snapshot chunk out of order"));
         }
         let plausible = |number: u64| number <= MAX_PLAUSIBLE;
         if let Content::First(SnapshotPoint { point, .. }) = &content
@@ -151,7 +149,7 @@ impl Part {
 }
 
 fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
-    let short = |_| ParcelError::Malformed("the sum of a snapshot is cut short");
+    let short = |_| ParcelError::Malformed("truncated snapshot checksum");
     let mut summary = StreamSummary::default();
     if usize::from(body.try_get_u8().map_err(short)?) != TreeId::TRAVELLING {
         return Err(ParcelError::Malformed("a snapshot with other trees"));
@@ -162,7 +160,7 @@ fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
     summary.bytes = body.try_get_u64_le().map_err(short)?;
     summary.checksum = body.try_get_u64_le().map_err(short)?;
     if body.has_remaining() {
-        return Err(ParcelError::Malformed("the sum of a snapshot is too long"));
+        return Err(ParcelError::Malformed("snapshot checksum is too long"));
     }
     Ok(summary)
 }
@@ -205,7 +203,7 @@ impl Receipt {
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        let short = |_| ParcelError::Malformed("a receipt is cut short");
+        let short = |_| ParcelError::Malformed("truncated snapshot acknowledgement");
         let id = SnapshotId {
             incarnation: body.try_get_u64_le().map_err(short)?,
             number: body.try_get_u64_le().map_err(short)?,
@@ -218,10 +216,16 @@ impl Receipt {
             3 => Standing::NoSpace,
             4 => Standing::Failed,
             5 => Standing::Unknown,
-            _ => return Err(ParcelError::Malformed("an unknown receipt")),
+            _ => {
+                return Err(ParcelError::Malformed(
+                    "unknown snapshot acknowledgement type",
+                ));
+            }
         };
         if body.has_remaining() {
-            return Err(ParcelError::Malformed("a receipt is too long"));
+            return Err(ParcelError::Malformed(
+                "snapshot acknowledgement is too long",
+            ));
         }
         Ok(Receipt {
             id,
