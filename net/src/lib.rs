@@ -5,6 +5,7 @@ pub mod bootstrap;
 mod client;
 pub mod client_port;
 pub mod config;
+mod console;
 mod duration;
 pub mod endpoints;
 mod gateway;
@@ -24,6 +25,7 @@ mod thread_reply;
 pub mod tls;
 mod traces;
 pub mod transport;
+mod v2;
 
 #[cfg(test)]
 #[path = "../../engine/tests/fuzz/mod.rs"]

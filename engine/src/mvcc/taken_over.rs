@@ -10,6 +10,7 @@ use super::{Digest, NEVER_COMPACTED};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::Writer;
+use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
 
 /// The row of the `meta` tree with the revision of the last bump record. Releases without it ignore the row.
 const BUMP_KEY: &[u8] = b"bump";
@@ -47,6 +48,7 @@ pub struct TakenOverState {
 #[derive(Debug)]
 pub struct TakeOver {
     scratch: Scratch,
+    packer: Packer,
     compacted: i64,
 }
 
@@ -57,6 +59,7 @@ impl TakeOver {
     pub fn new(compacted: i64) -> Self {
         Self {
             scratch: Scratch::default(),
+            packer: Packer::default(),
             compacted,
         }
     }
@@ -74,14 +77,19 @@ impl TakeOver {
     /// # Errors
     /// [`Stop`](crate::pages::Stop); repeat it then. A bad record if the change is out of order.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
+        let mut events = Events::new();
+        events.want(false);
         let mut change = Change {
             store,
             scratch: &mut self.scratch,
-            // Nobody watches.
-            events: &mut Events::new(),
+            events: &mut events,
             compacted: self.compacted,
         };
-        change.take_over(record)
+        let (value, mut allowance) = (record.pair.value, usize::MAX);
+        let packed =
+            (value.len() >= MIN_PACKED_BYTES).then(|| self.packer.pack(value, &mut allowance));
+        let packed = packed.and_then(StoredValue::from_packed);
+        change.take_over(record, packed.unwrap_or(StoredValue::Plain(value)))
     }
 
     /// Writes down how far the other store has come since: its current revision, with all its changes, and its last compaction.

@@ -3,6 +3,7 @@
 mod node;
 mod questions;
 mod sequencer;
+mod v2;
 mod warm_up;
 
 use super::launch::{ReactorSetup, Service};
@@ -10,6 +11,7 @@ use super::waiting;
 use crate::auth::{Authentication, TokenOptions};
 use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, regain_vote};
 use crate::config::{Config, DEFAULT_QUOTA_BYTES};
+use crate::console::{Console, console_mode};
 use crate::endpoints::HttpOptions;
 use crate::peer::http::{PeerSource, handler};
 use crate::reactor::{
@@ -20,7 +22,8 @@ use crate::sequencer::{
     Submission, ToReactor,
 };
 use crate::services::{
-    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, hand_out_answers, run_watches, serve,
+    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, hand_out_answers, run_watches,
+    serve,
 };
 use crate::storage::{DataDirectory, Locks};
 use crate::tls::Credentials;
@@ -59,6 +62,8 @@ pub struct Member {
     settings: RequestSettings,
     published: Arc<Published>,
     events: Arc<EventRing>,
+    /// The v2 API, with `--enable-v2`.
+    v2: Option<Arc<reeve_v2::Service>>,
     replacements: Arc<Replacements>,
     sequencer: MailboxSender<Submission>,
     /// Taken by the reactor of the sequencer.
@@ -118,6 +123,7 @@ impl Member {
         let settings = RequestSettings {
             txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
             request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
+            compress_values: config.compress_values,
             patience: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),
             election: Duration::from_millis(config.election_timeout),
             minimum_lease_ttl: minimum_ttl(config.heartbeat_interval, config.election_timeout),
@@ -143,6 +149,7 @@ impl Member {
             settings,
             published: Arc::new(Published::new(quota)),
             events: Arc::default(),
+            v2: (config.enable_v2).then(|| reeve_v2::Service::new(settings.request_bytes).into()),
             replacements: Arc::default(),
             sequencer,
             submissions: Mutex::new(Some(submissions)),
@@ -322,6 +329,10 @@ impl Member {
         let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
         let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
+        endpoints.v2 = self.v2_api(index, &gate);
+        let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
+        let survey = Rc::clone(&surveyor);
+        endpoints.console = console_mode(&self.config).map(|mode| Console { mode, survey });
         crate::metrics::tell_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();
@@ -342,7 +353,7 @@ impl Member {
         Ok(Serving {
             service,
             gate,
-            peer: PeerService::new(&cluster),
+            peer: PeerService::new(&cluster, surveyor),
             cluster,
         })
     }

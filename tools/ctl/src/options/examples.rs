@@ -94,6 +94,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("top", "reevectl top /registry/"),
     ("history", "reevectl history app/greeting"),
     ("doctor", "reevectl doctor --bundle=report.tar.gz"),
+    ("console", "reevectl console --write"),
     ("cp", "reevectl cp app/ app.old/ --prefix"),
     ("mv", "reevectl mv app/ service/ --prefix --dry-run"),
     ("completion", "source <(reevectl completion bash)"),
@@ -156,7 +157,7 @@ const SHORT: &[(&str, &[&str])] = &[
 pub(super) fn completed(program: clap::Command) -> clap::Command {
     let program = below(program, "");
     program.after_help(
-        "Use \"reevectl help COMMAND\" for an example of each, and \"reevectl options\" for the options of all commands.",
+        "Use \"reevectl help COMMAND\" for details and an example, and \"reevectl options\" for the global options.",
     )
 }
 
@@ -167,7 +168,7 @@ fn below(command: clap::Command, path: &str) -> clap::Command {
         let mut command = below(command, path);
         if let Some((_, example)) = EXAMPLES.iter().find(|(known, _)| *known == path) {
             command = command.after_help(format!(
-                "Example:\n  {example}\n\nUse \"reevectl options\" for the options of all commands."
+                "Example:\n  {example}\n\nUse \"reevectl options\" for the global options."
             ));
         }
         if let Some((_, arguments)) = ARGUMENTS.iter().find(|(known, _)| *known == path) {

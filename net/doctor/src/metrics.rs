@@ -1,0 +1,73 @@
+//! Reads metrics in the Prometheus text format.
+
+/// A summary of a latency histogram.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Times {
+    /// The number of observations.
+    pub count: f64,
+    /// The upper bound of the bucket with the 99th percentile, in seconds.
+    pub slow: f64,
+}
+
+/// The samples of a metric, as labels and value.
+pub fn lines<'a>(text: &'a str, name: &str) -> impl Iterator<Item = (&'a str, f64)> {
+    text.lines().filter_map(move |line| {
+        let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+        let is_whole = labels.is_empty() || labels.starts_with('{');
+        is_whole.then(|| Some((labels, value.parse().ok()?)))?
+    })
+}
+
+/// The value of one label among the labels of a sample.
+#[must_use]
+pub fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = labels.split(['{', ',', '}']);
+    pairs.find_map(|pair| {
+        pair.strip_prefix(name)?
+            .strip_prefix("=\"")?
+            .strip_suffix('"')
+    })
+}
+
+/// Whether a metric has any sample.
+#[must_use]
+pub fn has(text: &str, name: &str) -> bool {
+    lines(text, name).next().is_some()
+}
+
+/// The first sample of a metric.
+#[must_use]
+pub fn value(text: &str, name: &str) -> Option<f64> {
+    lines(text, name).next().map(|(_, value)| value)
+}
+
+pub(crate) fn times(text: &str, name: &str) -> Option<Times> {
+    let count = value(text, &format!("{name}_count"))?;
+    let buckets = format!("{name}_bucket");
+    let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
+    let bound = label(found.0, "le")?;
+    let slow = bound.parse().ok()?;
+    (count > 0.0).then_some(Times { count, slow })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_of_a_hundred_is_found() {
+        let text = "# TYPE a_seconds histogram\na_seconds_bucket{le=\"0.001\"} 50\na_seconds_bucket{le=\"0.002\"} 99\n\
+                    a_seconds_bucket{le=\"+Inf\"} 100\na_seconds_sum 1\na_seconds_count 100\nother 5\n";
+        let times = times(text, "a_seconds").unwrap();
+        assert_eq!((times.count, times.slow), (100.0, 0.002));
+        assert_eq!(value(text, "other"), Some(5.0));
+        assert!(!has(text, "oth") && !has(text, "a_seconds"));
+        assert_eq!(super::times(text, "b_seconds"), None);
+        // Slower than the page can tell.
+        let slow = text.replace("} 99", "} 98");
+        assert_eq!(
+            super::times(&slow, "a_seconds").unwrap().slow,
+            f64::INFINITY
+        );
+    }
+}
