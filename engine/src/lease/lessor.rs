@@ -9,13 +9,6 @@ use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
-/// Above this number of leases, a new leader spreads deadlines that would fall together.
-const SPREAD_ABOVE: usize = 1000;
-
-/// So many leases at most are let run out within one second by the spreading: three quarters of
-/// what can be revoked in it.
-const SPREAD_PER_SECOND: u64 = 750;
-
 /// No deadline.
 const FOREVER: u64 = u64::MAX;
 
@@ -199,58 +192,16 @@ impl Lessor {
         Some(if left { seconds } else { -seconds })
     }
 
-    /// Becomes primary: every lease gets its whole life again (or what a checkpoint left of it) and
-    /// `extend_ms` more, one election timeout, because nobody could keep it alive while there was no
-    /// leader. With very many leases those that would run out together are spread.
+    /// Becomes primary: every lease gets its full TTL again (or what a checkpoint left of it) plus
+    /// `extend_ms`, one election timeout, because no client could renew it while there was no leader.
     pub fn promote(&mut self, extend_ms: u64, now_ms: u64) {
         self.primary = true;
-        for lease in self.leases.values_mut() {
-            let life = lease.lifetime_ms().saturating_add(extend_ms);
-            lease.deadline_ms = now_ms.saturating_add(life);
-        }
-        if self.leases.len() >= SPREAD_ABOVE {
-            self.spread(extend_ms, now_ms);
-        }
         self.deadlines.clear();
         for (&id, lease) in &mut self.leases {
+            let life = lease.lifetime_ms().saturating_add(extend_ms);
+            lease.deadline_ms = now_ms.saturating_add(life);
             lease.listed_ms = lease.deadline_ms;
             self.deadlines.insert(lease.listed_ms, id);
-        }
-    }
-
-    /// Moves deadlines so that no more than [`SPREAD_PER_SECOND`] fall within a second. As in etcd,
-    /// leases are gone through by deadline in windows of a second, and the ones too many of a window
-    /// are put off in proportion to how many there are.
-    fn spread(&mut self, extend_ms: u64, now_ms: u64) {
-        let mut by_deadline: Vec<(u64, i64)> = self
-            .leases
-            .iter()
-            .map(|(&id, lease)| (lease.deadline_ms, id))
-            .collect();
-        by_deadline.sort_unstable();
-        let Some(&(first, _)) = by_deadline.first() else {
-            return;
-        };
-        let mut base = first;
-        let mut window_end = base.saturating_add(1000);
-        let mut expires = 0_u64;
-        for (deadline, id) in by_deadline {
-            if deadline > window_end {
-                base = deadline;
-                window_end = base.saturating_add(1000);
-                expires = 1;
-                continue;
-            }
-            expires += 1;
-            if expires <= SPREAD_PER_SECOND {
-                continue;
-            }
-            let delay = (1000 * expires / SPREAD_PER_SECOND).saturating_sub(deadline - base);
-            window_end = base.saturating_add(delay);
-            if let Some(lease) = self.leases.get_mut(&id) {
-                let life = lease.lifetime_ms().saturating_add(extend_ms);
-                lease.deadline_ms = now_ms.saturating_add(life).saturating_add(delay);
-            }
         }
     }
 

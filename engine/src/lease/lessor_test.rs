@@ -151,37 +151,18 @@ fn a_pass_names_no_more_than_its_limit_and_the_rest_the_next_time() {
 }
 
 #[test]
-fn a_new_leader_spreads_very_many_deadlines() {
+fn a_new_leader_does_not_delay_expiry_however_many_leases_there_are() {
     let mut lessor = Lessor::new(LessorOptions::default());
     for id in 1..=10_000 {
         lessor.granted(id, 5, START);
     }
     lessor.promote(1_000, START);
-    let mut now = START + 6_000;
+    let now = START + 6_000;
     let mut named = Vec::new();
     lessor.expired(now - 1, usize::MAX, &mut named);
     assert_eq!(named, []);
-    let mut seconds = 0;
-    let mut total = 0;
-    while total < 10_000 {
-        named.clear();
-        lessor.expired(now, usize::MAX, &mut named);
-        assert!(named.len() <= 1000, "{} run out at once", named.len());
-        for id in &named {
-            lessor.revoked(*id);
-        }
-        total += named.len();
-        now += 1_000;
-        seconds += 1;
-        assert!(seconds < 60);
-    }
-    assert!(seconds > 10);
-    // Few leases are not put off.
-    let mut lessor = Lessor::new(LessorOptions::default());
-    (1..=999).for_each(|id| lessor.granted(id, 5, START));
-    lessor.promote(0, START);
-    lessor.expired(START + 5_000, usize::MAX, &mut named);
-    assert_eq!(lessor.next_deadline_ms(), Some(START + 12_000));
+    lessor.expired(now, usize::MAX, &mut named);
+    assert_eq!(named.len(), 10_000);
 }
 
 #[test]

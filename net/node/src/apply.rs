@@ -116,6 +116,8 @@ pub(crate) struct Pipeline {
     token_changes: Vec<TokenChange>,
     /// The store differs from the published root.
     dirty: bool,
+    /// The last unpublished entry is a lease expiry that finished without a pause.
+    follows_short_expiry: bool,
     /// The member part of the request ids that are answered here.
     nonce: u64,
     /// The members as of the entries applied so far.
@@ -158,6 +160,7 @@ impl Pipeline {
             ended_alarms: Vec::new(),
             token_changes: Vec::new(),
             dirty: false,
+            follows_short_expiry: false,
             nonce,
         })
     }
@@ -251,6 +254,8 @@ impl Pipeline {
         limits: &mut Limits,
         events: &mut Events,
     ) -> Result<Pause, NodeError> {
+        // A run of expiries ends with the turn. Otherwise it could delay publication without bound.
+        self.follows_short_expiry = false;
         loop {
             if self.current.is_none() {
                 let is_spent = limits.entries == 0 || limits.budget.left() == 0;
@@ -269,10 +274,15 @@ impl Pipeline {
                     EntryKind::Command if self.lost == Some(entry.index % 16) => self.skip(&entry),
                     EntryKind::Command => {
                         let task = self.task(&entry)?;
-                        if self.dirty && task.may_be_long() {
+                        // No client waits for an expiry, so a run of them is published together.
+                        let is_expiry =
+                            task.may_be_long() && task.request() == RequestId::default();
+                        let joins_run = is_expiry && self.follows_short_expiry;
+                        if self.dirty && task.may_be_long() && !joins_run {
                             self.entries.push_front(entry);
                             return Ok(Pause::Budget);
                         }
+                        self.follows_short_expiry = is_expiry;
                         self.current = Some(task);
                         self.current_command = entry.data;
                         self.current_since_ms = limits.now_ms;
@@ -336,6 +346,7 @@ impl Pipeline {
 
     fn skip(&mut self, entry: &Entry) {
         self.applier.skip(entry.index, entry.term);
+        self.follows_short_expiry = false;
         self.recent.note(&self.applier.state());
         self.dirty = true;
     }

@@ -9,6 +9,9 @@
 //! it is enough that a leader remembers what it was sent in its present term, in memory, and in the terms before for
 //! copies that come late. Copies that come after a restart need no memory, because links end with the process at either
 //! end: what was sent to one process of a member does not reach the next.
+//!
+//! For the same reason a command that was forwarded in term T can only become an entry of term T. Once the sender has applied
+//! an entry of a later term without having seen the command, the command is lost for certain and may be proposed again.
 
 use bytes::Bytes;
 use reeve_engine::command::{Command, RequestId};
@@ -40,12 +43,25 @@ pub(crate) struct Group {
     pub(crate) commands: Vec<Bytes>,
 }
 
+/// A group that has been sent.
+#[derive(Debug)]
+struct SentGroup {
+    id: ProposalId,
+    term: u64,
+    tick: u64,
+    requests: Vec<RequestId>,
+}
+
 /// Commands that another member is to propose. See the module.
 #[derive(Debug)]
 pub(crate) struct Forwarding {
     waiting: Vec<Bytes>,
-    /// Groups that have left: id, tick and requests.
-    open: VecDeque<(ProposalId, u64, Vec<RequestId>)>,
+    /// Oldest first.
+    open: VecDeque<SentGroup>,
+    /// Term and tick at which each of this process's unanswered requests was sent, by sequence number.
+    unanswered: BTreeMap<u64, (u64, u64)>,
+    /// The member part of this process's request ids.
+    nonce: u64,
     next: ProposalId,
     ticks: u64,
     patience: u64,
@@ -54,11 +70,13 @@ pub(crate) struct Forwarding {
 impl Forwarding {
     /// Ids begin with a part that follows from the incarnation, so that a late refusal of what an earlier process has
     /// sent is not taken for one of this process.
-    pub(crate) fn new(incarnation: u64, election_ticks: u32) -> Self {
+    pub(crate) fn new(incarnation: u64, nonce: u64, election_ticks: u32) -> Self {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Forwarding {
             waiting: Vec::new(),
             open: VecDeque::new(),
+            unanswered: BTreeMap::new(),
+            nonce,
             next: mixed & !u64::from(u32::MAX) | 1,
             ticks: 0,
             patience: u64::from(election_ticks.saturating_mul(PATIENCE)),
@@ -72,10 +90,24 @@ impl Forwarding {
         id
     }
 
-    /// An id for one request that leaves at once.
-    pub(crate) fn open(&mut self, request: RequestId) -> ProposalId {
-        let id = self.next_id();
-        self.open.push_back((id, self.ticks, vec![request]));
+    /// An id for one request that is sent at once, in `term`.
+    pub(crate) fn open(&mut self, request: RequestId, term: u64) -> ProposalId {
+        self.record(vec![request], term)
+    }
+
+    fn record(&mut self, requests: Vec<RequestId>, term: u64) -> ProposalId {
+        let (id, tick) = (self.next_id(), self.ticks);
+        for request in &requests {
+            if request.member == self.nonce {
+                self.unanswered.insert(request.sequence, (term, tick));
+            }
+        }
+        self.open.push_back(SentGroup {
+            id,
+            term,
+            tick,
+            requests,
+        });
         id
     }
 
@@ -84,8 +116,8 @@ impl Forwarding {
         self.waiting.push(command);
     }
 
-    /// Groups all that wait.
-    pub(crate) fn take_groups(&mut self) -> Vec<Group> {
+    /// Groups the waiting commands, which are sent in `term`.
+    pub(crate) fn take_groups(&mut self, term: u64) -> Vec<Group> {
         let mut groups = Vec::new();
         let mut commands = Vec::new();
         let mut bytes = 0;
@@ -94,38 +126,76 @@ impl Forwarding {
             commands.push(command);
             if bytes >= GROUP_BYTES {
                 bytes = 0;
-                groups.push(self.close(std::mem::take(&mut commands)));
+                groups.push(self.close(std::mem::take(&mut commands), term));
             }
         }
         if !commands.is_empty() {
-            groups.push(self.close(commands));
+            groups.push(self.close(commands, term));
         }
         groups
     }
 
-    fn close(&mut self, commands: Vec<Bytes>) -> Group {
-        let id = self.next_id();
-        let request = |command: &Bytes| Command::parse(command).ok().map(|it| it.header.request);
-        let requests = commands.iter().filter_map(request).collect();
-        self.open.push_back((id, self.ticks, requests));
+    fn close(&mut self, commands: Vec<Bytes>, term: u64) -> Group {
+        let parsed = commands
+            .iter()
+            .filter_map(|bytes| Command::parse(bytes).ok());
+        let requests = parsed.map(|command| command.header.request).collect();
+        let id = self.record(requests, term);
         Group { id, commands }
     }
 
     /// The requests of a group that was refused; none if it is not known (any more).
     pub(crate) fn refused(&mut self, id: ProposalId) -> Vec<RequestId> {
-        match self.open.binary_search_by_key(&id, |(open, ..)| *open) {
-            Ok(place) => self.open.remove(place).map_or(Vec::new(), |group| group.2),
-            Err(_) => Vec::new(),
+        let index = self.open.binary_search_by_key(&id, |group| group.id);
+        let Some(group) = index.ok().and_then(|index| self.open.remove(index)) else {
+            return Vec::new();
+        };
+        for request in &group.requests {
+            self.answered(*request);
         }
+        group.requests
+    }
+
+    /// The outcome of a request is known.
+    pub(crate) fn answered(&mut self, request: RequestId) {
+        if request.member == self.nonce {
+            self.unanswered.remove(&request.sequence);
+        }
+    }
+
+    /// A snapshot replaces entries that this member has not applied. Any unanswered request may be among them.
+    pub(crate) fn entries_skipped(&mut self) {
+        self.unanswered.clear();
+    }
+
+    /// Takes the unanswered requests of terms before `applied_term`.
+    pub(crate) fn take_lost(&mut self, applied_term: u64) -> Vec<RequestId> {
+        // A late refusal of these groups must not have their requests proposed a second time.
+        let ended = self
+            .open
+            .iter()
+            .take_while(|group| group.term < applied_term);
+        let ended = ended.count();
+        if ended == 0 {
+            return Vec::new();
+        }
+        self.open.drain(..ended);
+        let member = self.nonce;
+        let lost = self
+            .unanswered
+            .extract_if(.., |_, (term, _)| *term < applied_term);
+        lost.map(|(sequence, _)| RequestId { member, sequence })
+            .collect()
     }
 
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.patience);
-        while self.open.front().is_some_and(|(_, sent, _)| *sent < oldest) {
+        while self.open.front().is_some_and(|group| group.tick < oldest) {
             self.open.pop_front();
         }
+        self.unanswered.retain(|_, (_, tick)| *tick >= oldest);
     }
 }
 
@@ -286,15 +356,34 @@ mod tests {
     }
 
     #[test]
+    fn a_request_is_lost_once_and_only_if_it_cannot_have_been_applied() {
+        let request = |sequence| RequestId {
+            member: 3,
+            sequence,
+        };
+        let mut forwarding = Forwarding::new(3, 3, 10);
+        forwarding.open(request(1), 4);
+        forwarding.entries_skipped();
+        let groups = [2, 3, 4].map(|sequence| forwarding.open(request(sequence), 4));
+        forwarding.open(request(5), 5);
+        forwarding.answered(request(2));
+        assert_eq!(forwarding.refused(groups[1]), [request(3)]);
+        assert_eq!(forwarding.take_lost(4), []);
+        assert_eq!(forwarding.take_lost(5), [request(4)]);
+        assert_eq!(forwarding.refused(groups[2]), []);
+        assert_eq!(forwarding.take_lost(5), []);
+    }
+
+    #[test]
     fn large_commands_leave_in_several_groups_and_are_refused_by_group() {
-        let mut forwarding = Forwarding::new(3, 10);
+        let mut forwarding = Forwarding::new(3, 3, 10);
         for _ in 0..5 {
             forwarding.add(Bytes::from(vec![0; GROUP_BYTES / 2]));
         }
-        let groups = forwarding.take_groups();
+        let groups = forwarding.take_groups(1);
         let sizes: Vec<_> = groups.iter().map(|group| group.commands.len()).collect();
         assert_eq!(sizes, [2, 2, 1]);
-        assert!(forwarding.take_groups().is_empty());
+        assert!(forwarding.take_groups(1).is_empty());
         assert_eq!(forwarding.open.len(), 3);
         forwarding.refused(groups[1].id);
         assert_eq!(forwarding.open.len(), 2);

@@ -17,6 +17,11 @@ impl WaitingReads {
             .extend(reads.map(|read| Reverse((read.index, read.id))));
     }
 
+    /// The lowest index that a read waits for.
+    pub(crate) fn first_index(&self) -> Option<u64> {
+        self.heap.peek().map(|Reverse((index, _))| *index)
+    }
+
     /// Moves to `ready` those that a root with everything up to `applied` may answer.
     pub(crate) fn take_ready(&mut self, applied: u64, ready: &mut Vec<ReadId>) {
         while let Some(Reverse((index, id))) = self.heap.peek() {

@@ -123,6 +123,34 @@ impl Access {
         })
     }
 
+    /// Why the holder of `token` is not an administrator, if auth is enabled. For requests that are not gRPC calls.
+    pub(crate) fn root_refusal(
+        &self,
+        view: &impl View,
+        token: Option<&[u8]>,
+    ) -> Outcome<Option<Refusal>> {
+        let state = AuthState::load(view)?;
+        if !state.enabled {
+            return Ok(None);
+        }
+        let credentials = token.map_or(CallCredentials::None, CallCredentials::token);
+        let identity = match self.authentication.identify(&credentials, &state) {
+            Ok(identity) => identity,
+            Err(refusal) => return Ok(Some(refusal.into())),
+        };
+        let caller = Caller {
+            user: &identity.user,
+            revision: identity.revision,
+        };
+        let (permits, budget) = (&mut self.permits.borrow_mut(), &mut Budget::unlimited());
+        let mut check = Judgement::default();
+        let step = check.step(view, permits, &state, &caller, &[Need::Root], budget)?;
+        Ok(match step {
+            Step::Refused(refusal) => Some(refusal),
+            Step::Done(()) | Step::Yield => None,
+        })
+    }
+
     /// Takes a step of a read, if its caller may see by the same view what it answers with.
     pub(crate) fn judged<V: View, T>(
         &self,

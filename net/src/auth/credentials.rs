@@ -17,12 +17,17 @@ pub(crate) enum CallCredentials<'a> {
 }
 
 impl<'a> CallCredentials<'a> {
+    /// The token in a header value.
+    pub(crate) fn token(value: &'a [u8]) -> Self {
+        CallCredentials::Token(value.strip_prefix(BEARER).unwrap_or(value))
+    }
+
     /// Those of a call: its token, or else the certificate that its connection was made with, if certificates are asked for.
     pub(crate) fn shown(context: &'a RequestContext) -> Self {
         let metadata = context.metadata();
         let token = metadata.get_bytes("token");
         if let Some(token) = token.or_else(|| metadata.get_bytes("authorization")) {
-            return CallCredentials::Token(token.strip_prefix(BEARER).unwrap_or(token));
+            return CallCredentials::token(token);
         }
         match context.certificate_name() {
             // A gateway shows its own certificate, whoever asked it.

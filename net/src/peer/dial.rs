@@ -55,6 +55,21 @@ pub(super) enum DialError {
     Refused(#[from] Refusal),
 }
 
+impl DialError {
+    /// Whether the peer's host, or a proxy in front of it, reported that nothing listens there. A timeout proves nothing.
+    pub(super) fn is_refused_connection(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        match self {
+            DialError::Socket(error) => matches!(
+                error.kind(),
+                ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof
+            ),
+            DialError::Ended => true,
+            _ => false,
+        }
+    }
+}
+
 /// Waits for `work`, but not for ever.
 pub(super) async fn within<T>(
     patience: Duration,

@@ -34,6 +34,8 @@ pub(crate) enum Arrived {
     },
     /// What was on its way to this member may be lost.
     Unreachable(MemberId),
+    /// This member's connections have closed, and it refuses new ones.
+    Down(MemberId),
     /// Another member says that this one was removed from the cluster.
     Removed {
         /// Who says so.
@@ -55,7 +57,7 @@ impl Arrived {
                 _ => 0,
             },
             Arrived::Parcel { bytes, .. } => bytes.len(),
-            Arrived::Unreachable(_) | Arrived::Removed { .. } => 0,
+            Arrived::Unreachable(_) | Arrived::Down(_) | Arrived::Removed { .. } => 0,
         };
         data + MESSAGE_BYTES
     }

@@ -43,6 +43,10 @@ impl Inbound {
         self.stream.close();
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.get()
+    }
+
     fn is_alive(&self) -> bool {
         !self.ended.get() && self.heard.get().elapsed() < ALIVE
     }
@@ -84,6 +88,9 @@ pub(super) async fn serve(links: &Rc<Links>, mut link: Accepted) {
             "error" => reason,
         );
     }
+    let peer = link.from;
+    drop(link);
+    links.report_if_down(peer);
 }
 
 /// Tells a dialler that its certificate is good, but not from where it comes.

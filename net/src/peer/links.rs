@@ -395,6 +395,20 @@ impl Links {
         }
     }
 
+    /// Tells the sequencer that a peer is down if it refuses connections and all of its own have ended. Its last messages are
+    /// in the inbox by then, so none of them can make it look alive again.
+    pub(super) fn report_if_down(&self, member: MemberId) {
+        let peers = self.peers.borrow();
+        let peer = peers.get(&member);
+        let is_refused = peer.is_some_and(|peer| peer.lane(Lane::Prompt).is_refused.get());
+        let inbound = self.inbound.borrow();
+        let mut connections = inbound.get(&member).into_iter().flatten();
+        if is_refused && connections.all(|connection| connection.has_ended()) {
+            self.inbox.put(Lane::Prompt, Arrived::Down(member));
+            self.inbox.announce();
+        }
+    }
+
     pub(super) fn connected(&self, peer: MemberId, lane: Lane, welcome: &Welcome) {
         crate::info!(
             "established TCP streaming connection with remote peer",

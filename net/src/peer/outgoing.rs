@@ -41,6 +41,8 @@ pub(super) struct Outgoing {
     state: RefCell<State>,
     /// The last pong, or the welcome.
     heard: Cell<Instant>,
+    /// The last attempt to connect was refused.
+    pub(super) is_refused: Cell<bool>,
     /// Another attempt is worth it now.
     pub(super) hurry: Signal,
     /// The socket has no room: somebody has to wait for it.
@@ -73,6 +75,7 @@ impl Outgoing {
             requester: Cell::new(requester),
             state: RefCell::default(),
             heard: Cell::new(Instant::now()),
+            is_refused: Cell::new(false),
             hurry: Signal::default(),
             blocked: Signal::default(),
             pinged: Cell::default(),
@@ -185,9 +188,13 @@ impl Outgoing {
                     self.lost(&links, &reason);
                     if began.elapsed() > GOOD {
                         backoff.reset();
+                        // Reconnect at once: the result tells a crashed peer from a reset connection.
+                        continue;
                     }
                 }
                 Err(error) => {
+                    self.is_refused.set(error.is_refused_connection());
+                    links.report_if_down(self.peer);
                     attempt = attempt.wrapping_add(1);
                     self.complain(&links, &error);
                 }
@@ -234,6 +241,7 @@ impl Outgoing {
         let stream = Rc::new(stream);
         self.heard.set(Instant::now());
         self.pinged.take();
+        self.is_refused.set(false);
         *self.state.borrow_mut() = State {
             stream: Some(Rc::clone(&stream)),
             ..State::default()

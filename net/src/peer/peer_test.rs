@@ -147,7 +147,7 @@ async fn next(side: &Side) -> Arrived {
         let mut arrived = None;
         side.links.take_arrived(1, |one| arrived = Some(one));
         match arrived {
-            Some(Arrived::Unreachable(_)) | None => {}
+            Some(Arrived::Unreachable(_) | Arrived::Down(_)) | None => {}
             Some(arrived) => return arrived,
         }
     }

@@ -6,7 +6,9 @@ use super::published::Published;
 use super::read_rounds::ReadRounds;
 use super::slots::{Slots, Ticket, Waiter};
 use super::store_side::{CurrentStore, Replacements, StoreSide};
-use super::{Answer, Failure, LeaseQuery, Outcome, Reply, Submission, read_id, read_of_id};
+use super::{
+    AUTH_READ, Answer, Failure, LeaseQuery, Outcome, Reply, Submission, read_id, read_of_id,
+};
 use crate::auth::{self, Access, Authentication, Proposer};
 use crate::metrics::{Count, Level, count, shift};
 use crate::reactor::{self, Full, MailboxSender, Priority};
@@ -74,6 +76,10 @@ pub(crate) struct Gate {
     sequencer: MailboxSender<Submission>,
     slots: RefCell<Slots>,
     reads: RefCell<ReadRounds>,
+    /// Reads that only confirm the auth state.
+    auth_reads: RefCell<ReadRounds>,
+    /// When the latest successful confirmation of the auth state was requested.
+    auth_confirmed_at: Cell<Option<Instant>>,
     encoder: RefCell<Encoder>,
     applying_ms: Cell<u32>,
     pub(crate) access: Access,
@@ -104,6 +110,8 @@ impl Gate {
             sequencer,
             slots: RefCell::new(Slots::new(SLOTS, BYTES_UNDER_WAY)),
             reads: RefCell::default(),
+            auth_reads: RefCell::default(),
+            auth_confirmed_at: Cell::new(None),
             encoder: RefCell::new(Encoder::new()),
             applying_ms: Cell::new(0),
             access: Access::new(authentication),
@@ -311,6 +319,7 @@ impl Gate {
         }
         let failure = ended.unwrap_or(Failure::TimedOut);
         self.reads.borrow_mut().expire(now, patience, &failure);
+        self.auth_reads.borrow_mut().expire(now, patience, &failure);
     }
 
     /// Why a request that waits since then was not answered, as far as one can tell: etcd's rules, in its order.
@@ -353,7 +362,7 @@ impl Gate {
         }
         let asked = Instant::now();
         let receiver = self.reads.borrow_mut().join(asked);
-        self.ask_for_reads();
+        self.ask_for_reads(&self.reads, 0);
         let outcome = receiver.await.unwrap_or(Err(Failure::Stopped));
         let is_slow = asked.elapsed() > SLOW_READ;
         count(Count::SlowReadIndexes, u64::from(is_slow));
@@ -361,28 +370,65 @@ impl Gate {
         outcome
     }
 
-    /// Sends the next question about reads, if one may leave.
-    fn ask_for_reads(&self) {
-        let begun = self.reads.borrow_mut().begin();
-        let Some(number) = begun else {
-            return;
-        };
-        let id = read_id(self.reactor, number);
-        let sent = self
-            .sequencer
-            .send(Priority::Client, Submission::Read { id });
-        if sent.is_err() {
-            let mut reads = self.reads.borrow_mut();
-            reads.refuse(number, &Failure::TooManyRequests);
+    /// Returns when the published root contains every change to users, roles and the auth switch that was committed before
+    /// this call. Unlike [`linearizable`](Self::linearizable), it also succeeds on a follower that is behind only in other
+    /// entries. Fails with the errors of a proposal that times out.
+    pub(crate) async fn confirm_auth_state(&self) -> Result<(), Failure> {
+        self.published.check_serving()?;
+        if self.published.reads_are_linearizable() {
+            return Ok(());
+        }
+        let requested = Instant::now();
+        let receiver = self.auth_reads.borrow_mut().join(requested);
+        self.ask_for_reads(&self.auth_reads, AUTH_READ);
+        match receiver.await.unwrap_or(Err(Failure::Stopped)) {
+            Ok(()) => {
+                let latest = self.auth_confirmed_at.get().max(Some(requested));
+                self.auth_confirmed_at.set(latest);
+                Ok(())
+            }
+            Err(Failure::TimedOut) => Err(self.why_late(requested)),
+            Err(failure) => Err(failure),
         }
     }
 
-    /// The sequencer has answered these questions about reads.
+    /// Whether the auth state was confirmed within the last election timeout.
+    pub(crate) fn is_auth_state_recent(&self) -> bool {
+        let confirmed_at = self.auth_confirmed_at.get();
+        confirmed_at.is_some_and(|at| at.elapsed() < self.settings.election)
+    }
+
+    /// Sends the next ReadIndex request of `rounds`, if one may be sent. `kind` is 0 or [`AUTH_READ`].
+    fn ask_for_reads(&self, rounds: &RefCell<ReadRounds>, kind: u64) {
+        let begun = rounds.borrow_mut().begin();
+        let Some(number) = begun else {
+            return;
+        };
+        let id = read_id(self.reactor, kind | number);
+        // Keepalives depend on confirmations, so a flood of writes must not delay those.
+        let priority = match kind {
+            AUTH_READ => Priority::System,
+            _ => Priority::Client,
+        };
+        let sent = self.sequencer.send(priority, Submission::Read { id });
+        if sent.is_err() {
+            let mut rounds = rounds.borrow_mut();
+            rounds.refuse(number, &Failure::TooManyRequests);
+        }
+    }
+
+    /// The sequencer has answered these ReadIndex requests.
     pub(crate) fn readable(&self, ids: &[u64]) {
         for id in ids {
-            self.reads.borrow_mut().answer(read_of_id(*id).1);
+            let (_, number) = read_of_id(*id);
+            let rounds = match number & AUTH_READ {
+                0 => &self.reads,
+                _ => &self.auth_reads,
+            };
+            rounds.borrow_mut().answer(number & !AUTH_READ);
         }
-        self.ask_for_reads();
+        self.ask_for_reads(&self.reads, 0);
+        self.ask_for_reads(&self.auth_reads, AUTH_READ);
     }
 
     /// Returns when no leader was known at three looks in a row, an election timeout apart, as in etcd.

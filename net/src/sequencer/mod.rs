@@ -9,6 +9,7 @@ mod gate;
 #[cfg(test)]
 mod gate_test;
 mod hand_over;
+mod lease_batches;
 mod measured;
 mod member_log;
 mod members;
@@ -84,10 +85,10 @@ pub(crate) enum Submission {
 }
 
 /// What can be asked about leases.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum LeaseQuery {
-    /// What only the leader knows, wherever it is.
-    Leader(LeaseQuestion),
+    /// A batch of at least one renewal or TTL request for the leader.
+    Leader(Vec<LeaseQuestion>),
     /// The ids of all leases that this member knows.
     List,
 }
@@ -106,6 +107,9 @@ pub(crate) enum ToReactor {
 /// Bits for the number of a question about reads. Above them is the reactor, one of at most 256, and the highest bit is
 /// free: the node uses ids with it.
 const READ_NUMBER_BITS: u32 = 55;
+
+/// Set in the number of a read that only confirms the auth state.
+const AUTH_READ: u64 = 1 << (READ_NUMBER_BITS - 1);
 
 /// The name of a reactor's question about reads: unlike all others of this process.
 pub(crate) fn read_id(reactor: usize, number: u64) -> u64 {
@@ -134,8 +138,8 @@ pub(crate) struct Answer {
 pub(crate) enum Reply {
     /// The command was applied.
     Applied(Applied),
-    /// What the leader says of a lease.
-    Lease(LeaseAnswer),
+    /// The leader's responses to a batch, in request order.
+    Lease(Vec<LeaseAnswer>),
     /// The ids of all leases.
     Leases(Vec<i64>),
     /// What was asked for is under way.

@@ -55,6 +55,7 @@ impl Sequencer {
                 }
             }
             Arrived::Unreachable(peer) => node.peer_unreachable(peer),
+            Arrived::Down(peer) => node.peer_down(peer),
             Arrived::Parcel { from, bytes } => {
                 if let Err(refusal) = node.take_parcel(from, &bytes) {
                     complaints.refused(from, &refusal);

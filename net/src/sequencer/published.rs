@@ -45,6 +45,8 @@ pub(crate) struct Published {
     version_settled: AtomicBool,
     /// The revision of users and roles, twice; and one more if authorization is on.
     auth: AtomicU64,
+    /// The leader has reported an auth change that is not applied here.
+    auth_outdated: AtomicBool,
     /// Hashes over all that is stored that are being computed. (Not the sequencer's business: its reactors see to it.)
     pub(crate) hashes: AtomicU32,
     /// Snapshots that clients take.
@@ -76,6 +78,7 @@ pub(crate) struct Progress {
     pub(crate) learner: bool,
     pub(crate) version_settled: bool,
     pub(crate) auth: AuthState,
+    pub(crate) auth_outdated: bool,
 }
 
 impl Published {
@@ -103,6 +106,7 @@ impl Published {
             learner: AtomicBool::default(),
             version_settled: AtomicBool::default(),
             auth: AtomicU64::default(),
+            auth_outdated: AtomicBool::default(),
             hashes: AtomicU32::default(),
             snapshots: AtomicU32::default(),
             told_hashes: ToldHashes::default(),
@@ -144,6 +148,8 @@ impl Published {
             .store(progress.version_settled, Ordering::Relaxed);
         let auth = progress.auth.revision << 1 | u64::from(progress.auth.enabled);
         self.auth.store(auth, Ordering::Release);
+        self.auth_outdated
+            .store(progress.auth_outdated, Ordering::Release);
         self.linearizable
             .store(progress.linearizable, Ordering::Release);
     }
@@ -274,6 +280,11 @@ impl Published {
             enabled: auth & 1 == 1,
             revision: auth >> 1,
         }
+    }
+
+    /// Whether the leader has reported an auth change that is not applied here.
+    pub(crate) fn is_auth_outdated(&self) -> bool {
+        self.auth_outdated.load(Ordering::Acquire)
     }
 
     /// Whether a read from the published root sees every acknowledged write.

@@ -4,6 +4,7 @@
 //! what was put off for a moment; then it takes one turn of the node and hands out what came of it, one message for each reactor.
 
 use super::hand_over::HandOver;
+use super::lease_batches::LeaseBatches;
 use super::measured::{Compactions, count_measured, measured_turn};
 use super::pager::PagerError;
 use super::parked::Parked;
@@ -12,8 +13,8 @@ use super::quota::QuotaWatch;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
-    Answer, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published, Replacements,
-    Reply, StoreSide, Submission, ToReactor, consensus,
+    AUTH_READ, Answer, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published,
+    Replacements, Reply, StoreSide, Submission, ToReactor, consensus,
 };
 use crate::auth::Authentication;
 use crate::metrics::{Count, Mark, TimedDisk, count, mark};
@@ -89,6 +90,9 @@ pub(crate) struct Sequencer {
     events: Arc<EventRing>,
     pub(super) links: Rc<Links>,
     authentication: Arc<Authentication>,
+    /// This process has applied everything that was committed before it started.
+    has_caught_up: bool,
+    lease_batches: LeaseBatches,
     pub(super) parked: Parked,
     pub(super) complaints: Complaints,
     pager: Pager,
@@ -152,6 +156,8 @@ impl Sequencer {
             events,
             links,
             authentication,
+            has_caught_up: false,
+            lease_batches: LeaseBatches::new(patience),
             parked: Parked::new(patience),
             complaints: Complaints::default(),
             pager,
@@ -241,18 +247,18 @@ impl Sequencer {
                 }
                 Submission::Read { id } => {
                     // Each reactor asks only a few questions at a time, and each until it is answered.
-                    let _ = self.node.read(id);
+                    let _ = if id & AUTH_READ == 0 {
+                        self.node.read(id)
+                    } else {
+                        self.node.confirm_auth_state(id)
+                    };
                 }
                 Submission::Lease { sequence, query } => match query {
                     LeaseQuery::List => {
                         let ids = self.node.lessor().ids().collect();
                         self.answer(sequence, Ok(Reply::Leases(ids)));
                     }
-                    LeaseQuery::Leader(question) => {
-                        if self.node.ask_lease(sequence, question).is_err() {
-                            self.answer(sequence, Err(Failure::TooManyRequests));
-                        }
-                    }
+                    LeaseQuery::Leader(batch) => self.lease_batches.add(sequence, batch, now),
                 },
                 Submission::ChangeMember(change) => {
                     if let Some(failure) = consensus::propose_change(&mut self.node, &change) {
@@ -270,6 +276,8 @@ impl Sequencer {
             }
         }
         self.taken = taken;
+        self.lease_batches
+            .submit(|number, request| self.node.ask_lease(number, request).is_ok());
     }
 
     /// Answers with the end of this turn.
@@ -300,6 +308,7 @@ impl Sequencer {
             // Ticks that were missed while the process stood still are not made up for, but one that comes a little late delays no other.
             self.next_tick = (self.next_tick + self.tick).max(now + self.tick / 2);
             self.parked.expire(now);
+            self.lease_batches.expire(now);
             self.propose_parked();
         }
         self.node.keep_events(self.events.is_watched());
@@ -310,9 +319,7 @@ impl Sequencer {
             self.replace_store();
         }
         self.bring_pages_in();
-        for change in self.turn.token_changes.drain(..) {
-            self.authentication.note(change, now);
-        }
+        self.update_tokens(now);
         for entry in self.turn.long_entries.drain(..) {
             let took = Duration::from_millis(entry.took_ms);
             (self.tell_slow_entry)(took, &entry.command);
@@ -344,6 +351,20 @@ impl Sequencer {
             self.turn.work_left = true;
         }
         Ok(())
+    }
+
+    /// Applies this turn's changes to the simple tokens. Logins that are replayed from the WAL, or fetched from the leader
+    /// after a start, are of unknown age: their tokens may have expired long ago, so they are not issued again.
+    fn update_tokens(&mut self, now: Instant) {
+        for change in self.turn.token_changes.drain(..) {
+            if self.has_caught_up {
+                self.authentication.note(change, now);
+            }
+        }
+        // A member does a linearizable read before it serves clients, and so does every login.
+        self.has_caught_up = self.has_caught_up
+            || self.node.consensus().local_reads_valid()
+            || self.turn.reads.iter().any(|id| id & AUTH_READ == 0);
     }
 
     /// Has the pages brought in that the node lacks.
@@ -420,8 +441,11 @@ impl Sequencer {
                 });
             }
         }
-        for (sequence, answer) in std::mem::take(&mut self.turn.lease_answers) {
-            self.answer(sequence, Ok(Reply::Lease(answer)));
+        for (number, response) in std::mem::take(&mut self.turn.lease_answers) {
+            self.turn.work_left |= self.lease_batches.has_backlog();
+            if let Some((sequence, responses)) = self.lease_batches.respond(number, response) {
+                self.answer(sequence, Ok(Reply::Lease(responses)));
+            }
         }
         for (mailbox, readable) in self.reactors.iter().zip(&mut self.readable) {
             if !readable.is_empty() {
@@ -469,6 +493,7 @@ impl Sequencer {
             learner: status.learner,
             version_settled: status.version_settled,
             auth: status.auth,
+            auth_outdated: self.node.is_auth_state_outdated(),
         }
     }
 

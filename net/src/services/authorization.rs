@@ -1,7 +1,8 @@
-//! Sees to it that whoever calls may do so: the rule of each method before its service hears of a call, and what a request
-//! speaks of.
+//! Authorizes each call before its handler runs, and gives handlers the permission checks that depend on the request.
 
-use crate::auth::{Rule, rule};
+use super::errors;
+use super::kv::check_leader;
+use crate::auth::{Freshness, Rule, freshness, rule};
 use crate::grpc::{Method, RequestContext, Router, Status};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{Failure, Gate};
@@ -16,26 +17,39 @@ const SLICE: u32 = 512;
 /// Between two looks whether an entry is applied.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Puts the rules before all methods that are registered so far: call it last.
+/// Election timeouts for which a [`Freshness::NotOutdated`] request waits for a confirmation.
+const BEST_EFFORT_ELECTIONS: u32 = 2;
+
+/// What a method requires of its caller and of this member's auth state.
+#[derive(Clone, Copy)]
+struct Policy {
+    rule: Option<Rule>,
+    freshness: Freshness,
+}
+
+/// Wraps every method registered so far in its policy: call it last.
 pub(crate) fn protect(router: &mut Router, gate: &Rc<Gate>) {
     router.wrap(|path, method| match rule(path) {
         Some(Rule::Everybody) => method,
-        rule => guarded(method, gate, rule),
+        rule => {
+            let freshness = freshness(path);
+            guarded(method, gate, Policy { rule, freshness })
+        }
     });
 }
 
-fn guarded(method: Method, gate: &Rc<Gate>, rule: Option<Rule>) -> Method {
+fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
     let gate = Rc::clone(gate);
     match method {
         Method::Unary(serve) => {
             let serve = Rc::new(serve);
             Method::Unary(Box::new(move |context, message, responder| {
-                if is_free(&gate, &context, rule) {
+                if is_free(&gate, &context, policy) {
                     return serve(context, message, responder);
                 }
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
                 reactor::spawn(async move {
-                    match admit(&gate, &context, rule).await {
+                    match admit(&gate, &context, policy).await {
                         Ok(()) => serve(context, message, responder),
                         Err(status) => responder.finish(Err(status)),
                     }
@@ -48,8 +62,8 @@ fn guarded(method: Method, gate: &Rc<Gate>, rule: Option<Rule>) -> Method {
             Method::Streaming(Box::new(move |context, requests, responses| {
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
                 Box::pin(async move {
-                    if !is_free(&gate, &context, rule) {
-                        admit(&gate, &context, rule).await?;
+                    if !is_free(&gate, &context, policy) {
+                        admit(&gate, &context, policy).await?;
                     }
                     serve(context, requests, responses).await
                 })
@@ -58,19 +72,53 @@ fn guarded(method: Method, gate: &Rc<Gate>, rule: Option<Rule>) -> Method {
     }
 }
 
-/// Whether nothing has to be looked at before the service does so.
-fn is_free(gate: &Gate, context: &RequestContext, rule: Option<Rule>) -> bool {
-    !gate.published.auth().enabled || rule == Some(Rule::Request) && !gate.is_ahead(context)
+/// Whether the handler may run without any check before it.
+fn is_free(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
+    let is_fresh = matches!(
+        policy.freshness,
+        Freshness::WithRequest | Freshness::InHandler
+    ) || gate.published.reads_are_linearizable();
+    is_fresh
+        && (!gate.published.auth().enabled
+            || policy.rule == Some(Rule::Request) && !gate.is_ahead(context))
 }
 
-async fn admit(gate: &Gate, context: &RequestContext, rule: Option<Rule>) -> Result<(), Status> {
-    gate.catch_up_with(context).await?;
-    match rule {
+async fn admit(gate: &Gate, context: &RequestContext, policy: Policy) -> Result<(), Status> {
+    match policy.freshness {
+        Freshness::WithRequest | Freshness::InHandler => {}
+        Freshness::Confirmed => {
+            check_leader(gate, context)?;
+            gate.confirm_auth_state().await?;
+        }
+        Freshness::NotOutdated => refuse_if_outdated(gate).await?,
+    }
+    if gate.published.auth().enabled {
+        gate.catch_up_with(context).await?;
+    }
+    match policy.rule {
         Some(Rule::Everybody | Rule::Request) => Ok(()),
         Some(Rule::User) => gate.require_user(context),
-        // What has no rule is nobody's but the administrator's.
+        // A method without a rule is for administrators only.
         Some(Rule::Root) | None => gate.require(context, &[Need::Root]).await,
     }
+}
+
+/// See [`Freshness::NotOutdated`].
+async fn refuse_if_outdated(gate: &Gate) -> Result<(), Status> {
+    if gate.published.leader() != 0 {
+        let confirmed = async { gate.confirm_auth_state().await.is_ok() };
+        let timeout = async {
+            reactor::sleep(gate.settings.election * BEST_EFFORT_ELECTIONS).await;
+            false
+        };
+        if futures_lite::future::or(confirmed, timeout).await {
+            return Ok(());
+        }
+    }
+    if gate.published.is_auth_outdated() {
+        return Err(errors::auth_state_outdated());
+    }
+    Ok(())
 }
 
 impl Gate {
@@ -94,6 +142,28 @@ impl Gate {
                 Err(stop) => store.resolve(stop).await?,
             }
         }
+    }
+
+    /// Fails unless the caller is an administrator according to the cluster's current auth state.
+    pub(crate) async fn require_current_root(
+        &self,
+        context: &RequestContext,
+    ) -> Result<(), Status> {
+        self.confirm_auth_state().await?;
+        self.require(context, &[Need::Root]).await
+    }
+
+    /// Waits until this member may authorize a lease request. Permissions on a lease depend on its keys, so with auth enabled
+    /// the whole store must be current. With auth disabled, that fact must have been confirmed within one election timeout,
+    /// which spares most requests the round trip.
+    pub(crate) async fn confirm_for_leases(&self) -> Result<(), Failure> {
+        if !self.published.auth().enabled && !self.is_auth_state_recent() {
+            self.confirm_auth_state().await?;
+        }
+        if self.published.auth().enabled {
+            self.linearizable().await?;
+        }
+        Ok(())
     }
 
     /// Fails if authorization is on and a call shows nobody's credentials.

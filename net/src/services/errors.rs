@@ -172,6 +172,14 @@ impl From<Refusal> for Status {
     }
 }
 
+/// This member knows that it has missed an auth change. Clients retry on `Unavailable`, at another member if they can.
+pub(crate) fn auth_state_outdated() -> Status {
+    Status::new(
+        Code::Unavailable,
+        "etcdserver: this member has not applied the latest auth changes",
+    )
+}
+
 impl From<AuthRefusal> for Status {
     fn from(refusal: AuthRefusal) -> Self {
         match refusal {

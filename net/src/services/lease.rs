@@ -1,14 +1,13 @@
 //! The Lease service.
 
+use super::keep_alive::{ask_leader, header, keep_alive, leader_error};
 use super::kv::{check_leader, unexpected, with_leader};
 use super::{encode, errors};
 use crate::auth::Proposer;
-use crate::grpc::{
-    RequestContext, RequestStream, ResponseSink, Router, Status, decode, decode_streamed,
-};
+use crate::grpc::{RequestContext, Router, Status, decode};
 use crate::metrics::{Count, Time, count, observe};
 use crate::reactor::{Priority, yield_if_needed};
-use crate::sequencer::{Failure, Gate, LeaseQuery, Reply};
+use crate::sequencer::{Gate, LeaseQuery, Reply};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
@@ -17,7 +16,7 @@ use reeve_engine::apply::Applied;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{Body, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{LeaseKeysTask, MAX_TTL, clamp_ttl};
-use reeve_engine::mvcc::{Budget, State, Step};
+use reeve_engine::mvcc::{Budget, Step};
 use reeve_node::{LeaseAnswer, LeaseQuestion};
 use reeve_random::SplitMix64;
 use std::cell::RefCell;
@@ -112,7 +111,8 @@ pub(super) async fn grant_lease(
     id: i64,
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    // Locks and elections grant leases, too, and no key is judged with them.
+    // A grant is not authorized when it is applied, and locks and elections get here without the router's check.
+    gate.confirm_for_leases().await?;
     gate.require_user(context)?;
     let ttl = clamp_ttl(ttl, gate.settings.minimum_lease_ttl);
     let body = Body::LeaseGrant(LeaseGrant { id, ttl });
@@ -137,6 +137,8 @@ pub(super) async fn grant_lease(
 async fn revoke(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Result<Bytes, Status> {
     check_leader(&gate, &context)?;
     let request: pb::LeaseRevokeRequest = decode(message)?;
+    gate.confirm_for_leases().await?;
+    gate.require_user(&context)?;
     let body = Body::LeaseRevoke(LeaseRevoke {
         id: request.id,
         expired_in_term: 0,
@@ -150,76 +152,19 @@ async fn revoke(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Resu
     }
 }
 
-/// The header of an answer about leases alone.
-async fn header(gate: &Gate) -> Result<pb::ResponseHeader, Status> {
-    let state = gate.read(|reader| State::load(&reader.view())).await?;
-    Ok(gate.header(state.revision))
-}
-
-/// Asks the leader about a lease.
-async fn ask_leader(gate: &Gate, question: LeaseQuestion) -> Result<LeaseAnswer, Status> {
-    let query = LeaseQuery::Leader(question);
-    match gate.ask_about_leases(query).await {
-        Ok(Reply::Lease(answer)) => Ok(answer),
-        Ok(other) => Err(Status::internal(format!(
-            "{question:?} was answered with {other:?}"
-        ))),
-        // etcd waits for a leader to ask, and says so if none comes.
-        Err(Failure::Blocked) => Err(errors::no_leader()),
-        // Whatever the leader was asked, it has not said it in time; nor could the end of a lease that has run out be
-        // committed.
-        Err(Failure::TimedOut | Failure::LeaderFailed | Failure::ConnectionLost) => {
-            Err(errors::timed_out())
-        }
-        Err(failure) => Err(failure.into()),
-    }
-}
-
-async fn keep_alive(
-    gate: Rc<Gate>,
-    context: RequestContext,
-    mut requests: RequestStream,
-    sink: ResponseSink,
-) -> Result<(), Status> {
-    check_leader(&gate, &context)?;
-    while let Some(message) = requests.next().await? {
-        let id = decode_streamed::<pb::LeaseKeepAliveRequest>("lease-keepalive", message)?.id;
-        // The header is built before the renewal, as etcd does.
-        let header = Some(header(&gate).await?);
-        gate.require_user(&context)?;
-        gate.require(&context, &[Need::WriteLease(id)]).await?;
-        let ttl = match ask_leader(&gate, LeaseQuestion::KeepAlive(id)).await? {
-            LeaseAnswer::KeptAlive(ttl) => {
-                count(Count::LeasesRenewed, u64::from(ttl > 0));
-                ttl
-            }
-            other @ LeaseAnswer::TimeToLive(_) => {
-                return Err(Status::internal(format!(
-                    "a keepalive was answered with {other:?}"
-                )));
-            }
-        };
-        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
-        if sink.send(response.encode_to_vec().into()).await.is_err() {
-            return Ok(());
-        }
-    }
-    Ok(())
-}
-
 async fn time_to_live(
     gate: Rc<Gate>,
     context: RequestContext,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     check_leader(&gate, &context)?;
-    let times = match ask_leader(&gate, LeaseQuestion::TimeToLive(request.id)).await? {
-        LeaseAnswer::TimeToLive(times) => times,
-        other @ LeaseAnswer::KeptAlive(_) => {
-            return Err(Status::internal(format!(
-                "a time to live was answered with {other:?}"
-            )));
-        }
+    gate.confirm_for_leases().await.map_err(leader_error)?;
+    gate.require_user(&context)?;
+    let responses = ask_leader(&gate, vec![LeaseQuestion::TimeToLive(request.id)]).await?;
+    let [LeaseAnswer::TimeToLive(times)] = responses[..] else {
+        return Err(Status::internal(format!(
+            "a TTL request was answered with {responses:?}"
+        )));
     };
     let header = Some(header(&gate).await?);
     let mut response = pb::LeaseTimeToLiveResponse {

@@ -11,6 +11,7 @@ mod election;
 mod encode;
 pub(crate) mod errors;
 mod health;
+mod keep_alive;
 mod kv;
 mod lease;
 mod lock;
@@ -23,6 +24,7 @@ mod range;
 mod readings;
 mod slow;
 mod watch;
+mod watch_guard;
 
 pub(crate) use answers::hand_out_answers;
 pub(crate) use cluster::{Cluster, ClusterOptions};

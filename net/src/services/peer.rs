@@ -5,6 +5,7 @@ use super::{downgrade, health, maintenance};
 use crate::endpoints::Versions;
 use crate::grpc::Status;
 use crate::peer::http::{PeerHash, PeerOutcome, PeerRefusal, PeerSource};
+use crate::sequencer::Gate;
 use reeve_node::MemberRecord;
 use std::rc::Rc;
 
@@ -40,13 +41,28 @@ impl PeerSource for PeerService {
         })
     }
 
-    fn promote(&self, id: u64, is_forwarded: bool) -> PeerOutcome<Vec<MemberRecord>> {
+    fn check_promotion(&self, id: u64) -> PeerOutcome<()> {
         let cluster = Rc::clone(&self.cluster);
         Box::pin(async move {
-            // Two members that each believe the other to lead must not send it to and fro.
-            let promoted = match is_forwarded {
-                true => cluster.promote_here(id).await,
-                false => cluster.promote_anywhere(id).await,
+            let checked = cluster.check_promotion(id).await;
+            checked.map_err(|status| refusal(&status))
+        })
+    }
+
+    fn promote(
+        &self,
+        id: u64,
+        is_forwarded: bool,
+        token: Option<String>,
+    ) -> PeerOutcome<Vec<MemberRecord>> {
+        let cluster = Rc::clone(&self.cluster);
+        Box::pin(async move {
+            require_root(cluster.gate(), token.as_deref(), is_forwarded).await?;
+            // Two members that each take the other for the leader must not forward it back and forth.
+            let promoted = if is_forwarded {
+                cluster.promote_here(id).await
+            } else {
+                cluster.promote_anywhere(id).await
             };
             promoted.map_err(|status| refusal(&status))?;
             cluster
@@ -87,6 +103,29 @@ impl PeerSource for PeerService {
                 .map_err(|failure| refusal(&failure.into()))
         })
     }
+}
+
+/// Fails unless auth is disabled or `token` is an administrator's, according to the cluster's current state.
+async fn require_root(
+    gate: &Gate,
+    token: Option<&str>,
+    is_forwarded: bool,
+) -> Result<(), PeerRefusal> {
+    let token = token.map(str::as_bytes);
+    let check = async {
+        // A full read barrier, because a simple token may have been issued at another member just now.
+        gate.linearizable().await?;
+        gate.read(|reader| gate.access.root_refusal(&reader.view(), token))
+            .await
+    };
+    let Some(denied) = check.await.map_err(|failure| refusal(&failure.into()))? else {
+        return Ok(());
+    };
+    Err(PeerRefusal {
+        // etcd responds with 500. A member would retry that until it times out, but passes a 412 on to its client.
+        status: if is_forwarded { 412 } else { 500 },
+        text: Status::from(denied).message.into_owned(),
+    })
 }
 
 /// The text as etcd knows it inside, without what it puts before it towards clients.

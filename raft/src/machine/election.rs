@@ -24,6 +24,7 @@ impl Election {
             },
             votes: std::collections::BTreeMap::new(),
             transfer: false,
+            early: false,
         }
     }
 }
@@ -35,7 +36,7 @@ pub(super) enum Campaign {
     Pre,
     /// Take a new term.
     Real,
-    /// Take a new term because the leader said so.
+    /// Take a new term, and have voters vote even if they have heard from the leader recently.
     Transfer,
 }
 
@@ -98,6 +99,28 @@ impl Raft {
         }
     }
 
+    /// The host has evidence that a peer's process is gone: its connections closed and a new one was
+    /// refused. If that peer is the leader, this member stops following it and starts a pre-vote
+    /// without waiting for the election timeout.
+    ///
+    /// A wrong report is safe. The pre-vote fails unless a quorum has lost the leader too, and the next
+    /// heartbeat ends it. The election timer keeps running, so failover is never later than without
+    /// the report. Has no effect without [`Config::pre_vote`], where a campaign would depose a healthy
+    /// leader, or with [`Config::lease_nanoseconds`], where the leader relies on the full timeout.
+    pub fn peer_down(&mut self, peer: MemberId) {
+        let follows_peer = self.role == Role::Follower && self.leader == Some(peer);
+        if !follows_peer || !self.config.pre_vote || self.config.lease_nanoseconds.is_some() {
+            return;
+        }
+        self.set_leader(None);
+        let timer = (self.election.elapsed, self.election.timeout);
+        self.start_campaign(Campaign::Pre);
+        if self.role == Role::PreCandidate {
+            (self.election.elapsed, self.election.timeout) = timer;
+            self.election.early = true;
+        }
+    }
+
     fn campaign_now(&mut self) {
         self.start_campaign(if self.config.pre_vote {
             Campaign::Pre
@@ -143,6 +166,7 @@ impl Raft {
         self.set_leader(None);
         self.election.votes.clear();
         self.election.transfer = campaign == Campaign::Transfer;
+        self.election.early = false;
         if campaign == Campaign::Pre && !self.is_alone() {
             self.role = Role::PreCandidate;
             self.ask_for_votes();
@@ -188,6 +212,11 @@ impl Raft {
         );
         match (tally, self.role) {
             (Tally::Open, _) => {}
+            // A voter may hear from the leader again after its pre-vote. The new term deposes that leader anyway, and if
+            // the voter ignored the request, the cluster would be without one for a whole election timeout.
+            (Tally::Won, Role::PreCandidate) if self.election.early => {
+                self.start_campaign(Campaign::Transfer);
+            }
             (Tally::Won, Role::PreCandidate) => self.start_campaign(Campaign::Real),
             (Tally::Won, _) => self.become_leader(),
             // Nothing was taken from anybody: it goes on asking until the timeout.
@@ -291,9 +320,21 @@ impl Raft {
 
     pub(super) fn handle_pre_vote(&mut self, from: MemberId, term: u64, last: LogPoint) {
         let campaign_term = term + 1;
-        let granted = campaign_term > self.hard.term
-            && last.is_up_to_date_with(self.log.last())
-            && !self.in_lease();
+        let own = self.log.last();
+        let mut granted =
+            campaign_term > self.hard.term && last.is_up_to_date_with(own) && !self.in_lease();
+        // All followers learn of a crash at the same moment, so no random timeout separates their
+        // campaigns. To avoid a split vote, the longer log goes first, then the lower id.
+        if self.role == Role::PreCandidate && self.election.early && term == self.hard.term {
+            granted &= last != own || from < self.config.id;
+            if granted {
+                self.role = Role::Follower;
+                self.election.votes.clear();
+            } else if self.election.votes.get(&from) != Some(&true) {
+                // The rival may have rejected this member before it lost the leader itself.
+                self.ask_rival(from);
+            }
+        }
         self.send(
             from,
             Body::PreVoteResponse {
@@ -301,6 +342,15 @@ impl Raft {
                 granted,
             },
         );
+    }
+
+    /// Repeats the pre-vote request to a member that this one outranks. Rank is a total order, so the
+    /// rival grants it and never replies with a request of its own.
+    fn ask_rival(&mut self, rival: MemberId) {
+        if self.configuration.is_voter(rival) {
+            let last = self.log.last();
+            self.send(rival, Body::PreVote { last });
+        }
     }
 
     pub(super) fn handle_vote(&mut self, from: MemberId, last: LogPoint) {

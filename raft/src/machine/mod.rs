@@ -69,8 +69,10 @@ struct Election {
     /// Ticks for which a restarted member still withholds its vote, if leases are on.
     quiet: u32,
     votes: BTreeMap<MemberId, bool>,
-    /// The present campaign was asked for by the leader.
+    /// The present campaign was asked for by the leader, or follows an early pre-vote.
     transfer: bool,
+    /// The present pre-vote began early, because the host reported the leader down.
+    early: bool,
 }
 
 /// The way of committed entries into the state machine.

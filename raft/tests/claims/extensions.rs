@@ -264,3 +264,53 @@ fn a_snapshot_that_is_not_needed_moves_only_the_commit_index() {
         assert_eq!(lab.log(2), [1, 1, 1]);
     }
 }
+
+/// Followers that lose the leader at the same moment elect a new one in one term, without a single tick.
+#[test]
+fn followers_of_a_crashed_leader_do_not_split_the_vote() {
+    for (behind, winner) in [(None, 2), (Some(2), 3)] {
+        for order in [[2, 3], [3, 2]] {
+            for is_simultaneous in [true, false] {
+                let mut lab = Lab::of(&[1, 2, 3]);
+                lab.lead(1);
+                lab.cut.extend(behind);
+                lab.propose(1, "entry");
+                lab.run();
+                lab.cut = [1].into();
+                for id in order {
+                    lab.raft(id).peer_down(1);
+                    lab.settle(id);
+                    if !is_simultaneous {
+                        lab.run();
+                    }
+                }
+                lab.run();
+                assert_eq!(
+                    (lab.role(winner), lab.raft(winner).term()),
+                    (Role::Leader, 2)
+                );
+            }
+        }
+    }
+}
+
+/// Without pre-vote a wrong report would depose the leader, and with lease reads it would break the follower's promise.
+#[test]
+fn a_peer_reported_down_is_ignored_where_an_early_election_is_unsafe() {
+    let adjustments: [fn(&mut reeve_raft::Config); 2] = [
+        |config| config.pre_vote = false,
+        |config| config.lease_nanoseconds = Some(500_000_000),
+    ];
+    for adjust in adjustments {
+        let mut lab = Lab::with(&[1, 2, 3], &[], &[], adjust);
+        while lab.raft(2).leader().is_none() {
+            (1..=3).for_each(|id| lab.tick(id, 1));
+            lab.run();
+        }
+        let before = [1, 2, 3].map(|id| lab.raft(id).leadership());
+        for (id, peer) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+            lab.raft(id).peer_down(peer);
+        }
+        assert_eq!([1, 2, 3].map(|id| lab.raft(id).leadership()), before);
+    }
+}

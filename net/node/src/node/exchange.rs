@@ -29,6 +29,7 @@ impl<D: Disk> Node<D> {
             self.write()?;
             self.pipeline.queue(self.output.committed.drain(..));
             self.start_log_reads()?;
+            self.auth_confirmations.take_from(&mut self.output.reads);
             self.reads.await_index(self.output.reads.drain(..));
             for id in self.output.refused.drain(..) {
                 turn.refused.extend(self.forwarding.refused(id));
@@ -46,6 +47,7 @@ impl<D: Disk> Node<D> {
 
     fn follow_leadership(&mut self, leadership: Leadership, now_ms: u64) {
         self.lease_questions.restart();
+        self.expiry.restart();
         match leadership.role {
             Role::Leader if !self.lessor.is_primary() => {
                 self.lessor.promote(self.options.election_ms, now_ms);

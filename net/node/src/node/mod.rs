@@ -1,6 +1,7 @@
 //! The node: one turn of it takes what has arrived and gives out what has become of it.
 
 mod admission;
+mod auth_state;
 mod auto_compaction;
 mod checkpoint_options;
 mod checkpoints;
@@ -39,13 +40,14 @@ use crate::reads::WaitingReads;
 use crate::writes::Writes;
 use crate::{NodeError, NodeOptions};
 use admission::Admission;
+use auth_state::AuthConfirmations;
 use auto_compaction::Timetable;
 use bytes::Bytes;
 use checkpoints::Checkpoints;
 use comparison::Comparisons;
 use defragmentation::Defragmentation;
 use housekeeping::Housekeeping;
-use leases::{LeaseQuestions, note_lease};
+use leases::{Expiry, LeaseQuestions, note_lease};
 use log_room::{LogRoom, Origin};
 use pace::WritePace;
 use reeve_engine::apply::Applied;
@@ -102,11 +104,11 @@ pub struct Node<D> {
     is_disk_full: bool,
     encoder: Encoder,
     version_proposals: VersionProposals,
-    next_lease_pass_ms: u64,
-    expired: Vec<i64>,
+    expiry: Expiry,
     /// Entries that are being read back, and for whom.
     log_reads: Vec<(Ticket, LogReadPurpose)>,
     reads: WaitingReads,
+    auth_confirmations: AuthConfirmations,
     forwarding: Forwarding,
     repeats: Repeats,
     lease_questions: LeaseQuestions,
@@ -135,11 +137,16 @@ impl<D: Disk> Node<D> {
     ) -> Self {
         let published_revision = pipeline.applier().state().revision;
         Node {
-            forwarding: Forwarding::new(options.incarnation, options.election_ticks),
+            forwarding: Forwarding::new(
+                options.incarnation,
+                options.request_nonce,
+                options.election_ticks,
+            ),
             repeats: Repeats::default(),
             slow_disk: SlowDisk::default(),
             lease_questions: LeaseQuestions::new(options.incarnation, options.election_ticks),
             reads: WaitingReads::default(),
+            auth_confirmations: AuthConfirmations::default(),
             page_files,
             outgoing: Outgoing::default(),
             incoming: Incoming::default(),
@@ -169,8 +176,7 @@ impl<D: Disk> Node<D> {
             is_disk_full: false,
             encoder: Encoder::new(),
             version_proposals: VersionProposals::default(),
-            next_lease_pass_ms: 0,
-            expired: Vec::new(),
+            expiry: Expiry::default(),
             log_reads: Vec::new(),
         }
     }
@@ -221,6 +227,7 @@ impl<D: Disk> Node<D> {
         self.raft.tick();
         self.forwarding.tick();
         self.lease_questions.tick(self.raft.is_leader());
+        self.auth_confirmations.tick();
         self.incoming.tick();
         self.comparisons.tick();
         self.tick_sendings();
@@ -270,6 +277,8 @@ impl<D: Disk> Node<D> {
         };
         self.reads.take_ready(readable, &mut turn.reads);
         self.end_lease_rounds(now_ms, turn);
+        self.advance_auth_confirmations(turn);
+        turn.work_left |= self.can_expire_more(now_ms);
         self.send_snapshots(turn)?;
         self.compare(turn);
         self.compact_by_timetable(now_ms, turn);
@@ -355,12 +364,14 @@ impl<D: Disk> Node<D> {
                 if let Ok(Applied::Compacted { physical: true, .. }) = answered.outcome {
                     self.housekeeping.await_all();
                 }
+                self.forwarding.answered(answered.request);
                 turn.answers.push(answered);
             }
         }
         if !self.pipeline.is_dirty() {
             self.raft
                 .applied(self.pipeline.applier().state().applied_index);
+            self.report_lost_requests(turn);
         }
         self.settle_room(turn);
         Ok(())

@@ -1,5 +1,6 @@
 //! What comes from other members and from operators.
 
+use super::auth_state::{KIND_AUTH_STATE_REQUEST, KIND_AUTH_STATE_RESPONSE};
 use super::comparison::{
     Finding, KIND_FINDING, KIND_QUESTION, KIND_REPLY, KIND_VERDICT, Question, Reply,
 };
@@ -135,6 +136,8 @@ impl<D: Disk> Node<D> {
             KIND_RECEIPT => self.take_receipt(from, Receipt::decode(body).map_err(refuse)?),
             KIND_LEASE_QUESTIONS => self.take_lease_questions(from, &body).map_err(refuse)?,
             KIND_LEASE_ANSWERS => self.take_lease_answers(&body).map_err(refuse)?,
+            KIND_AUTH_STATE_REQUEST => self.take_auth_state_request(from),
+            KIND_AUTH_STATE_RESPONSE => self.take_auth_state_response(&body).map_err(refuse)?,
             KIND_QUESTION => self.take_question(from, &Question::decode(body).map_err(refuse)?),
             KIND_REPLY => self.take_reply(from, &Reply::decode(body).map_err(refuse)?),
             KIND_VERDICT => {
@@ -161,12 +164,21 @@ impl<D: Disk> Node<D> {
 
     /// Sends to the leader what was proposed here since the last time.
     pub(crate) fn forward_waiting(&mut self, turn: &mut Turn) {
-        for Group { id, commands } in self.forwarding.take_groups() {
+        for Group { id, commands } in self.forwarding.take_groups(self.raft.term()) {
             let forwarded = self.raft.forward(id, EntryKind::Command, commands);
             if forwarded.is_err() {
                 turn.refused.extend(self.forwarding.refused(id));
             }
         }
+    }
+
+    /// Reports forwarded requests that were lost with their leader, so that the host proposes them again instead of letting
+    /// their clients time out. Call it only when every applied entry has been answered.
+    pub(super) fn report_lost_requests(&mut self, turn: &mut Turn) {
+        let applied_term = self.pipeline.applier().state().applied_term;
+        let lost = self.forwarding.take_lost(applied_term);
+        turn.room_settled |= !lost.is_empty();
+        turn.refused.extend(lost);
     }
 
     /// Asks for a linearizable read. The id comes back in [`Turn::reads`] once the root that is then published may
@@ -192,7 +204,7 @@ impl<D: Disk> Node<D> {
             self.raft.propose_configuration(&entry)?;
             return Ok(());
         }
-        let id = self.forwarding.open(change.request);
+        let id = self.forwarding.open(change.request, self.raft.term());
         self.raft
             .forward(id, EntryKind::Configuration, vec![bytes])?;
         Ok(())
@@ -228,6 +240,12 @@ impl<D: Disk> Node<D> {
     pub fn peer_unreachable(&mut self, peer: MemberId) {
         self.raft.peer_unreachable(peer);
         self.outgoing.link_lost(peer, &self.options.snapshots);
+    }
+
+    /// A member's connections have closed and a new one was refused. If it is the leader, an election starts at once: see
+    /// [`Raft::peer_down`](reeve_raft::Raft::peer_down).
+    pub fn peer_down(&mut self, peer: MemberId) {
+        self.raft.peer_down(peer);
     }
 
     /// The consensus core, to look at.

@@ -57,7 +57,7 @@ pub struct Turn {
     pub parcels: Vec<Parcel>,
     /// Reads that may be served from the root published now.
     pub reads: Vec<ReadId>,
-    /// Requests that the leader has refused: nothing of them is in the log, and no answer will come.
+    /// Requests that the leader has refused, or that were lost with it: they will never be applied, and no answer will come.
     pub refused: Vec<RequestId>,
     /// Set when term, leader or role has changed: the fate of requests proposed before is open.
     pub leadership: Option<Leadership>,
@@ -65,8 +65,8 @@ pub struct Turn {
     pub members: Vec<MembersChanged>,
     /// Answers to questions about leases, by the host's names for them.
     pub lease_answers: Vec<(u64, LeaseAnswer)>,
-    /// Commands that were refused as [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom) may be proposed again.
-    /// Set until the host takes it.
+    /// Commands that were refused as [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost with their
+    /// leader, may be proposed again now. Set until the host takes it.
     pub room_settled: bool,
     /// What has become of tokens: the host keeps them, and takes note before it gives the answers of this turn.
     pub token_changes: Vec<TokenChange>,

@@ -1,7 +1,7 @@
 //! Questions about leases, asked on every member.
 
 use super::Cluster;
-use reeve_engine::command::{Body, LeaseGrant};
+use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_node::{LeaseAnswer, LeaseQuestion};
 use reeve_raft::MemberId;
 
@@ -85,4 +85,35 @@ fn who_keeps_a_lease_alive_that_has_run_out_waits_for_its_end() {
         });
         assert!(!cluster.members[&leader].node.lessor().contains(9));
     }
+}
+
+#[test]
+fn leases_that_expire_together_are_revoked_at_once_and_published_in_batches() {
+    const LEASES: i64 = 10_000;
+    let mut cluster = Cluster::with_segments(3, 0, 1 << 20, 8 << 20);
+    let leader = cluster.leader().unwrap();
+    for id in 1..=LEASES {
+        let key = id.to_be_bytes();
+        cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id, ttl: 5 }));
+        let put = Put {
+            key: &key,
+            lease: id,
+            ..Put::default()
+        };
+        cluster.propose(leader, &Body::Put(put));
+        if id % 100 == 0 {
+            cluster.settle();
+        }
+    }
+    assert_eq!(cluster.node(leader).lessor().len(), LEASES as usize);
+    let deadline_ms = cluster.now_ms + 5_000;
+    let roots_before = cluster.members[&leader].turn.published.len();
+    cluster.wait_until(|cluster| {
+        let mut members = cluster.members.values();
+        members.all(|member| member.node.lessor().is_empty())
+    });
+    assert!(cluster.now_ms <= deadline_ms + 1_000, "{}", cluster.now_ms);
+    let roots = cluster.members[&leader].turn.published.len() - roots_before;
+    assert!(roots < 500, "{roots} roots were published");
+    assert_eq!(cluster.value(leader, &LEASES.to_be_bytes()), None);
 }

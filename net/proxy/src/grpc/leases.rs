@@ -15,8 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
-/// Renewals that one client may wait for.
-const WAITING: usize = 1024;
+/// Renewals of one client stream in flight: as many as a member takes from one stream.
+const WAITING: usize = 4096;
 
 /// A stream that nobody uses is closed after this time.
 const IDLE: Duration = Duration::from_secs(60);

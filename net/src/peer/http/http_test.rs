@@ -51,7 +51,11 @@ impl PeerSource for Source {
         Box::pin(ready(Ok(members())))
     }
 
-    fn promote(&self, id: u64, _: bool) -> PeerOutcome<Vec<MemberRecord>> {
+    fn check_promotion(&self, _: u64) -> PeerOutcome<()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn promote(&self, id: u64, _: bool, _: Option<String>) -> PeerOutcome<Vec<MemberRecord>> {
         let refusal = PeerRefusal {
             status: 404,
             text: "membership: ID not found".to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! GET  /members               the members, as JSON
-//! POST /members/promote/<id>  give a learner a vote (the id in decimal); the members afterwards
+//! POST /members/promote/<id>  promote a learner (decimal id); needs root's token in `Authorization` if auth is enabled
 //! GET  /members/hashkv        the hash of the history up to a revision, which stands in the body as JSON
 //! GET  /version               versions of server, cluster and storage
 //! GET  /downgrade/enabled     whether a downgrade is under way
@@ -64,8 +64,15 @@ pub(crate) trait PeerSource {
     fn versions(&self) -> Versions;
     /// The members, by id.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
-    /// Gives a learner a vote; the members afterwards. What another member forwards is not sent on from here.
-    fn promote(&self, id: u64, is_forwarded: bool) -> PeerOutcome<Vec<MemberRecord>>;
+    /// Promotes a learner for the holder of `token`, and returns the members. A forwarded request is not forwarded again.
+    fn promote(
+        &self,
+        id: u64,
+        is_forwarded: bool,
+        token: Option<String>,
+    ) -> PeerOutcome<Vec<MemberRecord>>;
+    /// Checks, on the leader, that a learner may be promoted. Changes nothing.
+    fn check_promotion(&self, id: u64) -> PeerOutcome<()>;
     /// The hash up to a revision; 0 for the current one.
     fn hash(&self, revision: i64) -> PeerOutcome<PeerHash>;
     /// Whether a downgrade is under way, known after asking the cluster.
@@ -77,10 +84,19 @@ const PROMOTE: &str = "/members/promote/";
 /// Marks, in the query, what a member asks of the leader on behalf of somebody who has asked it.
 const FORWARDED: &str = "forwarded";
 
-/// The path at which a member asks the leader to promote a learner.
-pub(crate) fn forwarded_promotion(id: u64) -> String {
-    format!("{PROMOTE}{id}?{FORWARDED}=true")
+/// Marks, in the query, a promotion that is only to be checked. Success is 202.
+const CHECK_ONLY: &str = "check-only";
+
+/// The path at which a member asks the leader to promote a learner, or only to check that it may be promoted.
+pub(crate) fn forwarded_promotion(id: u64, check_only: bool) -> String {
+    let path = format!("{PROMOTE}{id}?{FORWARDED}=true");
+    if check_only {
+        format!("{path}&{CHECK_ONLY}=true")
+    } else {
+        path
+    }
 }
+
 const JSON: &str = "application/json";
 
 async fn answer(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
@@ -124,9 +140,14 @@ async fn members(source: &dyn PeerSource) -> Response {
 }
 
 async fn promote(source: &dyn PeerSource, request: &Request, id: &str) -> Response {
-    let is_forwarded = request.query.iter().any(|(name, _)| name == FORWARDED);
+    let has = |parameter| request.query.iter().any(|(name, _)| name == parameter);
+    let token = request.header("authorization").map(str::to_owned);
     let response = match id.parse() {
-        Ok(id) => match source.promote(id, is_forwarded).await {
+        Ok(id) if has(CHECK_ONLY) => match source.check_promotion(id).await {
+            Ok(()) => Response::empty(202),
+            Err(refusal) => refused(&refusal),
+        },
+        Ok(id) => match source.promote(id, has(FORWARDED), token).await {
             Ok(members) => Response::new(200, JSON, write_listing(&members)),
             Err(refusal) => refused(&refusal),
         },

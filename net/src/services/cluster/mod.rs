@@ -15,11 +15,11 @@ use crate::config::{Config, Url};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::log::RepeatedLines;
 use crate::metrics::{Count, count, note_failed_promotion};
-use crate::peer::http::PeerClient;
+use crate::peer::http::{PeerClient, forwarded_promotion};
 use crate::reactor;
 use crate::sequencer::{Failure, Gate};
 use crate::tls::Credentials;
-use promotion::promote_at;
+use promotion::{Forwarded, promote_at};
 use reconfiguration::Safety;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 use reeve_engine::auth::Need;
@@ -124,6 +124,7 @@ impl Cluster {
         };
         let table = self.table().await?;
         self.check(|safety| safety.check_addition(&table, request.is_learner))?;
+        self.gate.require_current_root(&context).await?;
         let member = to_message(&record);
         let action = MemberAction::Add {
             record,
@@ -145,6 +146,7 @@ impl Cluster {
         check_leader(&self.gate, &context)?;
         let table = self.table().await?;
         self.check(|safety| safety.check_removal(&table, request.id))?;
+        self.gate.require_current_root(&context).await?;
         self.change(request.id, MemberAction::Remove).await?;
         Ok(pb::MemberRemoveResponse {
             header: Some(self.gate.header(0)),
@@ -158,6 +160,7 @@ impl Cluster {
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
         check_leader(&self.gate, &context)?;
+        self.gate.require_current_root(&context).await?;
         // As with etcd, nobody looks whether these are URLs.
         let peer_urls = request.peer_ur_ls;
         self.change(request.id, MemberAction::Update { peer_urls })
@@ -176,6 +179,7 @@ impl Cluster {
         check_leader(&self.gate, &context)?;
         if request.linearizable {
             self.gate.linearizable().await?;
+            self.gate.require_user(&context)?;
         }
         Ok(pb::MemberListResponse {
             header: Some(self.gate.header(0)),
@@ -189,6 +193,7 @@ impl Cluster {
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
         check_leader(&self.gate, &context)?;
+        self.gate.require_current_root(&context).await?;
         self.promote_anywhere(request.id).await?;
         Ok(pb::MemberPromoteResponse {
             header: Some(self.gate.header(0)),
@@ -196,7 +201,11 @@ impl Cluster {
         })
     }
 
-    /// Gives a learner a vote, by way of the leader, and returns when that is to be seen here.
+    /// Promotes a learner and returns when that is applied here. The caller has authorized the request.
+    ///
+    /// Only the leader knows whether the learner is in sync. With auth enabled, its peer port promotes nothing without an
+    /// administrator's token, which a caller with a client certificate and a rebuilt member do not have. So the leader is only
+    /// asked to check, and this member proposes the change.
     pub(crate) async fn promote_anywhere(&self, id: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.gate.settings.patience;
         // Each reason once, however often it is asked again.
@@ -213,10 +222,15 @@ impl Cluster {
                     timeout,
                     credentials: Arc::clone(&self.options.credentials),
                 };
-                let outcome = promote_at(client, leader, id, &complaints).await;
-                if let Some(outcome) = outcome {
-                    outcome?;
-                    return self.await_vote(id, deadline).await;
+                let check_only = self.gate.published.auth().enabled;
+                let path = forwarded_promotion(id, check_only);
+                if let Some(outcome) = promote_at(client, leader, &path, &complaints).await {
+                    return match outcome? {
+                        Forwarded::Promoted => self.await_vote(id, deadline).await,
+                        Forwarded::Ready => {
+                            count_promotion(self.change(id, MemberAction::Promote).await)
+                        }
+                    };
                 }
             }
             if Instant::now() >= deadline {
@@ -245,17 +259,15 @@ impl Cluster {
 
     /// Gives a learner a vote, if this member leads: only the leader knows how far the learner is.
     pub(crate) async fn promote_here(&self, id: u64) -> Result<(), Status> {
-        let outcome = self.judge_and_promote(id).await;
-        match &outcome {
-            Ok(()) => count(Count::LearnerPromotions, 1),
-            // Another member is asked then.
-            Err(status) if *status == errors::not_leader() => {}
-            Err(status) => note_failed_promotion(&status.message),
-        }
-        outcome
+        let promotion = async {
+            self.check_promotion(id).await?;
+            self.change(id, MemberAction::Promote).await
+        };
+        count_promotion(promotion.await)
     }
 
-    async fn judge_and_promote(&self, id: u64) -> Result<(), Status> {
+    /// Fails unless this member leads and the learner may be promoted now.
+    pub(crate) async fn check_promotion(&self, id: u64) -> Result<(), Status> {
         let progress = self.gate.learner_progress(id).await?;
         let Some(learner) = progress.member else {
             return Err(errors::member_not_found());
@@ -264,8 +276,7 @@ impl Cluster {
             return Err(errors::learner_not_ready());
         }
         let table = self.table().await?;
-        self.check(|safety| safety.check_promotion(&table))?;
-        self.change(id, MemberAction::Promote).await
+        self.check(|safety| safety.check_promotion(&table))
     }
 
     /// Has a change carried out, and returns when it is applied here. While another change is under way, or nobody leads,
@@ -322,6 +333,17 @@ impl Cluster {
     pub(crate) fn gate(&self) -> &Gate {
         &self.gate
     }
+}
+
+/// Records the outcome of a promotion in the metrics.
+fn count_promotion(outcome: Result<(), Status>) -> Result<(), Status> {
+    match &outcome {
+        Ok(()) => count(Count::LearnerPromotions, 1),
+        // The request is forwarded to the leader.
+        Err(status) if *status == errors::not_leader() => {}
+        Err(status) => note_failed_promotion(&status.message),
+    }
+    outcome
 }
 
 /// Peer URLs as etcd takes them: at least one, and sorted.

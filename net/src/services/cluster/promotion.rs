@@ -3,7 +3,7 @@
 use crate::config::Url;
 use crate::grpc::{Code, Status};
 use crate::log::RepeatedLines;
-use crate::peer::http::{PeerAnswer, PeerClient, PeerRefusal, forwarded_promotion};
+use crate::peer::http::{PeerAnswer, PeerClient, PeerRefusal};
 use crate::reactor;
 use crate::services::errors;
 use reeve_node::MemberRecord;
@@ -42,21 +42,30 @@ fn forwarded() -> [Status; 3] {
     ]
 }
 
-/// Asks the leader to promote a learner. `None` if it cannot be told what became of it: the leader may have changed, so it
+/// What the leader did with a forwarded promotion.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Forwarded {
+    /// It promoted the learner. A leader of an older release does so even if it was only asked to check.
+    Promoted,
+    /// It checked that the learner may be promoted.
+    Ready,
+}
+
+/// Forwards a promotion to the leader. `None` if it cannot be told what became of it: the leader may have changed, so it
 /// is worth while to ask again. `complaints` are for this promotion alone.
 pub(super) async fn promote_at(
     client: PeerClient,
     leader: &MemberRecord,
-    id: u64,
+    path: &str,
     complaints: &RepeatedLines,
-) -> Option<Result<(), Status>> {
+) -> Option<Result<Forwarded, Status>> {
     let urls = leader
         .peer_urls
         .iter()
         .filter_map(|url| Url::parse(url).ok());
     for url in urls {
         let client = client.clone();
-        let path = forwarded_promotion(id);
+        let path = path.to_owned();
         let asked = reactor::spawn_blocking(move || client.ask("POST", &url, &path));
         match asked.await {
             Ok(answer) => {
@@ -80,11 +89,12 @@ pub(super) async fn promote_at(
 }
 
 /// What a leader has answered; `None` if it did not carry the promotion out for a reason of its own.
-fn promoted(answer: &PeerAnswer) -> Option<Result<(), Status>> {
+fn promoted(answer: &PeerAnswer) -> Option<Result<Forwarded, Status>> {
     let text = String::from_utf8_lossy(&answer.body);
     let text = text.trim_end();
     match answer.status {
-        200 => Some(Ok(())),
+        200 => Some(Ok(Forwarded::Promoted)),
+        202 => Some(Ok(Forwarded::Ready)),
         NOT_FOUND => Some(Err(errors::member_not_found())),
         TIMED_OUT => Some(Err(errors::timed_out())),
         FAILED if text.ends_with("can only promote a learner member") => {

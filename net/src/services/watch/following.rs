@@ -6,6 +6,7 @@ use super::index::Watched;
 use super::watcher::WatchOptions;
 use crate::grpc::{Disconnected, ResponseSink, Status};
 use crate::reactor::Signal;
+use crate::services::watch_guard::WatchGuard;
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::WatchResponse;
@@ -16,7 +17,7 @@ use std::rc::Rc;
 /// Where the messages of a watch go.
 pub(super) enum Sink {
     /// To a client.
-    Client(ResponseSink),
+    Client(ResponseSink, Rc<WatchGuard>),
     /// To a service of this reactor.
     Within(Rc<Inbox>),
 }
@@ -25,7 +26,8 @@ impl Sink {
     /// Queues a message, however many wait.
     pub(super) fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         match self {
-            Sink::Client(sink) => sink.push(message),
+            Sink::Client(_, guard) if !guard.allows_delivery() => Err(Disconnected),
+            Sink::Client(sink, _) => sink.push(message),
             Sink::Within(inbox) => {
                 inbox.push(message);
                 Ok(())
@@ -36,7 +38,7 @@ impl Sink {
     /// Bytes that nobody has taken yet.
     pub(super) fn unsent(&self) -> usize {
         match self {
-            Sink::Client(sink) => sink.unsent(),
+            Sink::Client(sink, _) => sink.unsent(),
             Sink::Within(inbox) => inbox.bytes.get(),
         }
     }

@@ -87,7 +87,7 @@ impl Hub {
         })
     }
 
-    pub(super) fn gate(&self) -> &Gate {
+    pub(super) fn gate(&self) -> &Rc<Gate> {
         &self.gate
     }
 

@@ -16,9 +16,9 @@ pub(crate) use hub::Hub;
 pub(crate) use index::Watched;
 
 use super::kv::{check_leader, with_leader};
+use super::watch_guard::WatchGuard;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed};
 use crate::reactor;
-use crate::sequencer::Gate;
 use bytes::Bytes;
 use following::Sink;
 use hub::Creation;
@@ -26,8 +26,6 @@ use prost::Message;
 use reeve_api::etcdserverpb::{
     self as pb, watch_create_request::FilterType, watch_methods, watch_request::RequestUnion,
 };
-use reeve_engine::auth::Need;
-use reeve_engine::command::Interval;
 use reeve_engine::pages::Stop;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -43,7 +41,9 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
         let hub = Rc::clone(&hub);
         async move {
             let (watching, asks) = (Rc::clone(&hub), context.clone());
-            with_leader(watching.gate(), &asks, serve(hub, context, requests, sink)).await
+            let guard = WatchGuard::new(hub.gate(), &context);
+            let stream = guard.protect(serve(hub, context, &guard, requests, sink));
+            with_leader(watching.gate(), &asks, stream).await
         }
     });
 }
@@ -90,12 +90,13 @@ impl Drop for OpenStream {
 async fn serve(
     hub: Rc<Hub>,
     context: RequestContext,
+    guard: &Rc<WatchGuard>,
     mut requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(hub.gate(), &context)?;
     let stream = OpenStream {
-        number: hub.open_stream(Sink::Client(sink.clone())),
+        number: hub.open_stream(Sink::Client(sink.clone(), Rc::clone(guard))),
         hub,
     };
     while let Some(message) = requests.next().await? {
@@ -105,7 +106,7 @@ async fn serve(
             .map_err(|_| super::errors::watch_canceled())?;
         match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                while let Err(stop) = create(&stream, &sink, &context, &request) {
+                while let Err(stop) = create(&stream, &sink, guard, &request) {
                     stream.hub.gate().resolve(stop).await?;
                 }
             }
@@ -126,20 +127,14 @@ async fn serve(
     std::future::pending().await
 }
 
-/// Why the sender of a call may not see these keys, if so. It is looked at when a watcher is made, and not again.
-fn refusal(
-    gate: &Gate,
-    context: &RequestContext,
-    request: &pb::WatchCreateRequest,
-) -> Result<Option<String>, Stop> {
+/// Why the caller may not watch these keys, if so.
+fn refusal(guard: &WatchGuard, request: &pb::WatchCreateRequest) -> Result<Option<String>, Stop> {
     // Watching the empty key is watching the first key that can exist.
     let key = match request.key.as_ref() {
         [] => &[0],
         key => key,
     };
-    let needs = [Need::Read(Interval::new(key, &request.range_end))];
-    let store = gate.store();
-    let refused = gate.access.refusal(&store.view(), context, &needs)?;
+    let refused = guard.authorize(key, &request.range_end)?;
     Ok(refused.map(|refusal| {
         let Status { code, message } = refusal.into();
         format!("rpc error: code = {code:?} desc = {message}")
@@ -149,7 +144,7 @@ fn refusal(
 fn create(
     stream: &OpenStream,
     sink: &ResponseSink,
-    context: &RequestContext,
+    guard: &WatchGuard,
     request: &pb::WatchCreateRequest,
 ) -> Result<(), Stop> {
     let refuse = |reason: &str| {
@@ -170,7 +165,7 @@ fn create(
     if request.start_revision < 0 {
         return refuse(&super::errors::compacted().message);
     }
-    if let Some(refusal) = refusal(stream.hub.gate(), context, request)? {
+    if let Some(refusal) = refusal(guard, request)? {
         return refuse(&refusal);
     }
     let Some(watched) = Watched::new(request.key.clone(), request.range_end.clone()) else {

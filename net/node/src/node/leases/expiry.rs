@@ -1,54 +1,102 @@
-//! The leases of this member, as time passes and as answers say what has become of them.
+//! Lease expiry: the leader proposes a revoke for each lease whose deadline has passed.
+//!
+//! The rate is limited by a window of unapplied revokes rather than by a timer. A backlog drains as fast as the cluster
+//! commits, and a client's write never queues behind more than one window.
 
 use crate::apply::Answered;
-use crate::node::Node;
 use crate::node::log_room::Origin;
+use crate::node::{Node, ProposalRefusal};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Header, LeaseRevoke};
 use reeve_engine::disk::Disk;
 use reeve_engine::lease::Lessor;
+use std::collections::VecDeque;
 
-/// Revokes of leases that have run out, proposed in one pass (etcd's number).
-const EXPIRED_IN_A_PASS: usize = 500;
+/// Revokes proposed in one turn.
+const BATCH: usize = 512;
 
-/// Milliseconds between two looks at the leases (etcd's number).
-const LEASE_PASS_MS: u64 = 500;
+/// Revokes that may be proposed and not yet applied.
+const WINDOW: usize = 8 * BATCH;
+
+/// Interval between checks for expired leases while there is no backlog (etcd's value).
+const CHECK_INTERVAL_MS: u64 = 500;
+
+/// Delay before a revoke that has to wait for pages or for the WAL is tried again.
+const RETRY_MS: u64 = 10;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Expiry {
+    next_check_ms: u64,
+    /// Log indexes of the revokes in the window, ascending.
+    proposed: VecDeque<u64>,
+}
+
+impl Expiry {
+    /// Leadership has changed, so the revokes in the window may never be applied.
+    pub(in crate::node) fn restart(&mut self) {
+        self.proposed.clear();
+    }
+}
 
 impl<D: Disk> Node<D> {
-    /// Proposes the end of leases that have run out. The command carries the term, so that it is void if another leader
-    /// has extended the lease in the meantime.
+    /// Whether a check for expired leases is due and the window has space for another batch.
+    pub(in crate::node) fn can_expire_more(&mut self, now_ms: u64) -> bool {
+        if now_ms < self.expiry.next_check_ms || !self.lessor.is_primary() {
+            return false;
+        }
+        let (proposed, applied) = (&mut self.expiry.proposed, self.raft.applied_index());
+        proposed.drain(..proposed.partition_point(|index| *index <= applied));
+        proposed.len() + BATCH <= WINDOW
+    }
+
+    /// Proposes a batch of revokes. Each carries the term, so that it has no effect if another leader has renewed the lease
+    /// in the meantime.
     pub(in crate::node) fn expire_leases(&mut self, now_ms: u64) {
-        if now_ms < self.next_lease_pass_ms || !self.lessor.is_primary() {
+        if !self.can_expire_more(now_ms) {
             return;
         }
-        self.next_lease_pass_ms = now_ms + LEASE_PASS_MS;
-        self.lessor
-            .expired(now_ms, EXPIRED_IN_A_PASS, &mut self.expired);
-        let term = self.raft.term();
-        let mut expired = std::mem::take(&mut self.expired);
-        for id in expired.drain(..) {
+        let mut expired = Vec::new();
+        self.lessor.expired(now_ms, BATCH, &mut expired);
+        let has_backlog = expired.len() == BATCH;
+        let mut delay_ms = if has_backlog { 0 } else { CHECK_INTERVAL_MS };
+        let expired_in_term = self.raft.term();
+        for id in expired {
             let body = Body::LeaseRevoke(LeaseRevoke {
                 id,
-                expired_in_term: term,
+                expired_in_term,
             });
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
                 unreachable!("a revoke is not nested");
             };
-            let Ok(demand) = self.find_room(std::slice::from_ref(&command), Origin::Expiry) else {
-                // The next pass may find room.
-                self.lessor.put_off(id, now_ms);
-                continue;
+            let demand = match self.find_room(std::slice::from_ref(&command), Origin::Expiry) {
+                Ok(demand) => demand,
+                Err(refusal) => {
+                    self.lessor.put_off(id, now_ms);
+                    let is_brief = refusal == ProposalRefusal::AwaitsRoom && !self.is_disk_full;
+                    delay_ms = if is_brief {
+                        RETRY_MS
+                    } else {
+                        CHECK_INTERVAL_MS
+                    };
+                    continue;
+                }
             };
-            // If it is refused now, the lessor names the lease again.
             match self.raft.propose(command.clone()) {
-                Ok(point) => self.admission.promise(point.index, demand),
+                Ok(point) => {
+                    self.admission.promise(point.index, demand);
+                    self.expiry.proposed.push_back(point.index);
+                }
                 Err(_) if self.options.planted.lets_old_leaders_expire() => {
                     self.forwarding.add(command);
                 }
-                Err(_) => break,
+                Err(_) => {
+                    self.lessor.put_off(id, now_ms);
+                    delay_ms = CHECK_INTERVAL_MS;
+                }
             }
         }
-        self.expired = expired;
+        self.expiry.next_check_ms = now_ms + delay_ms;
     }
 }
 

@@ -8,7 +8,7 @@
 mod expiry;
 mod wire;
 
-pub(super) use expiry::note_lease;
+pub(super) use expiry::{Expiry, note_lease};
 pub(super) use wire::{KIND_LEASE_ANSWERS, KIND_LEASE_QUESTIONS};
 
 use crate::node::{Node, Turn};

@@ -33,6 +33,7 @@ impl<D: Disk> Node<D> {
     pub(crate) fn log_snapshot(&mut self, point: &SnapshotPoint) -> Result<Position, NodeError> {
         // What was handed over before and is not applied is part of the snapshot.
         self.pipeline.abandon();
+        self.forwarding.entries_skipped();
         self.waits_for_pages = false;
         let Some(receiving) = &mut self.incoming.receiving else {
             unreachable!("the core installs what it was offered")

@@ -1,0 +1,160 @@
+//! Confirms that this member's users, roles and auth switch are current, even if it is behind in applying other entries.
+//!
+//! A confirmation is a ReadIndex request. Normally it completes when that index is applied. If applying stalls (a full disk, a
+//! snapshot transfer), the member asks the leader for its applied index and auth state. When the leader is at or past the read
+//! index and has the same auth state, no entry in between changes any permission, so the confirmation completes early. A leader
+//! of an older release ignores the request, and the confirmation waits for the index.
+//!
+//! The request has no body. The response is the applied index (u64), the auth revision (u64) and the switch (u8), little-endian.
+
+use crate::node::{Node, Turn};
+use crate::parcel::{Parcel, ParcelError, enclose};
+use crate::reads::WaitingReads;
+use bytes::{Buf, BufMut, BytesMut};
+use reeve_engine::auth::AuthState;
+use reeve_engine::disk::Disk;
+use reeve_raft::{MemberId, ReadError, ReadId, ReadReady};
+use std::collections::BTreeSet;
+
+pub(super) const KIND_AUTH_STATE_REQUEST: u8 = 48;
+pub(super) const KIND_AUTH_STATE_RESPONSE: u8 = 49;
+
+const RESPONSE_BYTES: usize = 17;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct AuthConfirmations {
+    /// Confirmations that wait for their read index.
+    requested: BTreeSet<ReadId>,
+    /// Confirmations that have their read index.
+    waiting: WaitingReads,
+    /// The lowest index that was waited for at the previous tick.
+    waited_for: Option<u64>,
+    /// Applying has not reached that index for a whole tick.
+    is_stalled: bool,
+    /// The auth state of the published root.
+    published: AuthState,
+    /// The highest applied index that a leader has reported, with its auth state.
+    reported: Option<(u64, AuthState)>,
+    /// Members that wait for a response.
+    requesters: BTreeSet<MemberId>,
+}
+
+impl AuthConfirmations {
+    /// Moves the confirmations out of `reads`, which have just received their read index.
+    pub(super) fn take_from(&mut self, reads: &mut Vec<ReadReady>) {
+        if !self.requested.is_empty() {
+            let own = reads.extract_if(.., |read| self.requested.remove(&read.id));
+            self.waiting.await_index(own);
+        }
+    }
+
+    /// A heartbeat interval has passed.
+    pub(super) fn tick(&mut self) {
+        let index = self.waiting.first_index();
+        self.is_stalled = index.is_some() && index == self.waited_for;
+        self.waited_for = index;
+    }
+}
+
+impl<D: Disk> Node<D> {
+    /// Like [`read`](Self::read), but the id comes back as soon as the published root is known to contain every change to
+    /// users, roles and the auth switch that was committed before this call. Keys and leases may still be stale.
+    ///
+    /// # Errors
+    /// Too many reads wait already.
+    pub fn confirm_auth_state(&mut self, id: ReadId) -> Result<(), ReadError> {
+        self.raft.read_index(id)?;
+        self.auth_confirmations.requested.insert(id);
+        Ok(())
+    }
+
+    /// Whether the leader has reported an auth change that this member has not applied.
+    #[must_use]
+    pub fn is_auth_state_outdated(&self) -> bool {
+        let confirmations = &self.auth_confirmations;
+        confirmations.reported.is_some_and(|(index, state)| {
+            index > self.raft.applied_index() && state != confirmations.published
+        })
+    }
+
+    /// Completes the confirmations that are ready, and sends requests and responses.
+    pub(super) fn advance_auth_confirmations(&mut self, turn: &mut Turn) {
+        let confirmations = &mut self.auth_confirmations;
+        let applier = self.pipeline.applier();
+        if !self.pipeline.is_dirty() {
+            confirmations.published = applier.auth();
+        }
+        let confirmed = match confirmations.reported {
+            Some((index, state)) if state == confirmations.published => index,
+            _ => 0,
+        };
+        let confirmed = confirmed.max(self.raft.applied_index());
+        confirmations.waiting.take_ready(confirmed, &mut turn.reads);
+        let mut send = |to, kind, body: &[u8]| {
+            let (bulk, bytes) = (false, enclose(kind, body));
+            turn.parcels.push(Parcel { to, bulk, bytes });
+        };
+        if std::mem::take(&mut confirmations.is_stalled)
+            && !self.raft.is_leader()
+            && let Some(leader) = self.raft.leader()
+        {
+            send(leader, KIND_AUTH_STATE_REQUEST, &[]);
+        }
+        while let Some(member) = confirmations.requesters.pop_first() {
+            let body = encode_response(applier.state().applied_index, applier.auth());
+            send(member, KIND_AUTH_STATE_RESPONSE, &body);
+        }
+    }
+
+    /// The response states a fact about the committed log, so it needs no proof of leadership.
+    pub(super) fn take_auth_state_request(&mut self, from: MemberId) {
+        if self.raft.configuration().contains(from) {
+            self.auth_confirmations.requesters.insert(from);
+        }
+    }
+
+    pub(super) fn take_auth_state_response(&mut self, body: &[u8]) -> Result<(), ParcelError> {
+        let (index, state) = decode_response(body)?;
+        let reported = &mut self.auth_confirmations.reported;
+        if reported.is_none_or(|(known, _)| known < index) {
+            *reported = Some((index, state));
+        }
+        Ok(())
+    }
+}
+
+fn encode_response(applied: u64, state: AuthState) -> BytesMut {
+    let mut body = BytesMut::with_capacity(RESPONSE_BYTES);
+    body.put_u64_le(applied);
+    body.put_u64_le(state.revision);
+    body.put_u8(state.enabled.into());
+    body
+}
+
+fn decode_response(mut body: &[u8]) -> Result<(u64, AuthState), ParcelError> {
+    if body.len() != RESPONSE_BYTES {
+        return Err(ParcelError::Malformed("wrong length for an auth state"));
+    }
+    let (applied, revision) = (body.get_u64_le(), body.get_u64_le());
+    let enabled = body.get_u8() != 0;
+    Ok((applied, AuthState { enabled, revision }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_round_trips_and_a_truncated_one_is_rejected() {
+        let state = AuthState {
+            enabled: true,
+            revision: 7,
+        };
+        let body = encode_response(9, state);
+        assert_eq!(decode_response(&body), Ok((9, state)));
+        for length in 0..body.len() {
+            assert!(decode_response(&body[..length]).is_err());
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Batches of lease requests on their way through the node, which handles them one by one.
+//!
+//! The node accepts a limited number of requests. The rest wait here in arrival order, so an overload slows keepalive streams
+//! down instead of failing them. Memory is bounded by the reply slots of the reactors and the batch size of a stream.
+
+use reeve_node::{LeaseAnswer, LeaseQuestion};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+#[derive(Debug)]
+struct Batch {
+    /// The reactor and slot that wait for the reply.
+    sequence: u64,
+    since: Instant,
+    requests: Vec<LeaseQuestion>,
+    responses: Vec<Option<LeaseAnswer>>,
+    missing: usize,
+}
+
+/// Requests are numbered consecutively across batches. The node returns the number with each response.
+#[derive(Debug)]
+pub(super) struct LeaseBatches {
+    timeout: Duration,
+    /// By the number that follows their last request.
+    batches: BTreeMap<u64, Batch>,
+    /// The number of the next request to arrive.
+    next: u64,
+    /// Requests below this number have been submitted to the node, or have timed out.
+    submitted: u64,
+}
+
+impl LeaseBatches {
+    /// A batch is dropped after `timeout`, when its reactor has failed it.
+    pub(super) fn new(timeout: Duration) -> Self {
+        LeaseBatches {
+            timeout,
+            batches: BTreeMap::new(),
+            next: 0,
+            submitted: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, sequence: u64, requests: Vec<LeaseQuestion>, now: Instant) {
+        assert!(!requests.is_empty(), "a batch has at least one request");
+        self.next += requests.len() as u64;
+        let batch = Batch {
+            sequence,
+            since: now,
+            responses: vec![None; requests.len()],
+            missing: requests.len(),
+            requests,
+        };
+        self.batches.insert(self.next, batch);
+    }
+
+    /// Whether some requests have not been submitted.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.submitted < self.next
+    }
+
+    /// Offers waiting requests to `accept` until it returns false.
+    pub(super) fn submit(&mut self, mut accept: impl FnMut(u64, LeaseQuestion) -> bool) {
+        if !self.has_backlog() {
+            return;
+        }
+        for (end, batch) in self.batches.range(self.submitted + 1..) {
+            let first = end - batch.requests.len() as u64;
+            for number in self.submitted.max(first)..*end {
+                if !accept(number, batch.requests[(number - first) as usize]) {
+                    self.submitted = number;
+                    return;
+                }
+            }
+        }
+        self.submitted = self.next;
+    }
+
+    /// Records a response. Returns the slot and all responses if it completes its batch.
+    pub(super) fn respond(
+        &mut self,
+        number: u64,
+        response: LeaseAnswer,
+    ) -> Option<(u64, Vec<LeaseAnswer>)> {
+        let (&end, batch) = self.batches.range_mut(number + 1..).next()?;
+        // A response to a batch that has timed out falls before the first request of the next one.
+        let index = number.checked_sub(end - batch.requests.len() as u64)?;
+        if batch.responses[index as usize].replace(response).is_none() {
+            batch.missing -= 1;
+        }
+        if batch.missing > 0 {
+            return None;
+        }
+        let batch = self.batches.remove(&end)?;
+        let responses = batch.responses.into_iter().flatten();
+        Some((batch.sequence, responses.collect()))
+    }
+
+    /// Drops the batches that have timed out.
+    pub(super) fn expire(&mut self, now: Instant) {
+        while let Some(oldest) = self.batches.first_entry()
+            && now.saturating_duration_since(oldest.get().since) >= self.timeout
+        {
+            oldest.remove();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use LeaseAnswer::KeptAlive;
+
+    const TIMEOUT: Duration = Duration::from_secs(7);
+
+    fn renewals(ids: &[i64]) -> Vec<LeaseQuestion> {
+        ids.iter().copied().map(LeaseQuestion::KeepAlive).collect()
+    }
+
+    fn submit(batches: &mut LeaseBatches, capacity: usize) -> Vec<LeaseQuestion> {
+        let mut accepted = Vec::new();
+        batches.submit(|_, request| {
+            let fits = accepted.len() < capacity;
+            accepted.extend(fits.then_some(request));
+            fits
+        });
+        accepted
+    }
+
+    #[test]
+    fn requests_wait_for_capacity_and_responses_keep_their_order() {
+        let (mut batches, now) = (LeaseBatches::new(TIMEOUT), Instant::now());
+        batches.add(70, renewals(&[1, 2]), now);
+        batches.add(71, renewals(&[3, 4]), now);
+        assert_eq!(submit(&mut batches, 3), renewals(&[1, 2, 3]));
+        assert_eq!(submit(&mut batches, 3), renewals(&[4]));
+        assert!(!batches.has_backlog());
+        assert_eq!(batches.respond(3, KeptAlive(40)), None);
+        assert_eq!(batches.respond(0, KeptAlive(10)), None);
+        let second = (71, vec![KeptAlive(30), KeptAlive(40)]);
+        assert_eq!(batches.respond(2, KeptAlive(30)), Some(second));
+    }
+
+    #[test]
+    fn a_late_response_does_not_reach_another_batch() {
+        let (mut batches, now) = (LeaseBatches::new(TIMEOUT), Instant::now());
+        batches.add(70, renewals(&[1, 2]), now);
+        batches.add(71, renewals(&[3]), now + TIMEOUT);
+        assert_eq!(submit(&mut batches, 1), renewals(&[1]));
+        batches.expire(now + TIMEOUT);
+        assert_eq!(submit(&mut batches, 9), renewals(&[3]));
+        assert_eq!(batches.respond(0, KeptAlive(10)), None);
+        let second = (71, vec![KeptAlive(30)]);
+        assert_eq!(batches.respond(2, KeptAlive(30)), Some(second));
+    }
+}

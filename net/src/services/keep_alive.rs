@@ -1,0 +1,212 @@
+//! The LeaseKeepAlive stream, and requests about leases to the leader.
+//!
+//! A renewal takes a round trip to a quorum, and clients renew all their leases through one stream. So the requests that have
+//! arrived are renewed as one batch, and several batches are in flight at once. Responses keep the order of the requests.
+
+use super::errors;
+use super::kv::check_leader;
+use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode_streamed};
+use crate::metrics::{Count, count};
+use crate::reactor::{self, Task, yield_if_needed};
+use crate::sequencer::{Failure, Gate, LeaseQuery, Reply};
+use prost::Message;
+use reeve_api::etcdserverpb as pb;
+use reeve_engine::auth::Need;
+use reeve_engine::mvcc::State;
+use reeve_node::{LeaseAnswer, LeaseQuestion};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+/// Renewals in one batch.
+const MAX_BATCH: usize = 1024;
+
+/// Batches of one stream in flight. Further requests are held back by flow control.
+const MAX_BATCHES: usize = 4;
+
+/// The responses to a batch, up to its first failure.
+#[derive(Default)]
+struct Renewed {
+    header: Option<pb::ResponseHeader>,
+    /// Lease id and TTL.
+    leases: Vec<(i64, i64)>,
+    /// Ends the stream after these responses.
+    failure: Option<Status>,
+}
+
+struct Stream {
+    gate: Rc<Gate>,
+    context: RequestContext,
+    requests: RequestStream,
+    sink: ResponseSink,
+    in_flight: VecDeque<Task<Renewed>>,
+    /// How the requests ended, once they have.
+    end: Option<Result<(), Status>>,
+}
+
+/// Serves one stream.
+pub(super) async fn keep_alive(
+    gate: Rc<Gate>,
+    context: RequestContext,
+    requests: RequestStream,
+    sink: ResponseSink,
+) -> Result<(), Status> {
+    check_leader(&gate, &context)?;
+    let mut stream = Stream {
+        gate,
+        context,
+        requests,
+        sink,
+        in_flight: VecDeque::new(),
+        end: None,
+    };
+    while let Some(renewed) = poll_fn(|cx| stream.poll_renewed(cx)).await {
+        let header = renewed.header;
+        for (id, ttl) in renewed.leases {
+            let response = pb::LeaseKeepAliveResponse { header, id, ttl };
+            // No batch is read while the sink is full, which bounds what is queued here.
+            if stream.sink.push(response.encode_to_vec().into()).is_err() {
+                return Ok(());
+            }
+        }
+        if let Some(status) = renewed.failure {
+            return Err(status);
+        }
+        yield_if_needed().await;
+    }
+    stream.end.unwrap_or(Ok(()))
+}
+
+impl Stream {
+    /// Starts batches while there is capacity, and returns the oldest when it is done. `None` after the last one.
+    fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewed>> {
+        while self.end.is_none() && self.in_flight.len() < MAX_BATCHES {
+            let ids = self.read_batch(cx);
+            if ids.is_empty() {
+                break;
+            }
+            let batch = renew(Rc::clone(&self.gate), self.context.clone(), ids);
+            self.in_flight.push_back(reactor::spawn(batch));
+        }
+        match self.in_flight.front_mut() {
+            Some(oldest) => {
+                let renewed = ready!(Pin::new(oldest).poll(cx));
+                self.in_flight.pop_front();
+                Poll::Ready(Some(renewed))
+            }
+            None if self.end.is_some() => Poll::Ready(None),
+            None => Poll::Pending,
+        }
+    }
+
+    /// The lease ids of the requests that have arrived; none while the client does not read its responses.
+    fn read_batch(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
+        let mut ids = Vec::new();
+        match self.sink.poll_ready(cx) {
+            Poll::Ready(Ok(())) => {}
+            Poll::Ready(Err(_)) => self.end = Some(Ok(())),
+            Poll::Pending => return ids,
+        }
+        while self.end.is_none()
+            && ids.len() < MAX_BATCH
+            && let Poll::Ready(message) = self.requests.poll_next(cx)
+        {
+            let decode =
+                |bytes| decode_streamed::<pb::LeaseKeepAliveRequest>("lease-keepalive", bytes);
+            match message.and_then(|message| message.map(decode).transpose()) {
+                Ok(Some(request)) => ids.push(request.id),
+                Ok(None) => self.end = Some(Ok(())),
+                Err(status) => self.end = Some(Err(status)),
+            }
+        }
+        ids
+    }
+}
+
+async fn renew(gate: Rc<Gate>, context: RequestContext, ids: Vec<i64>) -> Renewed {
+    let outcome = try_renew(&gate, &context, ids).await;
+    outcome.unwrap_or_else(|status| Renewed {
+        failure: Some(status),
+        ..Renewed::default()
+    })
+}
+
+async fn try_renew(
+    gate: &Gate,
+    context: &RequestContext,
+    mut ids: Vec<i64>,
+) -> Result<Renewed, Status> {
+    gate.confirm_for_leases().await.map_err(leader_error)?;
+    gate.require_user(context)?;
+    let mut renewed = Renewed {
+        // The header is built before the renewal, as in etcd.
+        header: Some(header(gate).await?),
+        ..Renewed::default()
+    };
+    if let Some((index, status)) = first_refused(gate, context, &ids).await {
+        ids.truncate(index);
+        renewed.failure = Some(status);
+    }
+    if ids.is_empty() {
+        return Ok(renewed);
+    }
+    let requests = ids.iter().copied().map(LeaseQuestion::KeepAlive).collect();
+    for (id, response) in ids.into_iter().zip(ask_leader(gate, requests).await?) {
+        let LeaseAnswer::KeptAlive(ttl) = response else {
+            let text = format!("a keepalive was answered with {response:?}");
+            return Err(Status::internal(text));
+        };
+        count(Count::LeasesRenewed, u64::from(ttl > 0));
+        renewed.leases.push((id, ttl));
+    }
+    Ok(renewed)
+}
+
+/// The position of the first lease that the caller may not renew, and the reason.
+async fn first_refused(
+    gate: &Gate,
+    context: &RequestContext,
+    ids: &[i64],
+) -> Option<(usize, Status)> {
+    if !gate.published.auth().enabled {
+        return None;
+    }
+    for (index, id) in ids.iter().enumerate() {
+        if let Err(status) = gate.require(context, &[Need::WriteLease(*id)]).await {
+            return Some((index, status));
+        }
+        yield_if_needed().await;
+    }
+    None
+}
+
+/// The header of a response that concerns only leases.
+pub(super) async fn header(gate: &Gate) -> Result<pb::ResponseHeader, Status> {
+    let state = gate.read(|reader| State::load(&reader.view())).await?;
+    Ok(gate.header(state.revision))
+}
+
+/// Sends at least one request to the leader. The responses are in request order.
+pub(super) async fn ask_leader(
+    gate: &Gate,
+    requests: Vec<LeaseQuestion>,
+) -> Result<Vec<LeaseAnswer>, Status> {
+    let reply = gate.ask_about_leases(LeaseQuery::Leader(requests)).await;
+    match reply.map_err(leader_error)? {
+        Reply::Lease(responses) => Ok(responses),
+        other => Err(Status::internal(format!(
+            "a lease request was answered with {other:?}"
+        ))),
+    }
+}
+
+/// etcd's error for a lease request that the leader did not answer.
+pub(super) fn leader_error(failure: Failure) -> Status {
+    match failure {
+        Failure::Blocked => errors::no_leader(),
+        Failure::TimedOut | Failure::LeaderFailed | Failure::ConnectionLost => errors::timed_out(),
+        failure => failure.into(),
+    }
+}

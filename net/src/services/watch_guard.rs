@@ -1,0 +1,151 @@
+//! Keeps events from watchers that were authorized against a stale auth state.
+//!
+//! A watcher is created at once, also without a quorum, but it outlives the state that authorized it. So it stays unconfirmed
+//! until a confirmation of the auth state that began after its creation completes. If the auth state changes before that, it is
+//! authorized again before anything more is sent. If it fails, the stream ends with `Unavailable`: clients then create their
+//! watchers again, and each is accepted or refused on its own. A confirmed watcher is never checked again, as in etcd.
+
+use super::errors;
+use crate::grpc::{RequestContext, Status};
+use crate::reactor::{self, Signal};
+use crate::sequencer::Gate;
+use reeve_engine::auth::{AuthState, Need};
+use reeve_engine::command::{Interval, Refusal};
+use reeve_engine::pages::Outcome;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Bytes of key ranges that are remembered per confirmation. Beyond it, any auth change ends the stream.
+const MAX_RANGE_BYTES: usize = 64 << 10;
+
+/// Bytes that a remembered range takes besides its keys.
+const RANGE_OVERHEAD: usize = 48;
+
+/// Delay after a failed confirmation.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The key ranges of unconfirmed watchers.
+#[derive(Default)]
+struct Ranges {
+    ranges: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Includes ranges that were not remembered.
+    bytes: usize,
+}
+
+/// The guard of one watch stream.
+pub(super) struct WatchGuard {
+    gate: Rc<Gate>,
+    context: RequestContext,
+    /// The auth state that allows all unconfirmed watchers; `None` if there are none.
+    authorized_by: Cell<Option<AuthState>>,
+    /// Watchers that the confirmation in flight covers.
+    confirming: RefCell<Ranges>,
+    /// Watchers that were created after it began.
+    waiting: RefCell<Ranges>,
+    created: Signal,
+    is_revoked: Cell<bool>,
+    revoked: Signal,
+}
+
+impl WatchGuard {
+    pub(super) fn new(gate: &Rc<Gate>, context: &RequestContext) -> Rc<Self> {
+        Rc::new(WatchGuard {
+            gate: Rc::clone(gate),
+            context: context.clone(),
+            authorized_by: Cell::new(None),
+            confirming: RefCell::default(),
+            waiting: RefCell::default(),
+            created: Signal::default(),
+            is_revoked: Cell::new(false),
+            revoked: Signal::default(),
+        })
+    }
+
+    /// Authorizes a new watcher against this member's auth state. Returns the refusal, if any.
+    pub(super) fn authorize(&self, key: &[u8], range_end: &[u8]) -> Outcome<Option<Refusal>> {
+        let is_current = self.gate.published.reads_are_linearizable();
+        let store = self.gate.store();
+        let view = store.view();
+        let needs = [Need::Read(Interval::new(key, range_end))];
+        let refusal = self.gate.access.refusal(&view, &self.context, &needs)?;
+        if refusal.is_some() || is_current {
+            return Ok(refusal);
+        }
+        if self.authorized_by.get().is_none() {
+            self.authorized_by.set(Some(AuthState::load(&view)?));
+        }
+        let mut waiting = self.waiting.borrow_mut();
+        waiting.bytes += key.len() + range_end.len() + RANGE_OVERHEAD;
+        if waiting.bytes <= MAX_RANGE_BYTES {
+            waiting.ranges.push((key.to_vec(), range_end.to_vec()));
+        }
+        self.created.raise();
+        Ok(None)
+    }
+
+    /// Whether a response may be sent. Call it after the events were read, so that it sees every auth change before them.
+    pub(super) fn allows_delivery(&self) -> bool {
+        if let Some(authorized_by) = self.authorized_by.get()
+            && !self.is_revoked.get()
+            && !matches!(self.authorize_again(authorized_by), Ok(true))
+        {
+            self.is_revoked.set(true);
+            self.revoked.raise();
+        }
+        !self.is_revoked.get()
+    }
+
+    fn authorize_again(&self, authorized_by: AuthState) -> Outcome<bool> {
+        let store = self.gate.store();
+        let view = store.view();
+        let state = AuthState::load(&view)?;
+        if state == authorized_by {
+            return Ok(true);
+        }
+        for unconfirmed in [self.confirming.borrow(), self.waiting.borrow()] {
+            if unconfirmed.bytes > MAX_RANGE_BYTES {
+                return Ok(false);
+            }
+            let ranges = unconfirmed.ranges.iter();
+            let needs = ranges.map(|(key, end)| Need::Read(Interval::new(key, end)));
+            let needs: Vec<Need<'_>> = needs.collect();
+            let access = &self.gate.access;
+            if !needs.is_empty() && access.refusal(&view, &self.context, &needs)?.is_some() {
+                return Ok(false);
+            }
+        }
+        self.authorized_by.set(Some(state));
+        Ok(true)
+    }
+
+    /// Serves `stream`, and ends it if an unconfirmed watcher turns out to lack permission.
+    pub(super) async fn protect(
+        &self,
+        stream: impl Future<Output = Result<(), Status>>,
+    ) -> Result<(), Status> {
+        let revoked = async {
+            futures_lite::future::or(self.revoked.wait(), self.confirm_watchers()).await;
+            Err(errors::auth_state_outdated())
+        };
+        futures_lite::future::or(revoked, stream).await
+    }
+
+    /// Returns only if permission turns out to be revoked.
+    async fn confirm_watchers(&self) {
+        loop {
+            while self.waiting.borrow().bytes == 0 {
+                self.authorized_by.set(None);
+                self.created.wait().await;
+            }
+            self.confirming.replace(self.waiting.take());
+            while self.gate.confirm_auth_state().await.is_err() {
+                reactor::sleep(RETRY_DELAY).await;
+            }
+            if !self.allows_delivery() {
+                return;
+            }
+            self.confirming.take();
+        }
+    }
+}
