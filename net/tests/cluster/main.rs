@@ -2,11 +2,14 @@
 //! through a proxy that can hold, slow down or cut it, and a history of what clients were answered, which is checked by a
 //! program that others have made for that (github.com/anishathalye/porcupine, built by `checker/build`).
 //!
-//! `REEVE_BIN` names another server to test; with etcd itself the tests test themselves.
+//! `REEVE_BIN` names another server to test; with etcd itself the tests test themselves. `REEVE_LATENCY_MS` sets a one-way
+//! delay between members for every test that runs through the proxy and sets none itself.
 
 // A test program has no users whom `pub` could reach.
 #![allow(unreachable_pub)]
 
+#[cfg(test)]
+mod authorization;
 #[cfg(test)]
 mod bad_input;
 #[cfg(test)]
@@ -25,6 +28,8 @@ mod faults;
 mod history;
 #[cfg(test)]
 mod leaderless;
+#[cfg(test)]
+mod leases;
 #[cfg(test)]
 mod members;
 #[cfg(test)]

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use crate::network::Network;
 use crate::support::grpc::Client;
 use crate::support::server::{Launch, Membership, Server};
-use crate::support::{notice, ports, process, programs, run};
+use crate::support::{notice, ports, process, programs, run, setting};
 
 /// How long a cluster may be without a leader before that counts as a failure.
 const LEADER_PATIENCE: Duration = Duration::from_secs(60);
@@ -49,6 +49,8 @@ pub struct Plan {
     pub members: usize,
     /// Whether what the members say to each other goes through a [`Network`].
     pub through_network: bool,
+    /// One-way delay between members in that network.
+    pub latency: Duration,
     /// Ports for clients and for members, instead of any that are free.
     pub ports: Vec<(u16, u16)>,
 }
@@ -60,6 +62,7 @@ impl Plan {
             program: programs::under_test(),
             members,
             through_network: true,
+            latency: Duration::from_millis(setting("REEVE_LATENCY_MS", 0)),
             ports: (0..members)
                 .map(|_| (ports::free(), ports::free()))
                 .collect(),
@@ -69,6 +72,12 @@ impl Plan {
     /// Another program.
     pub fn program(mut self, program: PathBuf) -> Plan {
         self.program = program;
+        self
+    }
+
+    /// With this one-way delay between members.
+    pub fn latency_ms(mut self, milliseconds: u64) -> Plan {
+        self.latency = Duration::from_millis(milliseconds);
         self
     }
 
@@ -93,6 +102,9 @@ impl Plan {
     pub fn start_with(self, change: impl Fn(usize, Launch) -> Launch) -> Cluster {
         let listening: Vec<u16> = self.ports.iter().map(|(_, peer)| *peer).collect();
         let network = self.through_network.then(|| Network::new(&listening));
+        if let Some(network) = &network {
+            network.set_latency(self.latency);
+        }
         let reached = |member: usize| match &network {
             Some(network) => network.port(member),
             None => listening[member],

@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     RottingDisk,
     /// No trouble by itself: an operator has a member give room back.
     Defragmentation,
+    /// A member's connections to one or all peers are reset.
+    LinkReset,
 }
 
 impl World {
@@ -45,6 +47,7 @@ impl World {
             Fault::FailingDisk,
             Fault::RottingDisk,
             Fault::Defragmentation,
+            Fault::LinkReset,
         ] {
             self.schedule_fault(fault);
         }
@@ -65,6 +68,7 @@ impl World {
             Fault::FailingDisk => faults.failing_disk,
             Fault::RottingDisk => faults.rotting_disk,
             Fault::Defragmentation => faults.defragmentation,
+            Fault::LinkReset => faults.link_reset,
         };
         if every > 0 {
             let delay = self.random.between(every / 4, every * 2);
@@ -93,6 +97,10 @@ impl World {
                 self.summary.count("pauses");
                 let length = self.random.between(10 * MILLISECOND, 4 * SECOND);
                 self.pause(id, length);
+            }
+            Fault::LinkReset => {
+                let all = self.random.chance(500);
+                self.reset_links(id, all);
             }
             Fault::Transfer => return self.transfer(id),
             Fault::Membership => return self.change_members(),
@@ -127,6 +135,11 @@ impl World {
         let longest = self.random.pick(&self.options.down);
         let (is_killed, seed) = (self.random.chance(300), self.random.next());
         let down = self.random.between(MILLISECOND, longest);
+        self.stop_member(id, is_killed, seed, down);
+    }
+
+    /// Kills a member or cuts its power, and restarts it after `down`.
+    pub(crate) fn stop_member(&mut self, id: MemberId, is_killed: bool, seed: u64, down: u64) {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else {
             return;
@@ -136,6 +149,9 @@ impl World {
         }
         if is_killed {
             member.kill(now);
+            for peer in self.everybody() {
+                self.report_down(id, peer);
+            }
         } else {
             member.lose_power(now, seed);
         }

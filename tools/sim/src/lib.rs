@@ -14,6 +14,7 @@ mod causes;
 mod checks;
 mod clients;
 mod disks;
+mod failover;
 mod faults;
 mod history;
 mod holders;
@@ -31,6 +32,7 @@ mod users;
 mod watches;
 mod world;
 
+pub use failover::{Failover, Incident, run_incidents};
 pub use options::Options;
 pub use summary::Summary;
 

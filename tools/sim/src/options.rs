@@ -87,7 +87,7 @@ pub(crate) struct Network {
 }
 
 /// Average time between faults of each kind; 0 turns the kind off.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
     pub(crate) crash: u64,
     pub(crate) fuse: u64,
@@ -101,6 +101,7 @@ pub(crate) struct Faults {
     pub(crate) failing_disk: u64,
     pub(crate) rotting_disk: u64,
     pub(crate) defragmentation: u64,
+    pub(crate) link_reset: u64,
     /// How often a new leader falls at once, by a crash or a cut.
     pub(crate) topple_permille: u64,
     /// How often a member loses power as soon as it has voted.
@@ -139,6 +140,7 @@ impl Faults {
             failing_disk: every(r, 300, 8 * SECOND),
             rotting_disk: every(r, 300, 8 * SECOND),
             defragmentation: 0,
+            link_reset: 0,
             topple_permille: r.pick(&[0, 0, 300, 700]),
             die_voting_permille: 0,
             hasty_permille: r.pick(&[300, 700, 900]),
@@ -208,11 +210,43 @@ impl Options {
             snapshots: SnapshotOptions::default(),
         };
         let mild = mild.short_of_log(&mut Random::new(seed ^ 0x5eed));
-        let mild = mild.with_locks(&mut Random::new(seed ^ 0x10c4));
+        let mut mild = mild.with_locks(&mut Random::new(seed ^ 0x10c4));
+        mild.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
         match seed % 4 {
             0 => mild.stormy(r).tempestuous(r),
             2 => mild.stormy(r),
             _ => mild,
+        }
+    }
+
+    /// A cluster without random faults, with the server's default timers and up to 1 ms for a message or an fsync.
+    pub(crate) fn healthy(seed: u64, voters: u64) -> Self {
+        Self {
+            voters,
+            faulty: 45 * SECOND,
+            traffic: Traffic {
+                clients: 3,
+                keys: 5,
+                think: 200 * MILLISECOND,
+                watchers: 1,
+                scan: 100,
+                holders: 1,
+                lockers: 0,
+            },
+            network: Network {
+                loss_permille: 0,
+                repeat_permille: 0,
+                delay: MILLISECOND,
+                late_permille: 0,
+            },
+            faults: Faults::default(),
+            flush: MILLISECOND,
+            log_factors: [1, 1, 1],
+            is_quick_to_start: true,
+            skew_permille: 20,
+            election_ticks: 10,
+            pre_vote: true,
+            ..Self::of_seed(seed)
         }
     }
 
@@ -320,6 +354,7 @@ impl Options {
         // The seeds that find a planted bug are known; what came later would change their course.
         self.traffic.lockers = 0;
         self.faults.defragmentation = 0;
+        self.faults.link_reset = 0;
         Some(Self {
             planted,
             planted_name,

@@ -63,6 +63,11 @@ pub(crate) enum Event {
     Fault(Fault),
     Topple(MemberId),
     Heal(MemberId, MemberId),
+    /// A member is told that a peer is down.
+    PeerDown {
+        peer: MemberId,
+        to: MemberId,
+    },
 }
 
 pub(crate) struct World {
@@ -207,7 +212,7 @@ impl World {
             .min()
     }
 
-    fn run_until(&mut self, end: u64) -> Checked {
+    pub(crate) fn run_until(&mut self, end: u64) -> Checked {
         loop {
             let next = self.queue.first_key_value().map(|((time, _), _)| *time);
             match (next, self.next_disk()) {
@@ -270,6 +275,7 @@ impl World {
                 self.topple(id);
                 Ok(())
             }
+            Event::PeerDown { peer, to } => self.peer_down(peer, to),
             Event::Heal(from, to) => {
                 self.cuts.remove(&(from, to));
                 Ok(())

@@ -8,7 +8,9 @@
     reason = "a test's failure is a panic"
 )]
 
-use reeve_sim::{Finding, Options, Summary, replay_command, run};
+use reeve_sim::{
+    Failover, Finding, Incident, Options, Summary, replay_command, run, run_incidents,
+};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +22,7 @@ const SEEDS: u64 = 100;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// What must have happened in a thorough run.
-const HAPPENS: [&str; 33] = [
+const HAPPENS: [&str; 34] = [
     "answers about leases",
     "changes of members",
     "commands proposed again",
@@ -36,6 +38,7 @@ const HAPPENS: [&str; 33] = [
     "leader moves",
     "leaders that fell early",
     "leaders toppled",
+    "links reset",
     "locks taken",
     "losses of power",
     "members between two sides",
@@ -160,6 +163,51 @@ fn a_seed_is_a_whole_story() {
         let runs = [0, 1].map(|_| run(&Options::of_seed(seed)).unwrap());
         assert_eq!(runs[0], runs[1], "seed {seed} took two different ways");
     }
+}
+
+/// The outcomes of ten incidents each in clusters of three and five members, and their median failover time.
+fn incidents(incident: Incident) -> (Vec<Failover>, Option<u64>) {
+    let runs = [(1, 3), (2, 5)].into_iter();
+    let runs = runs.flat_map(|(seed, voters)| run_incidents(seed, voters, incident).unwrap());
+    let outcomes: Vec<Failover> = runs.collect();
+    let mut times: Vec<_> = outcomes.iter().map(|one| one.milliseconds).collect();
+    times.sort_unstable();
+    let elections: u64 = outcomes.iter().map(|one| one.elections).sum();
+    println!("{incident:?}: {elections} elections, failover in ms: {times:?}");
+    (outcomes, times[times.len() / 2])
+}
+
+#[test]
+fn failover_after_a_kill_does_not_wait_for_the_election_timeout() {
+    let (outcomes, median) = incidents(Incident::Kill);
+    assert!(median.unwrap() < 50);
+    let is_early = |one: &Failover| one.milliseconds.is_some_and(|time| time < 900);
+    assert!(outcomes.iter().all(is_early), "{outcomes:?}");
+}
+
+#[test]
+fn failover_after_a_silent_failure_waits_for_the_election_timeout() {
+    let (outcomes, _) = incidents(Incident::PowerLoss);
+    let is_late = |one: &Failover| one.milliseconds.is_some_and(|time| time > 800);
+    assert!(outcomes.iter().all(is_late), "{outcomes:?}");
+}
+
+#[test]
+fn failover_does_not_follow_a_reset_of_one_link() {
+    let (outcomes, _) = incidents(Incident::ResetOne);
+    assert!(
+        outcomes.iter().all(|one| one.elections == 0),
+        "{outcomes:?}"
+    );
+}
+
+#[test]
+fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
+    let (outcomes, _) = incidents(Incident::ResetAll);
+    assert!(
+        outcomes.iter().all(|one| one.elections <= 1),
+        "{outcomes:?}"
+    );
 }
 
 /// How a planted bug shows in one of so many seeds. `first` spares an ordinary run those before it that find nothing.

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod disk_full;
+mod failover;
 mod kills;
 mod pauses;
 mod slow_disks;

@@ -38,6 +38,10 @@ pub enum Rule {
 struct Rules {
     members: usize,
     rules: Vec<Rule>,
+    /// One-way delay between any two members whose rule is [`Rule::Open`].
+    latency: Duration,
+    /// How often the connections of each member have been reset.
+    resets: Vec<u64>,
 }
 
 impl Rules {
@@ -49,7 +53,15 @@ impl Rules {
         let Some(to) = way.to else {
             return Rule::Open;
         };
-        self.rules[from * self.members + to]
+        match self.rules[from * self.members + to] {
+            Rule::Open if !self.latency.is_zero() => Rule::Slow(self.latency),
+            rule => rule,
+        }
+    }
+
+    fn resets(&self, way: Way) -> u64 {
+        let ends = way.from.into_iter().chain(way.to);
+        ends.map(|member| self.resets[member]).sum()
     }
 
     fn is_cut(&self, way: Way) -> bool {
@@ -108,6 +120,8 @@ impl Network {
         let (rules, followed) = watch::channel(Rules {
             members,
             rules: vec![Rule::Open; members * members],
+            latency: Duration::ZERO,
+            resets: vec![0; members],
         });
         let processes = Arc::new(Mutex::new(vec![None; members]));
         let recorder = Recorder::default();
@@ -166,6 +180,16 @@ impl Network {
         }
     }
 
+    /// Sets the one-way delay between members. It stays when the network is healed.
+    pub fn set_latency(&self, latency: Duration) {
+        self.rules.send_modify(|rules| rules.latency = latency);
+    }
+
+    /// Closes all connections to and from a member. New ones are accepted.
+    pub fn reset(&self, member: usize) {
+        self.rules.send_modify(|rules| rules.resets[member] += 1);
+    }
+
     /// Everything passes again.
     pub fn heal(&self) {
         self.rules.send_modify(|rules| rules.rules.fill(Rule::Open));
@@ -200,6 +224,7 @@ impl Door {
             to: Some(self.member),
         };
         let mut rules = self.rules.clone();
+        let resets = rules.borrow().resets(way);
         let carried = async {
             // Not even a connection comes about while one direction is held.
             for way in [way, way.back()] {
@@ -216,7 +241,7 @@ impl Door {
         };
         tokio::select! {
             () = carried => {}
-            _ = rules.wait_for(|rules| rules.is_cut(way)) => {}
+            _ = rules.wait_for(|rules| rules.is_cut(way) || rules.resets(way) != resets) => {}
         }
     }
 }

@@ -1,0 +1,71 @@
+//! A restart does not bring an expired simple token back.
+
+use std::time::Duration;
+
+use tonic::Code;
+
+use super::{add_user, enable_auth, log_in};
+use crate::members::{Cluster, Plan};
+use crate::support::grpc::Client;
+use crate::support::{programs, run, turn};
+
+const TOKEN_TTL: Duration = Duration::from_secs(2);
+
+fn start(members: usize) -> Cluster {
+    let ttl = format!("--auth-token-ttl={}", TOKEN_TTL.as_secs());
+    Plan::new(members)
+        .directly()
+        .start_with(|_, launch| launch.argument(&ttl))
+}
+
+/// Enables auth, logs in, and waits until the token has expired.
+async fn expired_token(endpoint: &str) -> String {
+    let mut client = Client::connect(endpoint).await;
+    add_user(&mut client, "root", true).await;
+    enable_auth(&mut client).await;
+    let token = log_in(&mut client, "root").await;
+    tokio::time::sleep(2 * TOKEN_TTL).await;
+    assert_refused(endpoint, &token).await;
+    token
+}
+
+async fn assert_refused(endpoint: &str, token: &str) {
+    let mut client = Client::connect(endpoint).await.with("token", token);
+    let code = client.get(b"key").await.map_err(|status| status.code());
+    assert_eq!(code, Err(Code::Unauthenticated));
+}
+
+async fn assert_login_works(endpoint: &str) {
+    let mut client = Client::connect(endpoint).await;
+    let token = log_in(&mut client, "root").await;
+    let read = client.with("token", token).get(b"key").await;
+    read.expect("a new token is valid");
+}
+
+#[test]
+fn wal_replay_does_not_issue_an_expired_token_again() {
+    let _turn = turn::shared();
+    let mut cluster = start(1);
+    let endpoint = cluster.members[0].endpoint();
+    let token = run(expired_token(&endpoint));
+    cluster.kill(0);
+    cluster.start_again(0);
+    run(assert_refused(&endpoint, &token));
+    run(assert_login_works(&endpoint));
+}
+
+#[test]
+fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
+    let _turn = turn::shared();
+    if !programs::only_for_reeve("catching_up_after_a_restart_does_not_issue_an_expired_token") {
+        return;
+    }
+    let mut cluster = start(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let endpoints = cluster.endpoints();
+    cluster.kill(follower);
+    let token = run(expired_token(&endpoints[leader]));
+    cluster.start_again(follower);
+    run(assert_refused(&endpoints[follower], &token));
+    run(assert_login_works(&endpoints[follower]));
+}

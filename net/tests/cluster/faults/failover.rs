@@ -1,0 +1,148 @@
+//! Failover after the leader's process is killed, and none after its connections are merely reset.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{assert_writes, begin, work_for_a_while};
+use crate::history::assert_sound;
+use crate::members::{Cluster, Plan, statuses};
+use crate::support::grpc::Client;
+use crate::support::programs::{self, Oracle};
+use crate::support::random::Random;
+use crate::support::{notice, run, setting, turn};
+
+/// The election timeout of followers that must not need it.
+const LONG_ELECTION: Duration = Duration::from_secs(40);
+/// Between two puts that probe for a new leader.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Member 0 leads, and the others do not time out during a test.
+fn start_with_patient_followers(plan: Plan) -> Cluster {
+    let mut cluster = plan.start_with(|member, launch| {
+        let election = if member == 0 {
+            3000
+        } else {
+            LONG_ELECTION.as_millis()
+        };
+        launch.argument(format!("--election-timeout={election}"))
+    });
+    cluster.lead(0);
+    cluster
+}
+
+#[test]
+fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_timeout() {
+    let _turn = turn::shared();
+    if !programs::only_for_reeve("a_put_that_was_forwarded_to_a_killed_leader_succeeds") {
+        return;
+    }
+    let mut cluster = start_with_patient_followers(Plan::new(3).directly());
+    run(async {
+        let mut client = Client::connect(&cluster.members[1].endpoint()).await;
+        cluster.pause(0);
+        let mut writer = client.clone();
+        let put = tokio::spawn(async move { writer.put(b"key", b"value").await });
+        sleep(Duration::from_millis(300)).await;
+        cluster.kill(0);
+        let put = timeout(LONG_ELECTION / 2, put).await;
+        let put = put.expect("failover before the election timeout");
+        put.expect("no panic").expect("the put succeeds");
+        let read = client.get(b"key").await.expect("a read");
+        assert_eq!(read.kvs[0].version, 1, "it was applied once");
+    });
+}
+
+#[test]
+fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
+    let _turn = turn::shared();
+    let cluster = start_with_patient_followers(Plan::new(3).latency_ms(1));
+    let endpoints = cluster.endpoints();
+    run(async {
+        let mut client = Client::connect(&endpoints[1]).await;
+        let term = |read: reeve_api::etcdserverpb::RangeResponse| {
+            read.header.map(|header| header.raft_term)
+        };
+        let before = client.get(b"key").await.map(term).expect("a read");
+        for member in [0, 2, 0, 0, 1, 0] {
+            cluster.network().reset(member);
+            sleep(Duration::from_millis(600)).await;
+            let after = client.get(b"key").await.map(term).expect("a read");
+            assert_eq!(after, before, "{:?}", statuses(&endpoints).await);
+        }
+    });
+}
+
+#[test]
+fn failover_keeps_histories_linearizable_with_latency_between_members() {
+    let test = "failover_keeps_histories_linearizable_with_latency_between_members";
+    let _turn = turn::shared();
+    let mut random = Random::announced(test);
+    let mut cluster = Plan::new(3).start();
+    let workload = begin(&cluster, &mut random);
+    for milliseconds in [1, 30] {
+        let latency = Duration::from_millis(milliseconds);
+        cluster.network().set_latency(latency);
+        workload.next_round();
+        work_for_a_while(&mut random);
+        let leader = cluster.leader();
+        cluster.kill(leader);
+        assert_writes(&workload, &mut cluster, &format!("a kill at {latency:?}"));
+        cluster.start_again(leader);
+    }
+    assert_sound(test, &workload.finish(), &cluster);
+}
+
+/// Kills the leader. The time from the signal until a put that was sent afterwards succeeds.
+fn kill_leader(cluster: &mut Cluster) -> Duration {
+    let leader = cluster.leader();
+    let outage = run(async {
+        let follower = cluster.members[(leader + 1) % 3].endpoint();
+        let mut client = Client::connect(&follower).await;
+        client.put(b"key", b"before").await.expect("a put");
+        let killed_at = Instant::now();
+        cluster.kill(leader);
+        // Probes do not wait for each other: one that is lost with the leader may take until its request timeout.
+        let mut probes = JoinSet::new();
+        loop {
+            let mut client = client.clone();
+            probes.spawn(async move { client.put(b"key", b"after").await });
+            if let Ok(Some(Ok(Ok(_)))) = timeout(PROBE_INTERVAL, probes.join_next()).await {
+                return killed_at.elapsed();
+            }
+            assert!(killed_at.elapsed() < super::PATIENCE, "no new leader");
+        }
+    });
+    cluster.start_again(leader);
+    // Every member is connected and has caught up again.
+    std::thread::sleep(Duration::from_secs(3));
+    outage
+}
+
+fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
+    let mut cluster = Plan::new(3).program(program).directly().start();
+    std::thread::sleep(Duration::from_secs(3));
+    let mut times: Vec<Duration> = (0..kills).map(|_| kill_leader(&mut cluster)).collect();
+    times.sort_unstable();
+    let median = (times[(times.len() - 1) / 2] + times[times.len() / 2]) / 2;
+    notice(&format!(
+        "{label}: median failover {median:.1?} of {kills} kills: {times:.1?}"
+    ));
+    median
+}
+
+/// Three members with default flags. `REEVE_LEADER_KILLS` sets the number of kills.
+#[test]
+#[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
+fn failover_benchmark() {
+    let _turn = turn::alone();
+    let kills = setting("REEVE_LEADER_KILLS", 11).max(1);
+    let reeve = median_failover("reeve", programs::under_test(), kills);
+    if let Some(oracle) = Oracle::find("failover_benchmark") {
+        let etcd = median_failover("etcd", oracle.etcd(), kills);
+        let ratio = etcd.div_duration_f64(reeve);
+        notice(&format!("etcd takes {ratio:.1} times as long"));
+    }
+}

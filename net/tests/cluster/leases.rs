@@ -1,0 +1,261 @@
+//! Many leases on one keepalive stream, with latency between the members, and their expiry.
+//!
+//! `REEVE_LEASES` sets the number of leases and `REEVE_LEASE_SECONDS` how long they are kept alive.
+
+use std::cell::{Cell, RefCell};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, sleep_until};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Streaming;
+
+use crate::members::Plan;
+use crate::support::grpc::Client;
+use crate::support::http1::Http;
+use crate::support::server::Log;
+use crate::support::{notice, ports, programs, run, setting, turn};
+
+const TTL: Duration = Duration::from_secs(10);
+/// Leases that are granted concurrently.
+const GRANTS_AT_ONCE: usize = 500;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A way to renew leases.
+enum Renewer {
+    Grpc(UnboundedSender<Bytes>, Box<Streaming<Bytes>>),
+    /// One request of the JSON gateway per round, with a stream of renewals as its body.
+    Gateway(String),
+}
+
+impl Renewer {
+    async fn grpc(endpoint: &str) -> Renewer {
+        let (sender, receiver) = unbounded_channel();
+        // A server may hold back the response headers until its first message.
+        sender.send(Bytes::new()).expect("an open channel");
+        let mut client = Client::connect(endpoint).await;
+        let requests = UnboundedReceiverStream::new(receiver);
+        let stream = client.stream_raw(lease_methods::LEASE_KEEP_ALIVE, requests);
+        let mut responses = stream.await.expect("a stream");
+        responses.message().await.expect("a response");
+        Renewer::Grpc(sender, Box::new(responses))
+    }
+
+    /// Sends all renewals without waiting, as clientv3 does, and expects every lease to be alive, in request order.
+    async fn renew(&mut self, ids: Vec<i64>) {
+        let ttl = TTL.as_secs().cast_signed();
+        match self {
+            Renewer::Grpc(sender, responses) => {
+                for &id in &ids {
+                    let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
+                    sender.send(request.into()).expect("an open stream");
+                }
+                for id in ids {
+                    let message = responses.message().await.expect("a response");
+                    let response = pb::LeaseKeepAliveResponse::decode(message.expect("no end"));
+                    let response = response.expect("a valid response");
+                    assert_eq!((response.id, response.ttl), (id, ttl));
+                }
+            }
+            Renewer::Gateway(_) if ids.is_empty() => {}
+            Renewer::Gateway(endpoint) => {
+                let requests = ids.iter().map(|id| format!(r#"{{"ID":"{id}"}}"#));
+                let (body, mut http) = (requests.collect::<String>(), Http::connect(endpoint));
+                let post = move || http.ask("POST", "/v3/lease/keepalive", &[], &body);
+                let response = spawn_blocking(post).await.expect("a response");
+                assert_eq!(response.body.lines().count(), ids.len());
+                for (line, id) in response.body.lines().zip(ids) {
+                    let expected = format!(r#""ID":"{id}","TTL":"{ttl}""#);
+                    assert!(line.contains(&expected), "{line} for lease {id}");
+                }
+            }
+        }
+    }
+}
+
+async fn grant_with_key(mut client: Client, id: i64) -> i64 {
+    let ttl = TTL.as_secs().cast_signed();
+    let grant = pb::LeaseGrantRequest { ttl, id }.encode_to_vec();
+    let granted = client.call_raw(lease_methods::LEASE_GRANT, grant.into());
+    granted.await.expect("a lease");
+    let put = pb::PutRequest {
+        key: format!("leased/{id}").into(),
+        lease: id,
+        ..Default::default()
+    };
+    let put = client.call_raw(kv_methods::PUT, put.encode_to_vec().into());
+    put.await.expect("a put");
+    id
+}
+
+/// Grants leases with one key each and renews them three times per TTL, until `duration` after the last grant. Returns when
+/// the last round of renewals has been answered.
+async fn hold_leases(client: &Client, mut renewer: Renewer, count: i64, duration: Duration) {
+    let (granted, end) = (RefCell::new(Vec::new()), Cell::new(None));
+    let granting = async {
+        let (mut ids, mut grants) = (1..=count, JoinSet::new());
+        loop {
+            for id in ids.by_ref().take(GRANTS_AT_ONCE - grants.len()) {
+                grants.spawn(grant_with_key(client.clone(), id));
+            }
+            let Some(id) = grants.join_next().await else {
+                break;
+            };
+            granted.borrow_mut().push(id.expect("a grant"));
+        }
+        end.set(Some(Instant::now() + duration));
+    };
+    let renewing = async {
+        let mut slowest = Duration::ZERO;
+        loop {
+            let (start, ids) = (Instant::now(), granted.borrow().clone());
+            let is_last = end.get().is_some_and(|end| start >= end);
+            renewer.renew(ids).await;
+            slowest = slowest.max(start.elapsed());
+            if is_last {
+                return notice(&format!(
+                    "{count} leases: the slowest round of renewals took {slowest:.1?}"
+                ));
+            }
+            sleep_until((start + TTL / 3).into()).await;
+        }
+    };
+    tokio::join!(granting, renewing);
+}
+
+async fn leased_keys(client: &mut Client) -> i64 {
+    client.count(b"leased/", b"leased0").await.expect("a count")
+}
+
+/// A `grpc-proxy` process that ends when this is dropped.
+struct Proxy(Child);
+
+impl Proxy {
+    /// Returns it with its endpoint.
+    fn start(member: &str) -> (Proxy, String) {
+        let endpoint = format!("127.0.0.1:{}", ports::free());
+        let mut command = Command::new(programs::under_test());
+        command.args(["grpc-proxy", "start", "--endpoints", member]);
+        command.args(["--listen-addr", &endpoint]);
+        let mut proxy = Proxy(command.stderr(Stdio::piped()).spawn().expect("a proxy"));
+        let log = Log::read(proxy.0.stderr.take().expect("its log"));
+        let is_ready = |line: &String| line.contains("started gRPC proxy");
+        assert!(log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)));
+        (proxy, endpoint)
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Leader,
+    Follower,
+    ProxyAtFollower,
+    GatewayAtFollower,
+}
+
+fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
+    let _turn = turn::shared();
+    let count = setting("REEVE_LEASES", default_count).cast_signed();
+    let duration = Duration::from_secs(setting("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
+    let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
+    let member = match route {
+        Route::Leader => cluster.leader(),
+        _ => cluster.follower(),
+    };
+    let endpoint = cluster.members[member].endpoint();
+    let proxy = (route == Route::ProxyAtFollower).then(|| Proxy::start(&endpoint));
+    run(async {
+        let renewer = match (&proxy, route) {
+            (Some((_, proxy)), _) => Renewer::grpc(proxy).await,
+            (None, Route::GatewayAtFollower) => Renewer::Gateway(endpoint.clone()),
+            (None, _) => Renewer::grpc(&endpoint).await,
+        };
+        let mut client = Client::connect(&endpoint).await;
+        hold_leases(&client, renewer, count, duration).await;
+        assert_eq!(leased_keys(&mut client).await, count);
+    });
+}
+
+#[test]
+fn one_stream_keeps_many_leases_alive_at_the_leader() {
+    leases_survive(Route::Leader, 30, 1000);
+}
+
+#[test]
+fn one_stream_keeps_many_leases_alive_at_a_follower() {
+    leases_survive(Route::Follower, 30, 1000);
+}
+
+/// More leases than a stream may have in flight.
+#[test]
+fn one_stream_keeps_many_leases_alive_with_low_latency() {
+    leases_survive(Route::Follower, 1, 5000);
+}
+
+#[test]
+fn one_stream_keeps_many_leases_alive_through_the_proxy() {
+    leases_survive(Route::ProxyAtFollower, 30, 1000);
+}
+
+#[test]
+fn one_stream_keeps_many_leases_alive_through_the_gateway() {
+    leases_survive(Route::GatewayAtFollower, 30, 1000);
+}
+
+/// Prints how long after the last deadline the last key was deleted, and the slowest put in the meantime.
+#[test]
+#[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
+fn lease_expiry_benchmark() {
+    let _turn = turn::alone();
+    let count = setting("REEVE_LEASES", 100_000).cast_signed();
+    let mut cluster = Plan::new(3).start();
+    let leader = cluster.leader();
+    let endpoint = cluster.members[leader].endpoint();
+    run(async {
+        let mut client = Client::connect(&endpoint).await;
+        hold_leases(
+            &client,
+            Renewer::grpc(&endpoint).await,
+            count,
+            Duration::ZERO,
+        )
+        .await;
+        let last_deadline = Instant::now() + TTL;
+        assert_eq!(leased_keys(&mut client).await, count);
+        let (is_done, mut writer) = (Cell::new(false), client.clone());
+        let writing = async {
+            let mut slowest = Duration::ZERO;
+            while !is_done.get() {
+                let start = Instant::now();
+                writer.put(b"other", b"value").await.expect("a put");
+                slowest = slowest.max(start.elapsed());
+            }
+            slowest
+        };
+        let waiting = async {
+            sleep_until(last_deadline.into()).await;
+            while leased_keys(&mut client).await > 0 {
+                assert!(last_deadline.elapsed() < TIMEOUT, "keys are left");
+                sleep(Duration::from_millis(100)).await;
+            }
+            is_done.set(true);
+            last_deadline.elapsed()
+        };
+        let (slowest, late) = tokio::join!(writing, waiting);
+        notice(&format!(
+            "{count} leases were gone {late:.2?} after the last deadline; slowest other put: {slowest:.1?}"
+        ));
+    });
+}

@@ -1,0 +1,117 @@
+//! Fast failover: members that are told that a peer is down, rightly or wrongly.
+//!
+//! The server reports a peer down only if a new connection is refused, too. The simulator is harsher and reports every
+//! connection reset, which shows what Raft makes of a wrong report.
+
+use super::options::{MILLISECOND, Options, SECOND};
+use super::world::{Event, World};
+use super::{Checked, Finding, finding};
+use reeve_raft::MemberId;
+
+/// Incidents in one scripted run.
+const INCIDENTS: u64 = 10;
+/// Time between two of them.
+const INTERVAL: u64 = 4 * SECOND;
+
+/// What happens to the leader of a healthy cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Incident {
+    /// Its process is killed, which closes its connections.
+    Kill,
+    /// It loses power, so its peers hear nothing.
+    PowerLoss,
+    /// Its connections to one follower are reset.
+    ResetOne,
+    /// Its connections to all followers are reset.
+    ResetAll,
+}
+
+/// The effect of one incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// Terms that began before the next incident.
+    pub elections: u64,
+    /// Milliseconds until a new leader had applied an entry of its term; `None` if the leader did not change.
+    pub milliseconds: Option<u64>,
+}
+
+/// Runs ten incidents against a cluster with the server's default timers and no other faults. All the usual checks apply.
+///
+/// # Errors
+/// [`Finding`].
+pub fn run_incidents(seed: u64, voters: u64, incident: Incident) -> Result<Vec<Failover>, Finding> {
+    let mut world = World::new(Options::healthy(seed, voters))?;
+    world.run_until(INTERVAL)?;
+    let outcomes = (0..INCIDENTS).map(|_| world.suffer(incident));
+    let outcomes = outcomes.collect::<Checked<Vec<_>>>()?;
+    world.run()?;
+    Ok(outcomes)
+}
+
+impl World {
+    fn suffer(&mut self, incident: Incident) -> Checked<Failover> {
+        let leader = self.some_leader();
+        let leader = leader.ok_or_else(|| finding!("a healthy cluster has no leader"))?;
+        let (start, term) = (self.now, self.highest_term());
+        match incident {
+            Incident::Kill | Incident::PowerLoss => {
+                let (is_killed, seed) = (incident == Incident::Kill, self.random.next());
+                self.stop_member(leader, is_killed, seed, INTERVAL - SECOND);
+            }
+            Incident::ResetOne => self.reset_links(leader, false),
+            Incident::ResetAll => self.reset_links(leader, true),
+        }
+        let mut milliseconds = None;
+        for elapsed in 1..=INTERVAL / MILLISECOND {
+            self.run_until(start + elapsed * MILLISECOND)?;
+            let mut running = self.members.values().flat_map(|member| &member.running);
+            if running.any(|running| running.node.state().applied_term > term) {
+                milliseconds.get_or_insert(elapsed);
+            }
+        }
+        Ok(Failover {
+            elections: self.highest_term() - term,
+            milliseconds,
+        })
+    }
+
+    fn highest_term(&self) -> u64 {
+        let running = self.members.values().flat_map(|member| &member.running);
+        let terms = running.map(|running| running.node.consensus().term());
+        terms.max().unwrap_or(0)
+    }
+
+    /// Resets the connections between a member and one or all of its peers. Both ends reconnect at once.
+    pub(crate) fn reset_links(&mut self, id: MemberId, all: bool) {
+        let mut peers = self.everybody();
+        peers.retain(|peer| *peer != id);
+        if !all && !peers.is_empty() {
+            peers = vec![self.random.pick(&peers)];
+        }
+        for peer in peers {
+            self.summary.count("links reset");
+            self.report_down(id, peer);
+            self.report_down(peer, id);
+        }
+    }
+
+    /// Tells `to` that `peer` is down, after the round trip of the refused connection.
+    pub(crate) fn report_down(&mut self, peer: MemberId, to: MemberId) {
+        if to != peer && !self.cuts.contains(&(peer, to)) {
+            let delay = self.options.network.delay;
+            let delay = self.random.between(delay, 3 * delay);
+            self.schedule(delay, Event::PeerDown { peer, to });
+        }
+    }
+
+    pub(crate) fn peer_down(&mut self, peer: MemberId, to: MemberId) -> Checked {
+        let now = self.now;
+        let member = self.members.get_mut(&to);
+        let member = member.filter(|member| member.is_active(now));
+        if let Some(running) = member.and_then(|member| member.running.as_mut()) {
+            running.node.peer_unreachable(peer);
+            running.node.peer_down(peer);
+        }
+        self.run_turn(to)
+    }
+}
