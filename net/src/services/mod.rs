@@ -11,6 +11,7 @@ mod election;
 mod encode;
 pub(crate) mod errors;
 mod health;
+mod keep_alive;
 mod kv;
 mod lease;
 mod lock;
@@ -24,6 +25,7 @@ mod readings;
 mod slow;
 mod survey;
 mod watch;
+mod watch_guard;
 
 pub(crate) use answers::hand_out_answers;
 pub(crate) use cluster::{Cluster, ClusterOptions};
