@@ -38,7 +38,8 @@ pub enum Values {
 /// One range, read in slices.
 ///
 /// The revision is fixed at the first slice. Later slices may be given newer views: they answer the
-/// same, unless the revision has been compacted away in between, which they say.
+/// same, unless the revision has been compacted in between, which they report. Views of one pinned
+/// root avoid that.
 #[derive(Debug)]
 pub struct RangeTask<'r> {
     request: RangeRequest<'r>,
@@ -327,6 +328,7 @@ fn hand_out<V: View>(
     budget: &mut Budget,
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<Step<Flow>> {
+    walk.reads_values = !request.keys_only && values == Values::Loaded;
     let step = walk.step(view, course, budget, &mut |view, key, version| {
         if request.passes_filters(version.create, version.modified.main) {
             if request.limit > 0 && found.matched == request.limit {
@@ -339,7 +341,7 @@ fn hand_out<V: View>(
         found.visited += 1;
         Ok(Flow::Continue)
     });
-    if request.keys_only || values != Values::Loaded {
+    if !walk.reads_values {
         return step;
     }
     step.map_err(|stop| {
@@ -363,6 +365,7 @@ fn with_values_ahead<V: View>(
 ) -> Stop {
     also_missing(stop, |faults| {
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
+        ahead.reads_values = false;
         // Where the walk itself comes to a missing page, it ends.
         let _ = ahead.step(view, course, &mut budget, &mut |view, _, version| {
             note(version.value(view), faults);

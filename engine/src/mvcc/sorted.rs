@@ -1,11 +1,11 @@
 //! Ranges that are not answered in the order of keys.
 //!
-//! Pairs are collected by what they are sorted by, not with their values (unless they are sorted by
-//! value), and with a limit never more of them than the limit. Pairs that are equal come in the
-//! order of their keys; etcd promises no order among them.
+//! Key-values are collected by their sort field and merge-sorted in slices. Of a value only a prefix
+//! is kept; two values with the same prefix are read again to compare them. With a limit, about twice
+//! the limit is held. Equal key-values come in key order; etcd promises no order among them.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::cmp::{Ordering, Reverse};
+use std::collections::VecDeque;
 
 use super::history::Version;
 use super::key_value::KeyValue;
@@ -17,6 +17,12 @@ use crate::command::{RangeRequest, SortOrder, SortTarget};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
+/// Bytes of a value that are kept for sorting.
+const PREFIX_BYTES: usize = 128;
+
+/// Candidates that may accumulate beyond twice the limit before the surplus is dropped.
+const SURPLUS: usize = 1024;
+
 /// What a pair is sorted by. All pairs of a range have the same kind.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
@@ -26,6 +32,18 @@ enum Rank {
     ValueDown(Reverse<Box<[u8]>>),
 }
 
+impl Rank {
+    /// Whether it may be only the beginning of a value.
+    fn is_truncated(&self) -> bool {
+        match self {
+            Rank::Up(_) | Rank::Down(_) => false,
+            Rank::ValueUp(prefix) | Rank::ValueDown(Reverse(prefix)) => {
+                prefix.len() == PREFIX_BYTES
+            }
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     rank: Rank,
@@ -33,18 +51,24 @@ struct Candidate {
     modified: Revision,
 }
 
+/// Candidates in sorted order.
+type Run = VecDeque<Candidate>;
+
 /// The pairs of a range that are being sorted.
 #[derive(Debug)]
 pub(crate) struct Sorted {
-    /// With a limit, the best so far, worst on top.
-    best: BinaryHeap<Candidate>,
+    /// The first two are merged into `merged`, which then joins the end.
+    runs: VecDeque<Run>,
+    merged: Run,
+    /// Candidates in `runs` and `merged`.
+    held: usize,
+    is_merging: bool,
+    is_walk_done: bool,
     /// How many pairs are answered at most.
     limit: usize,
     /// Whether only the first pairs in the order of keys take part: etcd applies the limit before
     /// it sorts, if the request names something to sort by but no order and no filter.
     first_only: bool,
-    in_order: Vec<Candidate>,
-    next: usize,
     matched: usize,
 }
 
@@ -55,11 +79,13 @@ impl Sorted {
             _ => usize::MAX,
         };
         Self {
-            best: BinaryHeap::new(),
+            runs: VecDeque::new(),
+            merged: Run::new(),
+            held: 0,
+            is_merging: false,
+            is_walk_done: false,
             limit,
             first_only: request.sort_order == SortOrder::None && !request.has_revision_filters(),
-            in_order: Vec::new(),
-            next: 0,
             matched: 0,
         }
     }
@@ -79,39 +105,90 @@ impl Sorted {
         found: &mut Found,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
+        loop {
+            if self.is_merging && !self.merge(view, course.point.compacted, budget)? {
+                return Ok(Step::Yield);
+            }
+            if self.is_walk_done {
+                return Ok(Step::Done(Flow::Continue));
+            }
+            let step = self.walk_slice(view, request, course, walk, found, budget)?;
+            self.is_walk_done = matches!(step, Step::Done(_));
+            self.is_merging =
+                self.is_walk_done || self.held.saturating_sub(SURPLUS) / 2 > self.limit;
+            if !self.is_walk_done {
+                return Ok(step);
+            }
+        }
+    }
+
+    /// Turns the next keys of the interval into runs.
+    fn walk_slice<V: View>(
+        &mut self,
+        view: &V,
+        request: &RangeRequest<'_>,
+        course: &Course<'_>,
+        walk: &mut Walk,
+        found: &mut Found,
+        budget: &mut Budget,
+    ) -> Outcome<Step<Flow>> {
+        let mut run = Vec::new();
+        walk.reads_values = request.sort_target == SortTarget::Value;
         let step = walk.step(view, course, budget, &mut |view, key, version| {
             if self.first_only && self.matched > self.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
             }
             if request.passes_filters(version.create, version.modified.main) {
-                let rank = rank(view, request, &version)?;
-                self.keep(Candidate {
-                    rank,
+                let candidate = Candidate {
+                    rank: rank(view, request, &version)?,
                     key: key.into(),
                     modified: version.modified,
-                });
+                };
+                if candidate.rank.is_truncated() {
+                    self.runs.push_back([candidate].into());
+                    self.held += 1;
+                } else {
+                    run.push(candidate);
+                }
                 self.matched += 1;
             }
             found.visited += 1;
             Ok(Flow::Continue)
-        })?;
-        if let Step::Done(_) = step {
-            let best = std::mem::take(&mut self.best);
-            self.in_order = best.into_sorted_vec();
-            self.in_order.truncate(self.limit);
+        });
+        // Also after a missing page: the walk does not visit these keys again.
+        if !run.is_empty() {
+            run.sort_unstable();
+            run.truncate(self.limit);
+            self.held += run.len();
+            self.runs.push_back(run.into());
         }
-        Ok(step)
+        step
     }
 
-    fn keep(&mut self, candidate: Candidate) {
-        if self.best.len() < self.limit {
-            self.best.push(candidate);
-        } else if let Some(mut worst) = self.best.peek_mut()
-            && candidate < *worst
-        {
-            *worst = candidate;
+    /// Merges until one run is left (true) or the budget is spent.
+    fn merge<V: View>(&mut self, view: &V, compacted: i64, budget: &mut Budget) -> Outcome<bool> {
+        while self.runs.len() > 1 {
+            let source = match (self.runs[0].front(), self.runs[1].front()) {
+                _ if self.merged.len() == self.limit => None,
+                (None, None) => None,
+                _ if !budget.take() => return Ok(false),
+                (Some(_), None) => Some(0),
+                (None, Some(_)) => Some(1),
+                (Some(first), Some(second)) => {
+                    let order = compare(view, first, second, compacted, budget)?;
+                    Some(usize::from(order.is_gt()))
+                }
+            };
+            if let Some(source) = source {
+                self.merged.extend(self.runs[source].pop_front());
+            } else {
+                self.held -= self.runs.drain(..2).map(|run| run.len()).sum::<usize>();
+                self.runs.push_back(std::mem::take(&mut self.merged));
+            }
         }
+        self.is_merging = false;
+        Ok(true)
     }
 
     /// Hands out what was kept, in order.
@@ -124,22 +201,42 @@ impl Sorted {
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<Flow>> {
-        while let Some(candidate) = self.in_order.get(self.next) {
+        let Some(run) = self.runs.front_mut() else {
+            return Ok(Step::Done(Flow::Continue));
+        };
+        while let Some(candidate) = run.front() {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
             let version = found_version(view, candidate.modified, compacted)?;
-            sink(answer_pair(
-                view,
-                request,
-                values,
-                &candidate.key,
-                &version,
-            )?);
-            self.next += 1;
+            let pair = answer_pair(view, request, values, &candidate.key, &version)?;
+            budget.take_bytes((pair.key.len() + pair.value.len()) as u64);
+            sink(pair);
+            run.pop_front();
         }
         Ok(Step::Done(Flow::Continue))
     }
+}
+
+/// The order of two candidates in the response. Reads their values if the prefixes do not decide it.
+fn compare<V: View>(
+    view: &V,
+    first: &Candidate,
+    second: &Candidate,
+    compacted: i64,
+    budget: &mut Budget,
+) -> Outcome<Ordering> {
+    if !first.rank.is_truncated() || first.rank != second.rank {
+        return Ok(first.cmp(second));
+    }
+    let first_value = found_version(view, first.modified, compacted)?.value(view)?;
+    let second_value = found_version(view, second.modified, compacted)?.value(view)?;
+    budget.take_bytes((first_value.len() + second_value.len()) as u64);
+    let order = match first.rank {
+        Rank::ValueDown(_) => second_value.cmp(first_value),
+        _ => first_value.cmp(second_value),
+    };
+    Ok(order.then_with(|| first.key.cmp(&second.key)))
 }
 
 fn rank<'v, V: View>(
@@ -152,7 +249,8 @@ fn rank<'v, V: View>(
         SortTarget::Create => version.create,
         SortTarget::Mod => version.modified.main,
         SortTarget::Value => {
-            let value = version.value(view)?.into();
+            let value = version.value(view)?;
+            let value = value.get(..PREFIX_BYTES).unwrap_or(value).into();
             return Ok(match request.sort_order {
                 SortOrder::Descend => Rank::ValueDown(Reverse(value)),
                 _ => Rank::ValueUp(value),

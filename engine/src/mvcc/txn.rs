@@ -293,6 +293,28 @@ impl<'r> ReadTxnTask<'r> {
         }
     }
 
+    /// Evaluates the compares and checks the chosen branch, for a caller that runs the ranges
+    /// itself. Returns the header's revision and whether the compares held.
+    ///
+    /// # Errors
+    /// [`Stop`](crate::pages::Stop).
+    pub fn decide<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(i64, bool)>> {
+        let state = State::load(view)?;
+        let point = ReadPoint {
+            current: state.revision,
+            compacted: state.compacted,
+        };
+        let progress = &mut self.progress;
+        Ok(
+            match progress.decide_and_check(view, self.txn, point, budget)? {
+                Step::Done(()) => {
+                    Step::Done((state.revision, progress.decisions.first() == Some(&true)))
+                }
+                other => refused_or_yield(other),
+            },
+        )
+    }
+
     /// Goes on. The revision beside the result is the header's.
     ///
     /// # Errors

@@ -42,6 +42,8 @@ pub(crate) struct Walk {
     started: bool,
     /// Rows looked at so far, those of keys that did not exist included.
     pub(crate) rows: u64,
+    /// The visits read values, so their size counts against the budget.
+    pub(crate) reads_values: bool,
 }
 
 impl Walk {
@@ -87,10 +89,15 @@ impl Walk {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, course, &key, &here)?
-                && visit(view, &key, version)? == Flow::Stop
-            {
-                return Ok(Step::Done(Flow::Stop));
+            if let Some(version) = version_here(view, course, &key, &here)? {
+                let mut bytes = key.len() as u64;
+                if self.reads_values {
+                    bytes += version.value_length();
+                }
+                if visit(view, &key, version)? == Flow::Stop {
+                    return Ok(Step::Done(Flow::Stop));
+                }
+                budget.take_bytes(bytes);
             }
             self.rows += 1;
             *last = Some(key);

@@ -38,6 +38,11 @@ pub trait Observer {
     /// # Errors
     /// If something is missing the scan stops before this event, and brings it again when it goes on.
     fn take(&mut self, event: &Event<'_>) -> Outcome<ControlFlow<()>>;
+
+    /// Whether the scan should yield before the next change, even within a revision.
+    fn is_slice_full(&self) -> bool {
+        false
+    }
 }
 
 /// An observer of everything.
@@ -77,6 +82,13 @@ impl<'r> WatchScan<'r> {
             newest: 0,
             message: Vec::new(),
         }
+    }
+
+    /// Skips the changes before `revision`, to resume within a main revision.
+    #[must_use]
+    pub fn starting_at(mut self, revision: Revision) -> Self {
+        self.next = revision;
+        self
     }
 
     /// Goes on, and hands events to `sink` in order, each once. It is refused if the next revision
@@ -124,7 +136,7 @@ impl<'r> WatchScan<'r> {
             if full {
                 return Ok(self.summary(revision.main));
             }
-            if !budget.take() {
+            if observer.is_slice_full() || !budget.take() {
                 if is_planted(PlantedBug::WatchEventLost) && self.next.sub > 0 {
                     self.next = Revision::new(self.next.main + 1, 0);
                 }

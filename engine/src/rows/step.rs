@@ -42,6 +42,9 @@ pub struct Budget {
 }
 
 impl Budget {
+    /// Bytes of keys and values that count as one more unit when they are read.
+    pub const BYTES_PER_UNIT: usize = 512;
+
     /// A budget of so many units; at least one, so that every slice gets on.
     #[must_use]
     pub fn new(units: u32) -> Self {
@@ -71,6 +74,13 @@ impl Budget {
             self.left = self.left.saturating_sub(units);
         }
         self.left > 0
+    }
+
+    /// Takes the units for reading this many bytes.
+    #[inline]
+    pub(crate) fn take_bytes(&mut self, bytes: u64) {
+        let units = bytes / Self::BYTES_PER_UNIT as u64;
+        self.take_all(u32::try_from(units).unwrap_or(u32::MAX));
     }
 
     /// The units that are left.
