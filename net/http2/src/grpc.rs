@@ -50,6 +50,9 @@ pub const PREFIX_BYTES: usize = 5;
 /// nothing.
 const GROWTH_BYTES: usize = 64 * 1024;
 
+/// A message that begins with at most this many bytes gets no spare capacity yet: thousands may wait for a window.
+const SMALL_START_BYTES: usize = 2 * 1024;
+
 /// The prefix of an uncompressed message of `length` bytes.
 #[inline]
 pub fn prefix(length: u32) -> [u8; PREFIX_BYTES] {
@@ -169,7 +172,9 @@ impl Messages {
             return Ok(Some(Message::Whole(head)));
         }
         if self.partial.capacity() - self.partial.len() < head.len() {
-            let step = missing.min(GROWTH_BYTES.max(self.partial.len()));
+            let is_small_start = self.partial.is_empty() && head.len() <= SMALL_START_BYTES;
+            let least = if is_small_start { 0 } else { GROWTH_BYTES };
+            let step = missing.min(least.max(self.partial.len()));
             self.partial.reserve(step.max(head.len()));
         }
         self.partial.extend_from_slice(head);

@@ -77,6 +77,13 @@ pub(crate) fn announce(max_concurrent_streams: u32, stream_window: u32, into: &m
     }
 }
 
+/// Writes SETTINGS that change the receive window of all streams.
+pub(crate) fn announce_window(stream_window: u32, into: &mut Vec<u8>) {
+    into.extend(header(6, kind::SETTINGS, 0, 0));
+    into.extend(INITIAL_WINDOW_SIZE.to_be_bytes());
+    into.extend(stream_window.to_be_bytes());
+}
+
 /// Writes the acknowledgement of the client's SETTINGS.
 pub(crate) fn acknowledge(into: &mut Vec<u8>) {
     into.extend(header(0, kind::SETTINGS, flag::ACK, 0));

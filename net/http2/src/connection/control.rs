@@ -13,6 +13,11 @@ impl Connection {
         if frame.stream != 0 {
             return Err(Goodbye::protocol("SETTINGS on a stream"));
         }
+        if frame.has(flag::ACK) && payload.is_empty() && self.unacknowledged_settings > 0 {
+            self.unacknowledged_settings -= 1;
+            self.is_shrinking &= self.unacknowledged_settings > 0;
+            return Ok(());
+        }
         self.guard.settings.take(self.now).map_err(Goodbye::calm)?;
         if frame.has(flag::ACK) {
             return match payload {

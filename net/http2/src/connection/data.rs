@@ -5,6 +5,7 @@ use crate::{
     error::{ErrorCode, Goodbye},
     frame::{FrameHeader, MAX_WINDOW, flag, header, kind},
     limits::MIN_DATA_BYTES,
+    settings,
     streams::{Ending, StreamHandle},
 };
 
@@ -80,7 +81,7 @@ impl Connection {
         stream.receive_window -= frame.length as i64;
         let fault = if stream.remote_ended {
             ErrorCode::STREAM_CLOSED
-        } else if stream.receive_window < 0 {
+        } else if stream.receive_window < 0 && frame.length > 0 && !self.is_shrinking {
             ErrorCode::FLOW_CONTROL_ERROR
         } else {
             return Ok(Some(handle));
@@ -243,7 +244,9 @@ impl Connection {
     /// Gives the connection window back to the client, in batches.
     #[inline]
     pub(super) fn credit_connection(&mut self) {
-        if self.receive_owed >= self.config.connection_window / 2 && !self.receive_held {
+        // Until the client obeys smaller stream windows, only the connection window bounds what it sends.
+        let is_held = self.receive_held || self.is_shrinking;
+        if self.receive_owed >= self.config.connection_window / 2 && !is_held {
             self.receive_window += i64::from(self.receive_owed);
             self.write_window_update(0, self.receive_owed);
             self.receive_owed = 0;
@@ -258,6 +261,38 @@ impl Connection {
         if self.goodbye.is_none() {
             self.credit_connection();
         }
+    }
+
+    /// Changes the receive window of all streams, open and future, by the difference to the previous value (RFC 9113,
+    /// section 6.9.2). With a small window the host, not the client, chooses which streams may finish their messages: see
+    /// [`Connection::raise_window`]. At most one connection window of DATA arrives under the old value.
+    pub fn set_stream_window(&mut self, bytes: u32) {
+        let bytes = bytes.min(self.config.stream_window);
+        let difference = i64::from(bytes) - i64::from(self.stream_window);
+        if difference == 0 || self.goodbye.is_some() {
+            return;
+        }
+        self.stream_window = bytes;
+        for (_, stream) in self.streams.iter_mut() {
+            stream.receive_window += difference;
+        }
+        self.unacknowledged_settings = self.unacknowledged_settings.saturating_add(1);
+        self.is_shrinking |= difference < 0;
+        settings::announce_window(bytes, self.output.buffer());
+    }
+
+    /// Raises the receive window of a stream to `bytes`, if it is smaller.
+    ///
+    /// # Errors
+    /// The stream is no longer open.
+    pub fn raise_window(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
+        let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
+        // Leaves space for a later increase of all windows.
+        let most = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
+        let wanted = i64::try_from(bytes).unwrap_or(most).min(most);
+        let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
+        entry.receive_owed = 0;
+        self.grant(stream, credit as u32)
     }
 
     /// Lets the client send `bytes` more on this stream, at once: the rest of a message that is larger than the window.
@@ -278,7 +313,7 @@ impl Connection {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         entry.receive_owed = entry.receive_owed.saturating_add(bytes);
-        if entry.receive_owed >= self.config.stream_window / 2 {
+        if entry.receive_owed >= self.stream_window / 2 {
             return self.grant(stream, 0);
         }
         Ok(())

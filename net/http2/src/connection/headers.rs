@@ -186,7 +186,7 @@ impl Connection {
             queued: false,
             starved: false,
             send_window: self.peer.initial_window,
-            receive_window: i64::from(self.config.stream_window),
+            receive_window: i64::from(self.stream_window),
             receive_owed: 0,
             grant: 0,
             content_left: head.content_length(),

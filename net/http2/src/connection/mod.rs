@@ -176,6 +176,12 @@ pub struct Connection {
     receive_window: i64,
     receive_owed: u32,
     receive_held: bool,
+    /// The receive window of a new stream, as last announced.
+    stream_window: u32,
+    /// SETTINGS that the client has not acknowledged.
+    unacknowledged_settings: u32,
+    /// The client may not yet know that the stream windows were reduced.
+    is_shrinking: bool,
 
     peer: PeerSettings,
     encoder: ResponseEncoder,
@@ -217,6 +223,9 @@ impl Connection {
             receive_window: 65_535,
             receive_owed: config.connection_window - 65_535,
             receive_held: false,
+            stream_window: config.stream_window,
+            unacknowledged_settings: 1,
+            is_shrinking: false,
             peer: PeerSettings::default(),
             encoder: ResponseEncoder::new(),
             send_window: 65_535,

@@ -96,6 +96,23 @@ impl Connection {
         Ok(true)
     }
 
+    /// Bytes that [`Connection::send_data`] would accept now. If there are none,
+    /// [`Event::WindowOpened`](super::Event::WindowOpened) reports when to ask again.
+    ///
+    /// # Errors
+    /// The stream is no longer open.
+    pub fn request_capacity(&mut self, stream: StreamHandle) -> Result<usize, StreamClosed> {
+        let entry = self.streams.get(stream).ok_or(StreamClosed)?;
+        let window = usize::try_from(entry.send_window).unwrap_or_default();
+        let capacity = window.min(self.share(entry));
+        if capacity == 0
+            && let Some(entry) = self.streams.get_mut(stream)
+        {
+            self.turns.wait(stream, entry);
+        }
+        Ok(capacity)
+    }
+
     /// What connection window and output room leave to this stream at the moment.
     #[inline]
     fn share(&self, entry: &Stream) -> usize {
