@@ -2,6 +2,7 @@
 
 mod auth;
 pub mod bootstrap;
+mod budget;
 mod client;
 pub mod client_port;
 pub mod config;

@@ -3,8 +3,8 @@
 use reeve_net::bootstrap::rebuild;
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
-    Member, OpenError, Opened, STOP_DAMAGED, STOP_FAILED, STOP_REMOVED, bind_peers, launch,
-    lock_memory, open, reactor_count,
+    Member, OpenError, Opened, STOP_DAMAGED, STOP_FAILED, STOP_REMOVED, bind_peers,
+    fit_into_memory, launch, lock_memory, open, reactor_count,
 };
 use reeve_net::storage::asks_for_repair;
 use reeve_net::{log, reactor};
@@ -135,6 +135,7 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCod
 
 /// Locks the data directory and serves. Answers the signal that ended it.
 fn serve(config: &Config) -> Result<i32, String> {
+    fit_into_memory(reactor_count(config));
     if config.memory_mlock {
         lock_memory()?;
     }

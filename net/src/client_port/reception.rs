@@ -6,8 +6,9 @@ use crate::transport::{Acceptor, Arrival, Placement, UrlListener};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-/// Connections that may be on their way to one reactor.
-const ARRIVALS: usize = 4096;
+/// Connections that may be on their way to all reactors together, and to each one at least.
+const ARRIVALS: usize = 8192;
+const MIN_ARRIVALS_PER_REACTOR: usize = 512;
 
 /// Descriptors that are not for connections, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
@@ -37,7 +38,7 @@ impl Reception {
         for part in &mut parts[serving.clone()] {
             let (sender, receiver) = mailbox(Capacity {
                 system: 1,
-                client: ARRIVALS,
+                client: (ARRIVALS / serving.len()).max(MIN_ARRIVALS_PER_REACTOR),
             });
             part.arrivals = Some(receiver);
             senders.push(sender);

@@ -1,8 +1,10 @@
 //! The ends of a call that handlers hold: the answer of a unary call, the streams of a streaming one.
 
+use super::allowance::Allowance;
 use super::slow::{Answer, Timer};
 use super::status::{Code, Status};
 use crate::metrics::{CallCounts, MethodCounts};
+use crate::reactor::yield_to_requests;
 use bytes::Bytes;
 use reeve_http2::grpc::{PREFIX_BYTES, prefix as message_prefix};
 use std::{
@@ -15,6 +17,10 @@ use std::{
 /// A sink takes more while less than this is unsent, in bytes.
 const SINK_HIGH_WATER: usize = 64 * 1024;
 
+/// A stream's handler yields after taking this many bytes of messages, each counted with [`MESSAGE_COST`] more.
+const STREAM_SLICE_BYTES: usize = 64 * 1024;
+const MESSAGE_COST: usize = 1024;
+
 /// The largest message that is sent: the largest that grpc-go sends.
 const MAX_SEND_BYTES: usize = i32::MAX as usize;
 
@@ -22,6 +28,12 @@ const MAX_SEND_BYTES: usize = i32::MAX as usize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client has ended the call")]
 pub struct Disconnected;
+
+impl From<Disconnected> for Status {
+    fn from(_: Disconnected) -> Self {
+        Status::canceled()
+    }
+}
 
 /// Names one call on its connection.
 pub(crate) type CallId = reeve_http2::StreamHandle;
@@ -61,6 +73,17 @@ pub(crate) trait Carrier {
     fn poll_room(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
     /// Gives back a place that was taken.
     fn leave_room(&self);
+    /// Ready once nothing of the call is unsent, with the bytes that could be sent without queueing.
+    fn poll_capacity(
+        &self,
+        call: CallId,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, Disconnected>> {
+        self.poll_unsent_below(call, 1, cx)
+            .map_ok(|()| SINK_HIGH_WATER)
+    }
+    /// The handler of a unary call no longer holds its request. This may be long after the client has reset the call.
+    fn release_request(&self, _bytes: usize) {}
 }
 
 /// The obligation to answer one unary call, at any later time on the same reactor.
@@ -69,6 +92,7 @@ pub(crate) trait Carrier {
 pub struct Responder {
     carrier: Option<Rc<dyn Carrier>>,
     call: CallId,
+    request_bytes: usize,
     timer: Option<Timer>,
     counts: CallCounts,
 }
@@ -96,6 +120,7 @@ impl Responder {
         Responder {
             carrier: Some(carrier),
             call,
+            request_bytes,
             timer: None,
             counts: counts.begin(),
         }
@@ -137,6 +162,7 @@ impl Responder {
                 Ok(message) => self.counts.end_with_message(message.len()),
                 Err(status) => self.counts.end(status.code),
             }
+            carrier.release_request(self.request_bytes);
             finish_message(&*carrier, self.call, outcome);
         }
     }
@@ -178,6 +204,7 @@ impl Responder {
         MessageWriter {
             carrier: self.carrier.take(),
             call: self.call,
+            request_bytes: self.request_bytes,
             missing: length as usize,
             begun: false,
         }
@@ -188,6 +215,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         if let Some(carrier) = self.carrier.take() {
             self.counts.end(Code::Internal);
+            carrier.release_request(self.request_bytes);
             carrier.finish(
                 self.call,
                 Err(Status::internal("the call ended without an answer")),
@@ -206,23 +234,20 @@ impl std::fmt::Debug for Responder {
 
 fn finish_message(carrier: &dyn Carrier, call: CallId, outcome: Result<Bytes, Status>) {
     let outcome = match outcome {
-        Ok(message) => check_size(&message).map(|()| Some(message)),
+        Ok(message) => check_length(message.len()).map(|()| Some(message)),
         Err(status) => Err(status),
     };
     carrier.finish(call, outcome);
 }
 
-fn check_size(message: &Bytes) -> Result<(), Status> {
-    if message.len() <= MAX_SEND_BYTES {
+/// Refuses a response that gRPC cannot carry.
+pub(crate) fn check_length(length: usize) -> Result<(), Status> {
+    if length <= MAX_SEND_BYTES {
         return Ok(());
     }
-    Err(Status::new(
-        Code::ResourceExhausted,
-        format!(
-            "grpc: trying to send message larger than max ({} vs. {MAX_SEND_BYTES})",
-            message.len()
-        ),
-    ))
+    let text =
+        format!("grpc: trying to send message larger than max ({length} vs. {MAX_SEND_BYTES})");
+    Err(Status::new(Code::ResourceExhausted, text))
 }
 
 /// Writes one large message in pieces.
@@ -231,6 +256,7 @@ fn check_size(message: &Bytes) -> Result<(), Status> {
 pub struct MessageWriter {
     carrier: Option<Rc<dyn Carrier>>,
     call: CallId,
+    request_bytes: usize,
     missing: usize,
     /// Whether the client has taken the first bytes.
     begun: bool,
@@ -245,6 +271,25 @@ impl MessageWriter {
         poll_fn(|cx| carrier.poll_unsent_below(self.call, threshold, cx)).await?;
         self.begun = true;
         Ok(())
+    }
+
+    /// [`ready`](Self::ready), with the size that the next piece may have.
+    pub(crate) async fn allowance(&mut self) -> Result<Allowance, Disconnected> {
+        self.ready().await?;
+        let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
+        Allowance::wait(carrier, self.call, SINK_HIGH_WATER).await
+    }
+
+    /// Ends the call with a failure.
+    pub(crate) fn fail(mut self, status: Status) {
+        self.end(Err(status));
+    }
+
+    fn end(&mut self, outcome: Result<(), Status>) {
+        if let Some(carrier) = self.carrier.take() {
+            carrier.release_request(self.request_bytes);
+            carrier.finish(self.call, outcome.map(|()| None));
+        }
     }
 
     /// Waits until little is unsent, then queues `piece`.
@@ -265,17 +310,13 @@ impl MessageWriter {
     /// If fewer bytes were written than announced.
     pub fn finish(mut self) {
         assert_eq!(self.missing, 0, "fewer bytes than announced");
-        if let Some(carrier) = self.carrier.take() {
-            carrier.finish(self.call, Ok(None));
-        }
+        self.end(Ok(()));
     }
 }
 
 impl Drop for MessageWriter {
     fn drop(&mut self) {
-        if let Some(carrier) = self.carrier.take() {
-            carrier.finish(self.call, Err(Status::internal("the answer broke off")));
-        }
+        self.end(Err(Status::internal("the response is incomplete")));
     }
 }
 
@@ -286,6 +327,8 @@ pub struct RequestStream {
     carrier: Rc<dyn Carrier>,
     call: CallId,
     counts: MethodCounts,
+    /// The cost of the messages taken since the handler last offered to yield.
+    taken: usize,
 }
 
 impl RequestStream {
@@ -294,12 +337,17 @@ impl RequestStream {
             carrier,
             call,
             counts,
+            taken: 0,
         }
     }
 
     /// The next message, or None once the client has sent its last one. Fails if the client has reset the call or sent
     /// something malformed or too large.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if self.taken >= STREAM_SLICE_BYTES {
+            self.taken = 0;
+            yield_to_requests().await;
+        }
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
@@ -308,6 +356,7 @@ impl RequestStream {
         let message = self.carrier.poll_message(self.call, cx);
         if let Poll::Ready(Ok(Some(message))) = &message {
             self.counts.received(message.len());
+            self.taken = self.taken.saturating_add(message.len() + MESSAGE_COST);
         }
         message
     }
@@ -356,6 +405,30 @@ impl ResponseSink {
         self.counts.sent(message.len());
         self.carrier
             .send(self.call, Some(message_prefix(length)), message)
+    }
+
+    /// Begins a message of `length` bytes with `first`. [`push_piece`](Self::push_piece) must supply the rest before any other
+    /// message is queued.
+    pub(crate) fn begin(&self, length: usize, first: Bytes) -> Result<(), Status> {
+        check_length(length)?;
+        self.counts.sent(length);
+        let prefix = message_prefix(length as u32);
+        Ok(self.carrier.send(self.call, Some(prefix), first)?)
+    }
+
+    /// Queues a part of the announced message without copying it.
+    pub(crate) fn push_piece(&self, piece: Bytes) -> Result<(), Disconnected> {
+        self.carrier.send(self.call, None, piece)
+    }
+
+    /// Waits until the next piece of a message may be produced.
+    pub(crate) async fn allowance(&self) -> Result<Allowance, Disconnected> {
+        Allowance::wait(&*self.carrier, self.call, SINK_HIGH_WATER).await
+    }
+
+    /// Waits until less than `threshold` bytes are unsent.
+    pub(crate) async fn unsent_below(&self, threshold: usize) -> Result<(), Disconnected> {
+        poll_fn(|cx| self.carrier.poll_unsent_below(self.call, threshold, cx)).await
     }
 
     /// Waits until less than 64 KiB are unsent.

@@ -44,6 +44,7 @@ pub(crate) fn decompress(
         let text = format!("grpc: received message after decompression larger than max {limit}");
         return Err(Status::new(Code::ResourceExhausted, text));
     }
+    content.shrink_to_fit();
     Ok(content.into())
 }
 

@@ -1,13 +1,14 @@
-//! Decoding requests as Go does: a field of a known number but another wire type counts as unknown and is passed over.
+//! Decoding requests as Go does: a field with a known number but the wrong wire type counts as unknown and is skipped.
 
 use super::Status;
 use crate::metrics::note_failed_stream;
-use bytes::{Buf, Bytes};
-use prost::encoding::{DecodeContext, WireType, decode_key, encode_varint, skip_field};
+use bytes::Bytes;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost::{DecodeError, Message};
+use reeve_api::schema::{self, Field, Kind};
 
-/// Messages within messages that are looked into for such fields.
-const DEPTH: u32 = 8;
+/// Nested messages in which such fields are dropped: as many as prost decodes.
+const DEPTH: u32 = 100;
 
 /// Decodes a request.
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -15,16 +16,12 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
         Ok(request) => return Ok(request),
         Err(error) => error,
     };
-    if !is_misfit(&error) {
+    let Some(schema) = schema_of::<M>().filter(|_| is_wrong_wire_type(&error)) else {
         return Err(error.into());
-    }
-    let fits = |field: &[u8]| {
-        M::decode(field)
-            .err()
-            .is_none_or(|error| !is_misfit(&error))
     };
-    let kept = without_misfits(&fits, &message, DEPTH)?;
-    Ok(M::decode(kept.as_slice())?)
+    let mut kept = Vec::with_capacity(message.len());
+    copy_valid_fields(schema, &message, DEPTH, &mut kept)?;
+    Ok(M::decode(Bytes::from(kept))?)
 }
 
 /// Decodes a message of a stream that goes on for long. One that cannot be read ends the stream, which counts as failed among
@@ -37,53 +34,77 @@ pub(crate) fn decode_streamed<M: Message + Default>(
 }
 
 /// prost tells its errors apart by their texts only.
-fn is_misfit(error: &DecodeError) -> bool {
+fn is_wrong_wire_type(error: &DecodeError) -> bool {
     error.to_string().contains("invalid wire type: ")
 }
 
-/// The fields of a message that fit, each judged alone by `fits`.
-fn without_misfits(
-    fits: &dyn Fn(&[u8]) -> bool,
-    message: &[u8],
-    depth: u32,
-) -> Result<Vec<u8>, DecodeError> {
-    let mut kept = Vec::with_capacity(message.len());
-    let mut rest = message;
-    while rest.has_remaining() {
-        let start = rest;
-        let (number, wire_type) = decode_key(&mut rest)?;
-        let key = &start[..start.len() - rest.len()];
-        skip_field(wire_type, number, &mut rest, DecodeContext::default())?;
-        let field = &start[..start.len() - rest.len()];
-        if fits(field) {
-            kept.extend_from_slice(field);
-        } else if wire_type == WireType::LengthDelimited && depth > 0 {
-            let wrapped = |content: &[u8]| wrap(key, content);
-            let within = |content: &[u8]| fits(&wrapped(content));
-            // The content of a text is no message, and a number is none either: such a field goes as a whole.
-            let content = without_misfits(&within, content_of(key, field), depth - 1);
-            let mended = wrapped(&content.unwrap_or_default());
-            if fits(&mended) {
-                kept.extend_from_slice(&mended);
-            }
+/// The schema of a request, or of a message directly within one. Generated types are named like their messages.
+fn schema_of<M>() -> Option<&'static schema::Message> {
+    let name = std::any::type_name::<M>().rsplit("::").next()?;
+    let requests = schema::METHODS.iter().map(|method| method.request);
+    let fields = requests.clone().flat_map(|request| request.fields);
+    let nested = fields.filter_map(|field| match field.kind {
+        Kind::Message(message) => Some(message),
+        _ => None,
+    });
+    let mut messages = requests.chain(nested);
+    messages.find(|message| message.name.rsplit('.').next() == Some(name))
+}
+
+fn accepts(field: &Field, wire_type: WireType) -> bool {
+    match field.kind {
+        Kind::Text | Kind::Bytes | Kind::Message(_) => wire_type == WireType::LengthDelimited,
+        // A list of numbers may be packed.
+        _ => {
+            wire_type == WireType::Varint || field.is_list && wire_type == WireType::LengthDelimited
         }
     }
-    Ok(kept)
 }
 
-fn wrap(key: &[u8], content: &[u8]) -> Vec<u8> {
-    let mut field = Vec::with_capacity(key.len() + 5 + content.len());
-    field.extend_from_slice(key);
-    encode_varint(content.len() as u64, &mut field);
-    field.extend_from_slice(content);
-    field
+/// Appends the known fields of `message` that have the right wire type, in one pass.
+fn copy_valid_fields(
+    schema: &schema::Message,
+    mut message: &[u8],
+    depth: u32,
+    into: &mut Vec<u8>,
+) -> Result<(), DecodeError> {
+    while !message.is_empty() {
+        let start = message;
+        let (number, wire_type) = decode_key(&mut message)?;
+        let mut content = message;
+        skip_field(wire_type, number, &mut message, DecodeContext::default())?;
+        let Some(field) = schema
+            .field(number)
+            .filter(|field| accepts(field, wire_type))
+        else {
+            continue;
+        };
+        let (Kind::Message(nested), 1..) = (field.kind, depth) else {
+            into.extend_from_slice(&start[..start.len() - message.len()]);
+            continue;
+        };
+        let length_at = into.len() + start.len() - content.len();
+        decode_varint(&mut content)?;
+        into.extend_from_slice(&start[..start.len() - content.len()]);
+        let content_at = into.len();
+        copy_valid_fields(
+            nested,
+            &content[..content.len() - message.len()],
+            depth - 1,
+            into,
+        )?;
+        let length = into.len() - content_at;
+        overwrite_varint(length, &mut into[length_at..content_at]);
+    }
+    Ok(())
 }
 
-/// What lies behind the key and the length of a field that was found whole.
-fn content_of<'a>(key: &[u8], field: &'a [u8]) -> &'a [u8] {
-    let behind = &field[key.len()..];
-    let length = behind.iter().take_while(|byte| **byte >= 0x80).count() + 1;
-    behind.get(length..).unwrap_or_default()
+/// Replaces a varint by a smaller or equal one, padded to the same width.
+fn overwrite_varint(mut value: usize, varint: &mut [u8]) {
+    for byte in varint {
+        *byte = *byte & 0x80 | (value & 0x7f) as u8;
+        value >>= 7;
+    }
 }
 
 #[cfg(test)]
@@ -99,6 +120,20 @@ mod tests {
             key: Bytes::from_static(key),
             ..PutRequest::default()
         }
+    }
+
+    fn wrap(key: &[u8], content: &[u8]) -> Vec<u8> {
+        let mut field = key.to_vec();
+        prost::encoding::encode_varint(content.len() as u64, &mut field);
+        field.extend_from_slice(content);
+        field
+    }
+
+    #[test]
+    fn a_nested_message_may_shrink_to_a_shorter_length() {
+        let inner = [[0x10, 7].repeat(20_000), put(b"kept").encode_to_vec()].concat();
+        let decoded: RequestOp = decode(wrap(&[0x12], &inner).into()).unwrap();
+        assert_eq!(decoded.request, Some(Request::RequestPut(put(b"kept"))));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //!
 //! Wire format: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
+mod allowance;
 mod call;
 mod client_version;
 mod compression;
@@ -26,7 +27,8 @@ pub use metadata::Metadata;
 pub use router::Router;
 pub use status::{Code, Status};
 
-pub(crate) use call::{CallId, Carrier, Room};
+pub(crate) use allowance::Allowance;
+pub(crate) use call::{CallId, Carrier, check_length};
 pub(crate) use compression::{GZIP, compress, decompress};
 pub(crate) use context::ConnectionInfo;
 pub(crate) use decode::{decode, decode_streamed};

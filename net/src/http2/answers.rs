@@ -1,16 +1,22 @@
 //! The sending half of the calls: answers under the flow control of the connection.
 
 use super::{
-    call::{Call, End, Purpose},
+    call::{Call, End, Purpose, Unsent},
     calls::Calls,
 };
 use crate::grpc::{CallId, Code, Disconnected, GZIP, Status, compress};
 use bytes::Bytes;
 use reeve_http2::{
-    StreamClosed,
+    ErrorCode, StreamClosed,
     grpc::{PREFIX_BYTES, compressed_prefix, percent_encode, prefix},
 };
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+
+/// Memory of a piece in a send queue besides its bytes, about.
+const PIECE_OVERHEAD: usize = 96;
+
+/// Larger messages are not compressed: that would block the reactor for too long.
+const MAX_COMPRESSED_BYTES: usize = 256 * 1024;
 
 impl Calls {
     /// Ends a call: with a last message if there is one, and the trailers.
@@ -36,15 +42,18 @@ impl Calls {
                     return self.remove(id);
                 }
                 call.outgoing.end = Some(End::Success);
-                let (prefix, message) = self.wrap(id, message);
-                self.enqueue(id, Some(prefix), message);
+                self.enqueue_message(id, message);
             }
+            Err(status) if call.outgoing.missing > 0 => return self.abort(id, status),
             Err(status) => call.outgoing.end = Some(End::Failure(status)),
         }
         self.pump(id);
     }
 
-    /// Ends a call at once with a failure; what it has not sent is dropped.
+    /// Ends a call with a failure and drops the messages of which nothing is sent.
+    ///
+    /// Clients report trailers in the middle of a message as "unexpected EOF", whatever their status. So such a message is
+    /// completed if possible, and otherwise the stream is reset.
     pub(super) fn abort(&mut self, id: CallId, status: Status) {
         let Some(call) = self.table.get(id) else {
             return;
@@ -53,9 +62,20 @@ impl Calls {
             // It has no trailers that could say so.
             return self.break_off(id);
         }
-        self.unsent -= call.outgoing.unsent;
-        call.outgoing.unsent = 0;
-        call.outgoing.queue.clear();
+        let rest = call.outgoing.rest_of_message();
+        let is_late = status.code == Code::DeadlineExceeded;
+        if rest > call.outgoing.unsent || (rest > 0 && is_late) {
+            // gRPC clients report CANCEL after their deadline as DeadlineExceeded.
+            let code = if is_late && !self.is_draining() {
+                ErrorCode::CANCEL
+            } else {
+                ErrorCode::INTERNAL_ERROR
+            };
+            // A stream that is gone needs no reset.
+            let _ = self.connection.reset(id, code);
+            return self.remove(id);
+        }
+        call.outgoing.drop_unbegun();
         call.outgoing.end = Some(End::Failure(status));
         self.pump(id);
     }
@@ -113,13 +133,7 @@ impl Calls {
         }
         // A prefix of another length announces pieces that come later.
         let whole = before.is_some_and(|before| before == prefix(body.len() as u32));
-        if whole && call.outgoing.compresses {
-            let (prefix, body) = self.wrap(id, body);
-            self.enqueue(id, Some(prefix), body);
-            self.pump(id);
-            return Ok(());
-        }
-        if whole && call.outgoing.unsent == 0 {
+        if whole && call.outgoing.unsent == 0 && !call.outgoing.compresses {
             call.outgoing.begun = true;
             match self.connection.send_message(id, &[&body[..]]) {
                 Ok(true) => return Ok(()),
@@ -127,51 +141,55 @@ impl Calls {
                 Err(StreamClosed) => return Err(Disconnected),
             }
         }
-        self.enqueue(id, before, body);
+        if whole {
+            self.enqueue_message(id, body);
+        } else {
+            self.enqueue(id, before, body);
+        }
         self.pump(id);
         Ok(())
     }
 
-    /// A whole message behind its prefix: compressed if the client compresses its own. (An answer that is made in pieces
-    /// stays as it is.)
-    fn wrap(&mut self, id: CallId, message: Bytes) -> ([u8; PREFIX_BYTES], Bytes) {
+    /// Queues a whole message and counts it against the budget. It is compressed if the client compresses its own; messages
+    /// that are sent in pieces never are.
+    fn enqueue_message(&mut self, id: CallId, message: Bytes) {
+        let compresses = self
+            .table
+            .get(id)
+            .is_some_and(|call| call.outgoing.compresses);
+        let compressed =
+            (compresses && message.len() <= MAX_COMPRESSED_BYTES).then(|| compress(&message));
+        let (prefix, message) = match compressed.flatten() {
+            Some(compressed) => (compressed_prefix(compressed.len() as u32), compressed),
+            None => (prefix(message.len() as u32), message),
+        };
+        let bytes = message.len();
+        let message = self.budget.responses.count_as(message, bytes);
+        self.enqueue(id, Some(prefix), message);
+    }
+
+    /// To be followed by [`Calls::pump`].
+    fn enqueue(&mut self, id: CallId, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         const HEADERS: [(&str, &[u8]); 2] = [
             ("content-type", b"application/grpc"),
             ("grpc-encoding", GZIP),
         ];
-        let call = self.table.get(id).filter(|call| call.outgoing.compresses);
-        if let Some(call) = call {
-            if !call.outgoing.begun {
-                call.outgoing.begun = true;
-                // A stream that is gone needs none.
-                let _ = self.connection.send_headers(id, 200, &HEADERS, false);
-            }
-            if let Some(compressed) = compress(&message) {
-                return (compressed_prefix(compressed.len() as u32), compressed);
-            }
-        }
-        (prefix(message.len() as u32), message)
-    }
-
-    fn enqueue(&mut self, id: CallId, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        let outgoing = &mut call.outgoing;
-        let prefix = prefix.map(|prefix| Bytes::copy_from_slice(&prefix));
-        for piece in prefix.into_iter().chain([body]) {
-            outgoing.unsent += piece.len();
-            self.unsent += piece.len();
-            if !piece.is_empty() {
-                outgoing.queue.push_back(piece);
-            }
+        if call.outgoing.compresses && !call.outgoing.begun {
+            call.outgoing.begun = true;
+            // A stream that is gone needs none.
+            let _ = self.connection.send_headers(id, 200, &HEADERS, false);
         }
+        call.outgoing.push(prefix, body);
     }
 
     /// It is the turn of a call that had to wait.
     pub(super) fn continue_sending(&mut self, id: CallId) {
         if let Some(call) = self.table.get(id) {
             call.outgoing.in_line = false;
+            call.wake_space();
             self.pump(id);
         }
     }
@@ -182,15 +200,25 @@ impl Calls {
             return;
         };
         if call.outgoing.unsent > 0 && !call.outgoing.in_line {
-            match send_queued(&mut self.connection, call) {
-                Ok(sent) => self.unsent -= sent,
-                Err(StreamClosed) => return self.remove(id),
+            if send_queued(&mut self.connection, call).is_err() {
+                return self.remove(id);
             }
             call.wake_space();
         }
-        if call.outgoing.unsent > 0 {
+        let is_streaming = matches!(call.purpose, Purpose::Streaming);
+        let counted = Unsent {
+            bytes: if is_streaming {
+                0
+            } else {
+                call.outgoing.unsent
+            },
+            pieces: call.outgoing.queue.len(),
+        };
+        let before = std::mem::replace(&mut call.outgoing.counted, counted);
+        self.recount_unsent(before, counted);
+        let Some(call) = self.table.get(id).filter(|call| call.outgoing.unsent == 0) else {
             return;
-        }
+        };
         let sent = match &call.outgoing.end {
             None => return,
             // The end went with the last byte.
@@ -204,6 +232,29 @@ impl Calls {
         // A stream that is gone has ended as well.
         let _ = sent;
         self.remove(id);
+    }
+
+    /// Updates the connection's totals after one call's part of them has changed.
+    pub(super) fn recount_unsent(&mut self, before: Unsent, after: Unsent) {
+        self.unsent.bytes = self.unsent.bytes + after.bytes - before.bytes;
+        self.unsent.pieces = self.unsent.pieces + after.pieces - before.pieces;
+        self.queue_charge.set(self.unsent.pieces * PIECE_OVERHEAD);
+    }
+
+    /// Ready once nothing of the call is unsent and the client's windows are open, with the bytes that they allow.
+    pub(super) fn poll_capacity(
+        &mut self,
+        id: CallId,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, Disconnected>> {
+        ready!(self.poll_unsent_below(id, 1, cx))?;
+        match (self.connection.request_capacity(id), self.table.get(id)) {
+            (Ok(0), Some(call)) => {
+                call.space_waker = Some((1, cx.waker().clone()));
+                Poll::Pending
+            }
+            (capacity, _) => Poll::Ready(capacity.map_err(|_| Disconnected)),
+        }
     }
 
     /// Bytes of the call that wait for window or output.
@@ -229,17 +280,17 @@ impl Calls {
     }
 }
 
-/// Sends of a call's queue what is allowed, and says how much that was.
+/// Sends of a call's queue what is allowed.
 fn send_queued(
     connection: &mut reeve_http2::Connection,
     call: &mut Call,
-) -> Result<usize, StreamClosed> {
+) -> Result<(), StreamClosed> {
     let outgoing = &mut call.outgoing;
     connection.send_headers_grpc(call.id)?;
     outgoing.begun = true;
     let plain = matches!(outgoing.end, Some(End::Plain));
     let sent = connection.send_pieces(call.id, &mut outgoing.queue, plain)?;
-    outgoing.unsent -= sent;
+    outgoing.note_sent(sent);
     outgoing.in_line = outgoing.unsent > 0;
-    Ok(sent)
+    Ok(())
 }

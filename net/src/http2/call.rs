@@ -1,9 +1,11 @@
 //! One call on a connection, and the table of all of them.
 
-use super::limits::STREAM_WINDOW;
 use crate::grpc::{CallId, MethodIndex, RequestContext, Status};
 use bytes::Bytes;
-use reeve_http2::{FieldKind, RequestHead, grpc::Messages};
+use reeve_http2::{
+    FieldKind, RequestHead,
+    grpc::{Messages, PREFIX_BYTES},
+};
 use std::{collections::VecDeque, rc::Rc, task::Waker, time::Instant};
 
 /// What becomes of the request's body.
@@ -40,47 +42,34 @@ const MESSAGE_BYTES: usize = 64;
 pub(super) struct Incoming {
     /// Cuts the body into messages.
     pub(super) messages: Messages,
-    /// Messages that the handler has not taken.
-    waiting: VecDeque<Bytes>,
+    /// Messages that the handler has not taken, and whether each is compressed.
+    waiting: VecDeque<(Bytes, bool)>,
     /// Memory of `waiting`.
     pub(super) waiting_bytes: usize,
-    /// Bytes received that the client may not yet send again.
-    owed: usize,
     /// Memory of incomplete and of waiting messages, as far as the connection counts it.
     pub(super) held: usize,
-    /// Bytes of the request that is being served, of a unary call.
-    pub(super) in_service: usize,
+    /// Bytes reserved for the incomplete message, which may then arrive in spite of throttling.
+    pub(super) reserved: usize,
+    /// Sweeps, about a second apart, since that reservation.
+    pub(super) reserved_sweeps: u32,
+    /// The call is in the queue for a reservation.
+    pub(super) awaits_reservation: bool,
     /// The client has sent its last byte.
     pub(super) complete: bool,
 }
 
 impl Incoming {
-    /// Notes `bytes` of the body.
-    pub(super) fn received(&mut self, bytes: usize) {
-        self.owed += bytes;
-    }
-
     /// Has a message wait for the handler.
-    pub(super) fn push(&mut self, message: Bytes) {
+    pub(super) fn push(&mut self, message: Bytes, is_compressed: bool) {
         self.waiting_bytes += message.len() + MESSAGE_BYTES;
-        self.waiting.push_back(message);
+        self.waiting.push_back((message, is_compressed));
     }
 
-    /// The next message for the handler, and the memory that this frees.
-    pub(super) fn pop(&mut self) -> Option<(Bytes, usize)> {
-        let message = self.waiting.pop_front()?;
-        let freed = message.len() + MESSAGE_BYTES;
-        self.waiting_bytes -= freed;
-        self.held -= freed;
-        Some((message, freed))
-    }
-
-    /// Bytes that the client may send again: none as long as the handler has much to take.
-    pub(super) fn take_credit(&mut self) -> usize {
-        if self.complete || self.waiting_bytes >= STREAM_WINDOW as usize / 2 {
-            return 0;
-        }
-        std::mem::take(&mut self.owed)
+    /// The next message for the handler, and whether it is compressed.
+    pub(super) fn pop(&mut self) -> Option<(Bytes, bool)> {
+        let (message, is_compressed) = self.waiting.pop_front()?;
+        self.waiting_bytes -= message.len() + MESSAGE_BYTES;
+        Some((message, is_compressed))
     }
 }
 
@@ -95,10 +84,79 @@ pub(super) struct Outgoing {
     pub(super) queue: VecDeque<Bytes>,
     /// Bytes in `queue`.
     pub(super) unsent: usize,
+    /// For each announced message, the bytes that are not sent yet, with its prefix.
+    messages: VecDeque<usize>,
+    /// A part of the first of them is sent.
+    is_mid_message: bool,
+    /// Bytes of the last of them that the handler has not supplied yet.
+    pub(super) missing: usize,
+    /// What the connection's totals include of this call.
+    pub(super) counted: Unsent,
     /// The connection will say when more can be sent.
     pub(super) in_line: bool,
     /// How the call ends once `queue` is empty.
     pub(super) end: Option<End>,
+}
+
+/// What waits in send queues.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Unsent {
+    /// Bytes, except those of streaming calls: their handlers pace themselves.
+    pub(super) bytes: usize,
+    /// Pieces, of all calls.
+    pub(super) pieces: usize,
+}
+
+impl Outgoing {
+    /// Queues bytes of the body, after the prefix of a new message if one is given.
+    pub(super) fn push(&mut self, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
+        if let Some(prefix @ [_, length @ ..]) = prefix {
+            self.missing = u32::from_be_bytes(length) as usize;
+            self.messages.push_back(PREFIX_BYTES + self.missing);
+            self.unsent += PREFIX_BYTES;
+            self.queue.push_back(Bytes::copy_from_slice(&prefix));
+        }
+        if !body.is_empty() {
+            self.missing = self.missing.saturating_sub(body.len());
+            self.unsent += body.len();
+            self.queue.push_back(body);
+        }
+    }
+
+    /// Notes that `bytes` have left the queue.
+    pub(super) fn note_sent(&mut self, mut bytes: usize) {
+        self.unsent -= bytes;
+        while bytes > 0
+            && let Some(rest) = self.messages.front_mut()
+        {
+            let taken = bytes.min(*rest);
+            *rest -= taken;
+            bytes -= taken;
+            self.is_mid_message = *rest > 0;
+            if *rest == 0 {
+                self.messages.pop_front();
+            }
+        }
+    }
+
+    /// Bytes that the client lacks of a message that it has begun to receive.
+    pub(super) fn rest_of_message(&self) -> usize {
+        let first = self.messages.front().filter(|_| self.is_mid_message);
+        first.copied().unwrap_or(0)
+    }
+
+    /// Drops all messages of which nothing is sent.
+    pub(super) fn drop_unbegun(&mut self) {
+        let rest = self.rest_of_message();
+        // A piece never spans two messages.
+        while self.unsent > rest
+            && let Some(piece) = self.queue.pop_back()
+        {
+            self.unsent -= piece.len();
+        }
+        self.messages.truncate(usize::from(rest > 0));
+        self.missing = 0;
+    }
 }
 
 /// One call.
@@ -143,7 +201,12 @@ impl Call {
 
     /// Whether the body has a message in it that somebody wants.
     pub(super) fn wants_messages(&self) -> bool {
-        matches!(self.purpose, Purpose::Unary(..) | Purpose::Streaming)
+        matches!(self.purpose, Purpose::Unary(..) | Purpose::Streaming) && self.takes_input()
+    }
+
+    /// False once the call has failed, even if the rest of a response message is still being sent.
+    pub(super) fn takes_input(&self) -> bool {
+        !matches!(self.outgoing.end, Some(End::Failure(_)))
     }
 
     /// Wakes the handler if it waits for a message.

@@ -4,12 +4,14 @@
 //! deadlines and waiting handlers. [`receive`](Calls::receive) takes one read and reports the calls that are ready to
 //! run; what is sent gathers in [`output`](Calls::output), which the driver hands to the socket once per turn.
 
-use super::call::{Call, CallTable, Purpose};
-use super::limits::{IN_SERVICE_BYTES, Limits, MAX_PARTIAL_BYTES};
+use super::call::{Call, CallTable, Purpose, Unsent};
+use super::inflow::Inflow;
+use super::limits::{Limits, UNSENT_HIGH_WATER, UNSENT_LOW_WATER};
 use super::request::{Admitted, Refusal, admit};
 use super::shown;
+use crate::budget::{Charge, MemoryBudget};
 use crate::grpc::{
-    CallId, Code, ConnectionInfo, Metadata, Method, MethodIndex, RequestContext, Router, Status,
+    CallId, ConnectionInfo, Metadata, Method, MethodIndex, RequestContext, Router, Status,
     decompress, message_failure,
 };
 use crate::http::Request;
@@ -23,15 +25,18 @@ use std::time::{Duration, Instant};
 /// How long a client has, once it is asked to go, to answer: calls that it began before it knew are served until then.
 const FAREWELL: Duration = Duration::from_millis(200);
 
+/// How long a client has to read the rest of a streamed message when the server stops.
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A call that is ready to run.
 #[derive(Debug)]
 pub(super) enum Ready {
-    /// A unary call with its message.
+    /// A unary call. Its request counts against the budget until it is passed to [`Calls::begin_service`].
     Unary {
         call: CallId,
         method: MethodIndex,
         context: RequestContext,
-        message: Bytes,
+        request: Received,
     },
     /// A streaming call; its messages are fetched by [`Calls::poll_message`].
     Streaming {
@@ -43,6 +48,15 @@ pub(super) enum Ready {
     Plain { call: CallId, request: Box<Request> },
 }
 
+/// The request message of a unary call as it arrived.
+#[derive(Debug)]
+pub(super) struct Received {
+    pub(super) message: Bytes,
+    pub(super) is_compressed: bool,
+    /// Bytes that were reserved for serving it while it arrived, if any.
+    pub(super) reserved: usize,
+}
+
 impl Ready {
     /// The call.
     pub(super) fn call(&self) -> CallId {
@@ -50,14 +64,6 @@ impl Ready {
             Ready::Unary { call, .. }
             | Ready::Streaming { call, .. }
             | Ready::Plain { call, .. } => *call,
-        }
-    }
-
-    /// Bytes of the message that waits with it.
-    pub(super) fn message_bytes(&self) -> usize {
-        match self {
-            Ready::Unary { message, .. } => message.len(),
-            Ready::Streaming { .. } | Ready::Plain { .. } => 0,
         }
     }
 }
@@ -73,7 +79,8 @@ struct ReadContext<'a> {
 /// The calls of one connection.
 #[derive(Debug)]
 pub(super) struct Calls {
-    limits: Rc<Limits>,
+    pub(super) limits: Rc<Limits>,
+    pub(super) budget: &'static MemoryBudget,
     info: Rc<ConnectionInfo>,
     /// What clients may ask for here.
     pub(super) traffic: Traffic,
@@ -83,16 +90,16 @@ pub(super) struct Calls {
     pub(super) table: CallTable,
     /// Memory for events, empty between turns.
     events: Vec<Event>,
-    /// Memory of incomplete and of waiting request messages.
-    held: usize,
-    /// Bytes of unary requests that are being served.
-    in_service: usize,
-    /// Open requests that are no gRPC.
+    /// The memory of requests.
+    pub(super) inflow: Inflow,
+    /// Open requests that are not gRPC.
     pub(super) plain: usize,
-    /// The client may send nothing more for the time being.
-    holds_back: bool,
-    /// Answer bytes that wait in the calls.
-    pub(super) unsent: usize,
+    /// Open streaming calls.
+    pub(super) streaming: usize,
+    /// Responses that wait in the calls.
+    pub(super) unsent: Unsent,
+    /// The memory of their queues. The buffers in them count for themselves.
+    pub(super) queue_charge: Charge,
     /// No open call's deadline is earlier.
     next_deadline: Option<Instant>,
     /// When the client was asked to go.
@@ -103,23 +110,25 @@ impl Calls {
     /// A connection that was accepted at `now`.
     pub(super) fn new(
         limits: Rc<Limits>,
+        budget: &'static MemoryBudget,
         info: Rc<ConnectionInfo>,
         traffic: Traffic,
         now: Instant,
     ) -> Calls {
         Calls {
-            connection: Connection::new(limits.connection(), Duration::ZERO),
+            connection: Connection::new(limits.connection(budget), Duration::ZERO),
             limits,
+            budget,
             info,
             traffic,
             origin: now,
             table: CallTable::default(),
             events: Vec::new(),
-            held: 0,
-            in_service: 0,
+            inflow: Inflow::new(budget),
             plain: 0,
-            holds_back: false,
-            unsent: 0,
+            streaming: 0,
+            unsent: Unsent::default(),
+            queue_charge: budget.responses.charge(),
             next_deadline: None,
             draining: None,
         }
@@ -140,9 +149,15 @@ impl Calls {
         self.connection.wants_input()
     }
 
-    /// Answer bytes that the client does not take.
+    /// Bytes of unary responses that wait for the client.
     pub(super) fn unsent(&self) -> usize {
-        self.unsent
+        self.unsent.bytes
+    }
+
+    /// Whether the client leaves so many responses unread that its calls have to wait.
+    pub(super) fn is_congested(&self) -> bool {
+        self.unsent() >= UNSENT_LOW_WATER
+            && (self.unsent() >= UNSENT_HIGH_WATER || self.budget.responses.is_exhausted())
     }
 
     /// Whether the call can still be answered.
@@ -181,6 +196,7 @@ impl Calls {
             self.handle(event, &mut turn);
         }
         self.events = events;
+        self.regulate();
         self.resume();
     }
 
@@ -295,6 +311,7 @@ impl Calls {
             return;
         }
         self.table.insert(call);
+        self.streaming += 1;
         if self.draining.is_some() {
             return self.abort(id, server_stopped());
         }
@@ -310,27 +327,21 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        call.incoming.received(body.len());
         call.incoming.complete = complete;
-        let served_before = call.incoming.in_service;
-        let failure = cut_messages(call, body, self.limits.max_message_bytes, ready);
-        let incoming = &mut call.incoming;
-        let held = incoming.waiting_bytes + incoming.messages.held_bytes();
-        self.held = self.held + held - incoming.held;
-        incoming.held = held;
-        self.in_service += incoming.in_service - served_before;
-        let cut = complete && !incoming.messages.at_boundary();
+        let limit = self.limits.max_message_bytes;
+        let failure = cut_messages(call, body, limit, &mut self.inflow, ready);
+        self.inflow.recount(&mut call.incoming);
+        let cut = complete && !call.incoming.messages.at_boundary();
         let empty = complete && matches!(call.purpose, Purpose::Unary(..));
         if complete {
             call.wake_message();
         }
-        self.pace();
         let failure = failure.or_else(|| match (cut, empty) {
             (true, _) => Some(Status::internal("unexpected EOF")),
             (_, true) => Some(Status::internal("the request has no message")),
             _ => None,
         });
-        if let Some(status) = failure.or_else(|| self.holds_too_much()) {
+        if let Some(status) = failure {
             self.abort(id, status);
         } else if complete {
             self.answer_refused(id);
@@ -339,36 +350,16 @@ impl Calls {
         }
     }
 
-    /// Holds the client back while much of what it has sent is being served.
-    fn pace(&mut self) {
-        let most = match self.holds_back {
-            true => IN_SERVICE_BYTES / 2,
-            false => IN_SERVICE_BYTES,
-        };
-        let holds_back = self.in_service >= most;
-        if holds_back != self.holds_back {
-            self.holds_back = holds_back;
-            self.connection.hold_receiving(holds_back);
+    /// Decompresses a request message. This is put off until its handler is about to run, so that no waiting request is held at
+    /// its decompressed size.
+    pub(super) fn decompress(&mut self, id: CallId, message: &[u8]) -> Result<Bytes, Status> {
+        let call = self.table.get(id).ok_or_else(Status::canceled)?;
+        let message = decompress(message, call.encoding(), self.limits.max_message_bytes);
+        match &message {
+            Ok(_) => call.outgoing.compresses |= !call.outgoing.begun,
+            Err(status) => self.abort(id, status.clone()),
         }
-    }
-
-    /// Whether request messages take more memory than one connection may have.
-    fn holds_too_much(&self) -> Option<Status> {
-        (self.held > MAX_PARTIAL_BYTES).then(|| {
-            let text = "too many bytes of unfinished requests on one connection";
-            Status::new(Code::ResourceExhausted, text)
-        })
-    }
-
-    fn give_credit(&mut self, id: CallId) {
-        let credit = self
-            .table
-            .get(id)
-            .map_or(0, |call| call.incoming.take_credit());
-        if credit > 0 {
-            // A stream that is gone needs none.
-            let _ = self.connection.consumed(id, credit);
-        }
+        message
     }
 
     /// The next message of a streaming call.
@@ -377,16 +368,19 @@ impl Calls {
         id: CallId,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
-        let Some(call) = self.table.get(id) else {
+        let Some(call) = self.table.get(id).filter(|call| call.takes_input()) else {
             return Poll::Ready(Err(Status::canceled()));
         };
-        let incoming = &mut call.incoming;
-        if let Some((message, freed)) = incoming.pop() {
-            self.held -= freed;
+        if let Some((message, is_compressed)) = call.incoming.pop() {
+            self.inflow.recount(&mut call.incoming);
             self.give_credit(id);
+            self.regulate();
+            if is_compressed {
+                return Poll::Ready(self.decompress(id, &message).map(Some));
+            }
             return Poll::Ready(Ok(Some(message)));
         }
-        if incoming.complete {
+        if call.incoming.complete {
             return Poll::Ready(Ok(None));
         }
         call.message_waker = Some(cx.waker().clone());
@@ -410,11 +404,10 @@ impl Calls {
         let Some(mut call) = self.table.remove(id) else {
             return;
         };
-        self.unsent -= call.outgoing.unsent;
-        self.held -= call.incoming.held;
-        self.in_service -= call.incoming.in_service;
+        self.recount_unsent(call.outgoing.counted, Unsent::default());
+        self.inflow.forget(&call.incoming);
+        self.streaming -= usize::from(matches!(call.purpose, Purpose::Streaming));
         self.plain -= usize::from(matches!(call.purpose, Purpose::Plain { .. }));
-        self.pace();
         call.wake_all();
     }
 
@@ -422,6 +415,7 @@ impl Calls {
     pub(super) fn close(&mut self) {
         self.connection.close(ErrorCode::NO_ERROR, "");
         self.drop_calls();
+        self.regulate();
     }
 
     fn drop_calls(&mut self) {
@@ -448,6 +442,11 @@ impl Calls {
         let endless = self.table.iter().filter(endless);
         for call in endless.map(|call| call.id).collect::<Vec<_>>() {
             self.abort(call, server_stopped());
+            if let Some(call) = self.table.get(call) {
+                let deadline = Some(now + LAST_MESSAGE_TIMEOUT);
+                call.deadline = deadline;
+                self.note_deadline(deadline);
+            }
         }
     }
 
@@ -465,6 +464,10 @@ impl Calls {
         {
             self.connection.finish_shutdown();
         }
+        if sweep {
+            self.expire_reservations();
+        }
+        self.regulate();
         if sweep && self.connection.tick(self.time(now)).is_err() {
             self.drop_calls();
         }
@@ -498,8 +501,14 @@ impl Calls {
     /// Without calls, nothing may be counted.
     pub(super) fn assert_empty(&self) {
         assert_eq!(self.table.iter().count(), 0);
-        let counted = [self.held, self.unsent, self.in_service, self.plain];
+        let counted = [
+            self.unsent.bytes,
+            self.unsent.pieces,
+            self.plain,
+            self.streaming,
+        ];
         assert_eq!(counted, [0; 4]);
+        self.inflow.assert_empty();
     }
 }
 
@@ -512,10 +521,11 @@ fn cut_messages(
     call: &mut Call,
     body: &[u8],
     limit: usize,
+    inflow: &mut Inflow,
     ready: &mut Vec<Ready>,
 ) -> Option<Status> {
     if matches!(call.purpose, Purpose::Plain { .. }) && !body.is_empty() {
-        call.incoming.push(Bytes::copy_from_slice(body));
+        call.incoming.push(Bytes::copy_from_slice(body), false);
         call.wake_message();
     }
     let mut input = body;
@@ -525,29 +535,26 @@ fn cut_messages(
             Ok(None) => return None,
             Err(error) => return Some(message_failure(error)),
         };
-        let message = match call.incoming.messages.is_compressed() {
-            true => match decompress(&message, call.encoding(), limit) {
-                Ok(message) => {
-                    call.outgoing.compresses |= !call.outgoing.begun;
-                    message
-                }
-                Err(status) => return Some(status),
-            },
-            false => message,
-        };
+        let is_compressed = call.incoming.messages.is_compressed();
+        let reserved = inflow.end_reservation(&mut call.incoming);
         match std::mem::replace(&mut call.purpose, Purpose::Served) {
             Purpose::Unary(method, context) => {
-                call.incoming.in_service = message.len();
+                let request = Received {
+                    message,
+                    is_compressed,
+                    reserved,
+                };
+                inflow.add_ready(&request);
                 ready.push(Ready::Unary {
                     call: call.id,
                     method,
                     context,
-                    message,
+                    request,
                 });
             }
             purpose => {
                 call.purpose = purpose;
-                call.incoming.push(message);
+                call.incoming.push(message, is_compressed);
                 call.wake_message();
             }
         }

@@ -1,11 +1,7 @@
 //! The calls of a connection without a socket: refusals, flow control, deadlines, the end.
 
-use super::{
-    calls::Ready,
-    limits::{IN_SERVICE_BYTES, MAX_PARTIAL_BYTES, STREAM_WINDOW},
-    test_host::*,
-};
-use crate::grpc::{Code, compress};
+use super::{calls::Ready, limits::STREAM_WINDOW, test_host::*};
+use crate::grpc::{Code, Status, compress};
 use bytes::Bytes;
 use reeve_http2::grpc::{compressed_prefix, prefix};
 use std::{task::Poll, time::Duration};
@@ -19,13 +15,13 @@ fn a_call_comes_and_goes() {
     let Some(Ready::Unary {
         call,
         context,
-        message: request,
+        request,
         ..
     }) = host.ready.pop()
     else {
         panic!("a unary call is ready")
     };
-    assert_eq!(request, b"request"[..]);
+    assert_eq!(request.message, b"request"[..]);
     assert_eq!(context.path(), UNARY);
     assert_eq!(context.metadata().get("token"), Some("x.7"));
     assert_eq!(context.metadata().get_all("other").count(), 0);
@@ -49,15 +45,9 @@ fn compressed_requests_are_answered_in_kind() {
     let framed = [&compressed_prefix(compressed.len() as u32)[..], &compressed].concat();
     host.headers(1, UNARY, &[GRPC, ("grpc-encoding", "gzip")], 0);
     host.frame(DATA, END_STREAM, 1, &framed);
-    let Some(Ready::Unary {
-        call,
-        message: request,
-        ..
-    }) = host.ready.pop()
-    else {
-        panic!("a unary call is ready")
-    };
-    assert_eq!(request, text);
+    let ready = host.ready.pop().unwrap();
+    let call = ready.call();
+    assert_eq!(host.serve(ready).unwrap(), text);
     host.calls.finish(call, Ok(Some(Bytes::from(text.clone()))));
     let frames = host.written();
     let headers = [
@@ -74,6 +64,7 @@ fn compressed_requests_are_answered_in_kind() {
     let Some(Ready::Streaming { call, .. }) = host.ready.pop() else {
         panic!("a streaming call is ready")
     };
+    assert!(host.poll_message(call) == Poll::Ready(Ok(Some(text.clone().into()))));
     for answer in [Bytes::from(text), Bytes::from("short")] {
         let before = Some(prefix(answer.len() as u32));
         host.calls.send(call, before, answer).unwrap();
@@ -251,10 +242,8 @@ fn a_message_larger_than_the_window_comes_whole() {
     host.headers(1, UNARY, &[GRPC], 0);
     let bytes = message(&large);
     assert_eq!(send_within_windows(&mut host, 1, &bytes), bytes.len());
-    let Some(Ready::Unary { message, .. }) = host.ready.pop() else {
-        panic!("the call is ready")
-    };
-    assert_eq!(message, large);
+    let ready = host.ready.pop().unwrap();
+    assert_eq!(host.serve(ready).unwrap(), large);
 }
 
 #[test]
@@ -278,56 +267,52 @@ fn a_handler_that_takes_nothing_holds_its_client_back() {
     assert!(opened >= STREAM_WINDOW / 2);
 }
 
+/// Clients report trailers in the middle of a message as "unexpected EOF".
 #[test]
-fn unfinished_requests_are_bounded() {
-    let mut host = Host::new();
-    let mut stream = 1;
-    let mut refused = None;
-    while refused.is_none() {
-        host.headers(stream, UNARY, &[GRPC], 0);
-        host.frame(DATA, 0, stream, &prefix(2_000_000));
-        for _ in 0..100 {
-            host.frame(DATA, 0, stream, &[0; 16_000]);
-        }
-        let frames = host.written();
-        refused = frames.into_iter().find(|frame| frame.kind == HEADERS);
-        stream += 2;
-        assert!((stream as usize) < 2 * MAX_PARTIAL_BYTES / 1_000_000);
-    }
-    let fields = host.fields(&refused.unwrap());
-    assert_eq!(fields[2], "grpc-status: 8");
-    // The first is ended by its client, and there is room again.
-    host.frame(RESET, 0, 1, &[0, 0, 0, 8]);
-    host.call(stream, UNARY);
+fn a_message_that_cannot_be_finished_resets_its_stream() {
+    const INTERNAL_ERROR: u32 = 2;
+    const CANCEL: u32 = 8;
+    let mut host = Host::with_window(1000);
+    let late = host.call(1, UNARY);
+    host.calls.finish(late, Ok(Some(vec![0; 5000].into())));
+    host.calls.abort(late, Status::deadline_exceeded());
+    let last = host.written().pop().unwrap();
+    assert_eq!((last.kind, last.number()), (RESET, CANCEL));
+    let failed = host.call(3, UNARY);
+    host.calls
+        .send(failed, Some(prefix(5000)), vec![0; 10].into())
+        .unwrap();
+    host.calls
+        .finish(failed, Err(Status::internal("cannot read")));
+    let last = host.written().pop().unwrap();
+    assert_eq!((last.kind, last.number()), (RESET, INTERNAL_ERROR));
 }
 
-/// However much a client has to say at once, it is refused nothing: it may go on when its answers are there.
 #[test]
-fn a_client_is_held_back_while_much_of_it_is_served() {
-    let mut host = Host::new();
-    let large = message(&[7; 1 << 20]);
-    let opened = |host: &mut Host| {
-        let frames = host.written();
-        let updates = frames.iter().filter(|frame| frame.kind == WINDOW_UPDATE);
-        updates.filter(|frame| frame.stream == 0).count()
-    };
-    for stream in (1..).step_by(2) {
-        host.headers(stream, UNARY, &[GRPC], 0);
-        let (rest, last) = large.split_at(large.len() - 5);
-        for piece in rest.chunks(16_384) {
-            host.frame(DATA, 0, stream, piece);
-        }
-        host.frame(DATA, END_STREAM, stream, last);
-        if opened(&mut host) == 0 {
-            break;
-        }
-        assert!(host.ready.len() <= IN_SERVICE_BYTES / (1 << 20));
+fn a_stop_completes_the_message_that_is_being_sent() {
+    let mut host = Host::with_window(1000);
+    let (reading, stalled) = (host.call(1, STREAMING), host.call(3, STREAMING));
+    for call in [reading, reading, stalled] {
+        host.calls
+            .send(call, Some(prefix(5000)), vec![7; 5000].into())
+            .unwrap();
     }
-    assert!(host.ready.len() >= IN_SERVICE_BYTES / (1 << 20));
-    for ready in std::mem::take(&mut host.ready) {
-        host.calls.finish(ready.call(), Ok(Some(Bytes::new())));
-    }
-    assert_eq!(opened(&mut host), 1, "it may go on");
+    host.calls.drain(host.now);
+    host.frame(WINDOW_UPDATE, 0, 1, &1_000_000_u32.to_be_bytes());
+    let frames = host.written();
+    assert_eq!(body(&frames, 1), message(&[7; 5000]));
+    let headers = frames.iter().filter(|frame| frame.kind == HEADERS);
+    let trailers = headers
+        .map(|frame| host.fields(frame))
+        .collect::<Vec<_>>()
+        .pop();
+    assert_eq!(trailers.unwrap()[0], "grpc-status: 14");
+    host.calls.tick(host.now + Duration::from_secs(2), false);
+    assert!(
+        host.written()
+            .iter()
+            .any(|frame| frame.kind == RESET && frame.stream == 3)
+    );
     host.calls.assert_empty();
 }
 

@@ -91,7 +91,10 @@ fn run_random_frames(seed: u64) -> usize {
         host.now += Duration::from_millis(random.below(50));
         host.feed(&bytes[..cut]);
         host.feed(&bytes[cut..]);
-        calls.extend(host.ready.drain(..).map(|ready| ready.call()));
+        for ready in std::mem::take(&mut host.ready) {
+            calls.push(ready.call());
+            host.serve(ready);
+        }
         if !calls.is_empty() {
             let call = calls[random.below(calls.len() as u64) as usize];
             act(&mut host, call, &mut random);

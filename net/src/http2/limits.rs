@@ -1,5 +1,6 @@
 //! What one connection may ask of the server.
 
+use crate::budget::MemoryBudget;
 use reeve_http2::Config;
 use std::time::Duration;
 
@@ -41,12 +42,13 @@ impl Default for Limits {
 
 impl Limits {
     /// What the HTTP/2 connection itself has to know of them.
-    pub(super) fn connection(&self) -> Config {
+    pub(super) fn connection(&self, budget: &MemoryBudget) -> Config {
+        let (stream_window, connection_window) = windows(budget);
         let never = self.ping_after_idle.is_zero();
         Config {
             max_concurrent_streams: self.max_concurrent_streams,
-            stream_window: STREAM_WINDOW,
-            connection_window: CONNECTION_WINDOW,
+            stream_window,
+            connection_window,
             held_head_bytes: HELD_HEAD_BYTES,
             min_ping_interval: self.ping_min_interval,
             permit_ping_without_stream: false,
@@ -71,20 +73,33 @@ pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 /// Receive window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 2 * 1024 * 1024;
 
+/// Both windows if the pool for buffered requests is smaller than [`SMALL_POOL_BYTES`]. Every connection can fill its windows
+/// before it is throttled.
+const SMALL_WINDOWS: (u32, u32) = (64 * 1024, 256 * 1024);
+const SMALL_POOL_BYTES: usize = 64 * 1024 * 1024;
+
+/// The receive windows of a stream and of a connection.
+pub(super) fn windows(budget: &MemoryBudget) -> (u32, u32) {
+    if budget.buffered.limit() < SMALL_POOL_BYTES {
+        SMALL_WINDOWS
+    } else {
+        (STREAM_WINDOW, CONNECTION_WINDOW)
+    }
+}
+
 /// Bytes of headers that the open calls of a connection may hold. Headers that calls repeat hardly count; a client with as
 /// many calls as it may have, each with a few headers of its own, stays below.
 const HELD_HEAD_BYTES: usize = 8 * 1024 * 1024;
 
-/// Above so many bytes of answers that a client does not take, its further calls wait.
+/// With this many bytes of unary responses unread, further calls of the connection wait.
 pub(super) const UNSENT_HIGH_WATER: usize = 16 * 1024 * 1024;
+
+/// The same while the budget for responses is exhausted.
+pub(super) const UNSENT_LOW_WATER: usize = 256 * 1024;
 
 /// Answers of up to 256 KiB that are put together for one connection at the same time: others wait, so that a client that reads
 /// nothing has no more than these made beyond the mark above.
 pub(super) const MADE_AT_ONCE: usize = 64;
 
-/// Bytes of incomplete request messages that one connection may hold.
-pub(super) const MAX_PARTIAL_BYTES: usize = 32 * 1024 * 1024;
-
-/// Above so many bytes of unary requests that are being served, the client may send no more until answers have been given:
-/// so no single connection takes all the room that a reactor has for requests.
-pub(super) const IN_SERVICE_BYTES: usize = 32 * 1024 * 1024;
+/// Bytes that one connection may have of each pool for requests, or half of the pool if that is less.
+pub(super) const CONNECTION_SHARE_BYTES: usize = 32 * 1024 * 1024;

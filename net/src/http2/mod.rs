@@ -2,11 +2,14 @@
 //!
 //! `calls` turns what clients do into calls and answers into what the connection sends, without I/O; `serve` drives it on
 //! a socket, with one write per connection and turn; `plain` has a
-//! [`Handler`](crate::http::Handler) answer what is no gRPC. Nothing else of the server knows HTTP/2.
+//! [`Handler`](crate::http::Handler) answer what is not gRPC. `inflow` and `backlog` keep requests within the memory budget.
+//! Nothing else of the server knows HTTP/2.
 
 mod answers;
+mod backlog;
 mod call;
 mod calls;
+mod inflow;
 mod limits;
 mod plain;
 mod request;
@@ -23,6 +26,8 @@ pub(crate) use serve::{Service, serve};
 mod calls_test;
 #[cfg(test)]
 mod fuzz_test;
+#[cfg(test)]
+mod inflow_test;
 #[cfg(test)]
 mod plain_test;
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! Drives [`Calls`] on a socket: one task reads, answers of a turn leave in one write.
 
+use super::backlog::Backlog;
 use super::calls::{Calls, Ready};
-use super::limits::{Limits, MADE_AT_ONCE, MAX_PARTIAL_BYTES, UNSENT_HIGH_WATER};
+use super::limits::{Limits, MADE_AT_ONCE};
 use super::plain;
 use super::waiting::Waiting;
+use crate::budget::budget;
 use crate::grpc::{
-    CallId, Carrier, Code, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
+    CallId, Carrier, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
     start_streaming,
 };
 use crate::http::Handler;
@@ -16,7 +18,6 @@ use bytes::Bytes;
 use reeve_http2::Output;
 use reeve_http2::grpc::PREFIX_BYTES;
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -26,6 +27,12 @@ use std::time::{Duration, Instant};
 
 /// Pieces of output that one write takes.
 const PIECES_PER_WRITE: usize = 64;
+
+/// After writing this many bytes, a connection lets the others have their turn.
+const BYTES_PER_TURN: usize = 1024 * 1024;
+
+/// Output of this size is not written while the reactor is overdue, and not added to while memory is short.
+const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
 const LINGER: Duration = Duration::from_secs(2);
@@ -48,7 +55,7 @@ pub(crate) struct Service {
 
 /// One HTTP/2 connection.
 pub(crate) struct Connection {
-    calls: RefCell<Calls>,
+    pub(super) calls: RefCell<Calls>,
     stream: Rc<TransportStream>,
     pub(super) service: Service,
     /// It is among those that write at the end of the turn.
@@ -57,8 +64,9 @@ pub(crate) struct Connection {
     receiving: Cell<bool>,
     /// A task waits for the socket to take more.
     writing: Cell<bool>,
-    /// Calls that wait until the client takes answers.
-    parked: RefCell<VecDeque<Ready>>,
+    pub(super) backlog: Backlog,
+    /// Handlers that wait until the output is written.
+    awaiting_write: RefCell<Vec<Waker>>,
     /// Answers that are being made, and tasks that wait before they make another one.
     in_the_making: Cell<usize>,
     waiting_for_room: RefCell<Waiting>,
@@ -66,7 +74,7 @@ pub(crate) struct Connection {
     drained: Cell<Option<Waker>>,
     /// When a finished connection is cut off.
     linger_until: Cell<Option<Instant>>,
-    this: Weak<Connection>,
+    pub(super) this: Weak<Connection>,
 }
 
 /// Serves a connection whose first bytes have been read already.
@@ -77,7 +85,7 @@ pub(crate) async fn serve(
     first: Vec<u8>,
 ) {
     let limits = Rc::clone(&service.limits);
-    let calls = Calls::new(limits, info, service.traffic, Instant::now());
+    let calls = Calls::new(limits, budget(), info, service.traffic, Instant::now());
     let connection = Rc::new_cyclic(|this| Connection {
         calls: RefCell::new(calls),
         stream,
@@ -85,7 +93,8 @@ pub(crate) async fn serve(
         queued: Cell::new(false),
         receiving: Cell::new(false),
         writing: Cell::new(false),
-        parked: RefCell::default(),
+        backlog: Backlog::default(),
+        awaiting_write: RefCell::default(),
         in_the_making: Cell::new(0),
         waiting_for_room: RefCell::default(),
         drained: Cell::new(None),
@@ -102,7 +111,7 @@ pub(crate) async fn serve(
     // An error of the socket ends the connection like its end does.
     let _ = connection.read().await;
     connection.calls.borrow_mut().close();
-    connection.parked.borrow_mut().clear();
+    connection.wake_backlog();
     connection.waiting_for_room.take().end();
     connection.stream.shutdown(Shutdown::Both);
 }
@@ -142,51 +151,21 @@ impl Connection {
     fn receive(&self, bytes: &[u8]) {
         self.receiving.set(true);
         let mut ready = Vec::new();
-        let router = &self.service.router;
+        let (router, now) = (&self.service.router, Instant::now());
         self.calls
             .borrow_mut()
-            .receive(bytes, router, Instant::now(), &mut ready);
-        let mut ready = ready.into_iter();
-        // Looked at before each call: one read may bring a thousand, and each may have a large answer.
-        while self.parked.borrow().is_empty() && !self.is_congested() {
-            let Some(call) = ready.next() else {
-                break;
-            };
-            self.dispatch(call);
-        }
-        self.park(ready);
+            .receive(bytes, router, now, &mut ready);
+        self.start_calls(ready, now);
         self.receiving.set(false);
         self.flush();
-    }
-
-    /// Whether the client leaves so many answers untaken that its calls have to wait.
-    fn is_congested(&self) -> bool {
-        self.calls.borrow().unsent() >= UNSENT_HIGH_WATER
-    }
-
-    fn park(&self, ready: impl ExactSizeIterator<Item = Ready>) {
-        if ready.len() == 0 {
-            return;
-        }
-        let mut parked = self.parked.borrow_mut();
-        parked.extend(ready);
-        let mut bytes: usize = parked.iter().map(Ready::message_bytes).sum();
-        while bytes > MAX_PARTIAL_BYTES {
-            let Some(last) = parked.pop_back() else {
-                break;
-            };
-            bytes -= last.message_bytes();
-            let text = "too many requests wait while the client takes no answers";
-            let status = Status::new(Code::ResourceExhausted, text);
-            self.calls.borrow_mut().finish(last.call(), Err(status));
-        }
+        self.wake_backlog();
     }
 
     /// Lets some of those go on that wait for the client to take answers, if it does.
     fn tell_of_room(&self) {
         let mut waiting = self.waiting_for_room.borrow_mut();
         let places = MADE_AT_ONCE.saturating_sub(self.in_the_making.get());
-        if waiting.is_empty() || places == 0 || self.is_congested() {
+        if waiting.is_empty() || places == 0 || self.calls.borrow().is_congested() {
             return;
         }
         let woken = waiting.take(places, |call| self.calls.borrow_mut().is_open(call));
@@ -194,36 +173,28 @@ impl Connection {
         woken.into_iter().for_each(Waker::wake);
     }
 
-    fn dispatch_parked(&self) {
-        while !self.is_congested() {
-            let Some(next) = self.parked.borrow_mut().pop_front() else {
-                return;
-            };
-            self.dispatch(next);
-        }
-    }
-
     /// Runs the handler of a call, unless the client has reset it meanwhile.
-    fn dispatch(&self, ready: Ready) {
+    pub(super) fn dispatch(&self, ready: Ready) {
         let Some(this) = self.this.upgrade() else {
             return;
         };
-        if !self.calls.borrow_mut().is_open(ready.call()) {
-            return;
-        }
         match ready {
             Ready::Unary {
                 call,
                 method,
                 context,
-                message,
+                request,
             } => {
+                let Some(message) = self.quietly(|calls| calls.begin_service(call, request)) else {
+                    return;
+                };
                 let (_, Method::Unary(handler)) = self.service.router.method(method) else {
                     unreachable!("its method was looked up")
                 };
                 let responder = Responder::new(this, call, context.counts, message.len());
                 handler(context, message, responder);
             }
+            _ if !self.calls.borrow_mut().is_open(ready.call()) => {}
             Ready::Streaming {
                 call,
                 method,
@@ -248,6 +219,19 @@ impl Connection {
         self.calls.borrow_mut()
     }
 
+    /// [`change`](Self::change) for a change that rarely produces output.
+    pub(super) fn quietly<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
+        let mut calls = self.calls.borrow_mut();
+        let before = calls.output().len();
+        let outcome = change(&mut calls);
+        let has_output = calls.output().len() > before;
+        drop(calls);
+        if has_output {
+            drop(self.change());
+        }
+        outcome
+    }
+
     /// Writes what there is; if the socket does not take it all, a task goes on.
     fn flush(&self) {
         if self.writing.get() {
@@ -255,19 +239,24 @@ impl Connection {
         }
         match self.write_some() {
             Ok(true) => {}
-            Ok(false) => {
-                if let Some(this) = self.this.upgrade() {
-                    self.writing.set(true);
-                    reactor::spawn(write_rest(this)).detach();
-                }
-            }
+            Ok(false) => self.write_in_task(),
             Err(_) => self.abandon(),
         }
         self.tell_of_room();
+        self.wake_backlog();
     }
 
-    /// Writes until there is nothing left (true) or the socket is full (false).
+    /// Leaves the output to a task of its own.
+    fn write_in_task(&self) {
+        if let Some(this) = self.this.upgrade() {
+            self.writing.set(true);
+            reactor::spawn(write_rest(this)).detach();
+        }
+    }
+
+    /// Writes until there is nothing left (true), or the socket is full or the turn is over (false).
     fn write_some(&self) -> io::Result<bool> {
+        let mut written = 0;
         loop {
             let mut calls = self.calls.borrow_mut();
             if calls.output().is_empty() {
@@ -275,32 +264,32 @@ impl Connection {
                 if calls.output().is_empty() {
                     drop(calls);
                     return match self.stream.try_flush() {
-                        Ok(()) => Ok(self.after_write()),
+                        Ok(()) => {
+                            self.after_write();
+                            Ok(true)
+                        }
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
                         Err(error) => Err(error),
                     };
                 }
             }
+            if written >= BYTES_PER_TURN {
+                return Ok(false);
+            }
             match write_once(&self.stream, calls.output()) {
-                Ok(()) => {}
+                Ok(count) => written += count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Everything is written: parked calls may run. True if they have produced nothing to write.
-    fn after_write(&self) -> bool {
+    /// Everything is written.
+    fn after_write(&self) {
         if let Some(waker) = self.drained.take() {
             waker.wake();
         }
-        if !self.parked.borrow().is_empty() {
-            self.dispatch_parked();
-            if !self.calls.borrow_mut().output().is_empty() {
-                drop(self.change());
-            }
-        }
-        true
+        self.awaiting_write.take().into_iter().for_each(Waker::wake);
     }
 
     /// Waits until the output is small enough for more requests.
@@ -352,7 +341,7 @@ impl Connection {
 }
 
 /// One write of as much as the socket takes.
-fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<()> {
+fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<usize> {
     let first = output.first_slice();
     let count = if first.len() == output.len() {
         stream.try_write(first)?
@@ -362,7 +351,7 @@ fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<()> {
         stream.try_write_pieces(&pieces[..filled])?
     };
     output.written(count);
-    Ok(())
+    Ok(count)
 }
 
 /// Writes the rest of the output of a connection whose socket was full.
@@ -372,7 +361,11 @@ async fn write_rest(connection: Rc<Connection>) {
             connection.writing.set(false);
             return connection.abandon();
         }
-        match connection.write_some() {
+        reactor::yield_to_requests().await;
+        let written = connection.write_some();
+        connection.tell_of_room();
+        connection.wake_backlog();
+        match written {
             Ok(true) => {
                 connection.writing.set(false);
                 let more = !connection.calls.borrow_mut().output().is_empty();
@@ -382,7 +375,6 @@ async fn write_rest(connection: Rc<Connection>) {
                 return;
             }
             Ok(false) => {
-                connection.tell_of_room();
                 if connection.calls.borrow().wants_input()
                     && let Some(waker) = connection.drained.take()
                 {
@@ -400,6 +392,10 @@ async fn write_rest(connection: Rc<Connection>) {
 impl Unwritten for Connection {
     fn write(&self) {
         self.queued.set(false);
+        let is_large = self.calls.borrow_mut().output().len() >= LARGE_OUTPUT_BYTES;
+        if is_large && !self.writing.get() && reactor::is_overdue() {
+            self.write_in_task();
+        }
         self.flush();
         note_sent();
     }
@@ -420,6 +416,7 @@ impl Supervised for Connection {
             drop(self.change());
         }
         self.tell_of_room();
+        self.wake_backlog();
         if ended {
             self.end_reader_if_over();
         }
@@ -482,16 +479,12 @@ impl Carrier for Connection {
         call: CallId,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
-        let mut calls = self.calls.borrow_mut();
-        let before = calls.output().len();
-        let answer = calls.poll_message(call, cx);
-        let output = calls.output().len() > before;
-        drop(calls);
-        if output {
-            // The client's window was opened.
-            drop(self.change());
+        let message = self.quietly(|calls| calls.poll_message(call, cx));
+        if message.is_ready() {
+            // The message after it may need a reservation.
+            self.wake_backlog();
         }
-        answer
+        message
     }
 
     fn poll_closed(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
@@ -503,7 +496,8 @@ impl Carrier for Connection {
     }
 
     fn poll_room(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
-        let has_room = !self.is_congested() && self.in_the_making.get() < MADE_AT_ONCE;
+        let has_room =
+            !self.calls.borrow().is_congested() && self.in_the_making.get() < MADE_AT_ONCE;
         if has_room || self.poll_closed(call, cx).is_ready() {
             self.in_the_making.set(self.in_the_making.get() + 1);
             return Poll::Ready(());
@@ -511,6 +505,23 @@ impl Carrier for Connection {
         let mut waiting = self.waiting_for_room.borrow_mut();
         waiting.add(call, cx.waker().clone());
         Poll::Pending
+    }
+
+    fn poll_capacity(
+        &self,
+        call: CallId,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, Disconnected>> {
+        let mut calls = self.calls.borrow_mut();
+        if calls.output().len() >= LARGE_OUTPUT_BYTES && calls.poll_closed(call, cx).is_pending() {
+            self.awaiting_write.borrow_mut().push(cx.waker().clone());
+            return Poll::Pending;
+        }
+        calls.poll_capacity(call, cx)
+    }
+
+    fn release_request(&self, bytes: usize) {
+        self.change().release_request(bytes);
     }
 
     fn leave_room(&self) {

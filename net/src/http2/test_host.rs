@@ -2,6 +2,7 @@
 
 use super::calls::{Calls, Ready};
 use super::limits::Limits;
+use crate::budget::MemoryBudget;
 use crate::grpc::{CallId, ConnectionInfo, Router, Status};
 use crate::transport::{RemoteAddress, Traffic};
 use bytes::Bytes;
@@ -75,18 +76,38 @@ pub(super) fn header_block(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
 
 pub(super) const GRPC: (&str, &str) = ("content-type", "application/grpc");
 
+/// A budget that no other test shares.
+pub(super) fn budget_for(memory: usize) -> &'static MemoryBudget {
+    Box::leak(Box::new(MemoryBudget::for_memory(memory)))
+}
+
 impl Host {
+    /// Passes a call through its handler without responding; the request if it is unary and still open.
+    pub(super) fn serve(&mut self, ready: Ready) -> Option<Bytes> {
+        let Ready::Unary { call, request, .. } = ready else {
+            return None;
+        };
+        let message = self.calls.begin_service(call, request)?;
+        self.calls.release_request(message.len());
+        Some(message)
+    }
+
     /// A connection whose client has said hello, with this window for each stream and a large one for the connection.
     pub(super) fn with_window(window: u32) -> Host {
-        Host::made(window, Traffic::Grpc)
+        Host::made(window, Traffic::Grpc, budget_for(8 << 30))
     }
 
     /// One that takes what is no gRPC as well.
     pub(super) fn with_http() -> Host {
-        Host::made(65_535, Traffic::Any)
+        Host::made(65_535, Traffic::Any, budget_for(8 << 30))
     }
 
-    fn made(window: u32, traffic: Traffic) -> Host {
+    /// One that shares a memory budget with others.
+    pub(super) fn with_budget(budget: &'static MemoryBudget) -> Host {
+        Host::made(65_535, Traffic::Grpc, budget)
+    }
+
+    fn made(window: u32, traffic: Traffic, budget: &'static MemoryBudget) -> Host {
         let remote = RemoteAddress::Ip(SocketAddr::from(([127, 0, 0, 1], 1)));
         let info = ConnectionInfo {
             remote,
@@ -98,7 +119,13 @@ impl Host {
         router.streaming(STREAMING, |_, _, _| async { Ok(()) });
         let now = Instant::now();
         let mut host = Host {
-            calls: Calls::new(Rc::new(Limits::default()), Rc::new(info), traffic, now),
+            calls: Calls::new(
+                Rc::new(Limits::default()),
+                budget,
+                Rc::new(info),
+                traffic,
+                now,
+            ),
             router,
             now,
             ready: Vec::new(),
@@ -108,6 +135,7 @@ impl Host {
         let window = [&[0, 4][..], &window.to_be_bytes()].concat();
         host.frame(SETTINGS, 0, 0, &window);
         host.frame(WINDOW_UPDATE, 0, 0, &0x4000_0000_u32.to_be_bytes());
+        host.frame(SETTINGS, ACK, 0, &[]);
         host.written();
         host
     }

@@ -14,7 +14,9 @@ mod signals;
 mod stop;
 
 pub use cores::{available_cores, raise_descriptor_limit};
-pub(crate) use executor::{Background, Watched, spawn_blocking};
+pub(crate) use executor::{
+    Background, Watched, is_overdue, spawn_blocking, with_time_slice, yield_to_requests,
+};
 pub use executor::{Detached, Task, sleep, spawn, yield_if_needed, yield_now};
 pub use interruptible::run_interruptible;
 pub use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mailbox};

@@ -9,8 +9,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-/// Bytes of events that the ring keeps.
-pub(crate) const RING_BYTES: usize = 32 << 20;
+/// Bytes that the ring keeps at most.
+const RING_BYTES: usize = 32 << 20;
+
+/// Memory of a batch, and of each of its events, besides the encoded messages.
+const BATCH_OVERHEAD: usize = 256;
+const EVENT_OVERHEAD: usize = 80;
 
 /// Batches that the ring keeps, however small.
 pub(super) const RING_BATCHES: usize = 1 << 16;
@@ -29,7 +33,8 @@ pub(crate) struct EventBatch {
 
 impl EventBatch {
     fn bytes(&self) -> usize {
-        self.events.as_ref().map_or(0, Events::encoded_bytes)
+        let bytes = |events: &Events| events.encoded_bytes() + events.len() * EVENT_OVERHEAD;
+        BATCH_OVERHEAD + self.events.as_ref().map_or(0, bytes)
     }
 }
 
@@ -41,15 +46,33 @@ struct Ring {
     bytes: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct EventRing {
+    capacity: usize,
     ring: Mutex<Ring>,
     /// Number of the batch that comes next, readable without the lock.
     next: AtomicU64,
     watchers: AtomicUsize,
 }
 
+impl Default for EventRing {
+    fn default() -> Self {
+        EventRing::for_memory(None)
+    }
+}
+
 impl EventRing {
+    /// A ring that takes at most 1/32 of a memory limit.
+    pub(crate) fn for_memory(memory: Option<u64>) -> Self {
+        let share = memory.and_then(|bytes| usize::try_from(bytes / 32).ok());
+        EventRing {
+            capacity: share.map_or(RING_BYTES, |share| share.min(RING_BYTES)),
+            ring: Mutex::default(),
+            next: AtomicU64::default(),
+            watchers: AtomicUsize::default(),
+        }
+    }
+
     /// Whether anybody watches. While nobody does, batches need not be kept.
     pub(crate) fn is_watched(&self) -> bool {
         // The sequencer shows a root and then looks for watchers; a watcher counts itself in and then looks at the root. The
@@ -81,7 +104,7 @@ impl EventRing {
         ring.bytes += batch.bytes();
         ring.batches.push_back(Arc::new(batch));
         while ring.batches.len() > 1
-            && (ring.bytes > RING_BYTES || ring.batches.len() > RING_BATCHES)
+            && (ring.bytes > self.capacity || ring.batches.len() > RING_BATCHES)
         {
             if let Some(oldest) = ring.batches.pop_front() {
                 ring.bytes -= oldest.bytes();

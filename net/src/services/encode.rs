@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::encode_varint;
+use prost::encoding::{encode_varint, encoded_len_varint};
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader, response_op::Response};
 use reeve_api::mvccpb;
 use reeve_engine::mvcc::{KeyValue, KeyValues, OperationResult, RangeSummary, TxnResult};
@@ -63,7 +63,7 @@ pub(crate) fn put_pair(pair: &KeyValue<'_>, into: &mut Vec<u8>) {
 /// Bytes that [`put_pair`] appends, with the value's announced length.
 pub(crate) fn pair_length(pair: &KeyValue<'_>) -> u64 {
     let length = pair.encoded_length();
-    1 + prost::encoding::encoded_len_varint(length) as u64 + length
+    1 + encoded_len_varint(length) as u64 + length
 }
 
 /// Appends what a `RangeResponse` holds besides its pairs. The order of fields is free in protobuf.
@@ -79,17 +79,72 @@ pub(crate) fn put_range_summary(
     put_number(4, summary.count, into);
 }
 
-/// `RangeStreamResponse` around an encoded `RangeResponse`.
-pub(crate) fn range_stream(response: &[u8]) -> Bytes {
-    let mut message = Vec::with_capacity(response.len() + 6);
-    put_length(1, response.len(), &mut message);
-    message.extend_from_slice(response);
-    message.into()
+/// What a `RangeStreamResponse` has before a `RangeResponse` of `length` bytes.
+pub(crate) fn range_stream_head(length: usize) -> Bytes {
+    let mut head = Vec::with_capacity(6);
+    put_length(1, length, &mut head);
+    head.into()
+}
+
+/// What a `TxnResponse` has before its `responses`.
+pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
+    let mut head = Vec::with_capacity(64);
+    put_header(header, &mut head);
+    put_number(2, succeeded.into(), &mut head);
+    head
+}
+
+/// One of the `responses` of a `TxnResponse` for a range: what it has before and after `pairs_length` bytes of `kvs`.
+pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (Vec<u8>, Vec<u8>) {
+    let header = ResponseHeader {
+        revision: summary.revision,
+        ..ResponseHeader::default()
+    };
+    let (mut head, mut tail) = (Vec::new(), Vec::new());
+    put_number(3, summary.more.into(), &mut tail);
+    put_number(4, summary.count, &mut tail);
+    let delimited_length = |length: usize| 1 + encoded_len_varint(length as u64) + length;
+    let range_length = delimited_length(header.encoded_len()) + pairs_length + tail.len();
+    put_length(3, delimited_length(range_length), &mut head);
+    put_length(1, range_length, &mut head);
+    put_header(&header, &mut head);
+    (head, tail)
 }
 
 /// `TxnResponse`. Headers of operations hold a revision alone, that of a nested transaction nothing.
 pub(crate) fn txn(header: ResponseHeader, result: &TxnResult) -> Bytes {
-    nested_txn(header, result).encode_to_vec().into()
+    let mut message = txn_head(&header, result.succeeded);
+    for result in &result.results {
+        if let OperationResult::Range {
+            revision,
+            count,
+            more,
+            pairs,
+        } = result
+        {
+            // These may be large, so they are copied only once.
+            let (revision, count, more) = (*revision, *count, *more);
+            let pairs_length = pairs.encoded_bytes() + pairs.len();
+            let (head, tail) = around_txn_range(
+                &RangeSummary {
+                    revision,
+                    count,
+                    more,
+                },
+                pairs_length,
+            );
+            message.reserve(head.len() + pairs_length + tail.len());
+            message.extend_from_slice(&head);
+            for pair in pairs.messages() {
+                put_length(2, pair.len(), &mut message);
+                message.extend_from_slice(pair);
+            }
+            message.extend_from_slice(&tail);
+        } else {
+            prost::encoding::message::encode(3, &operation(result), &mut message);
+        }
+    }
+    message.into()
 }
 
 fn nested_txn(header: ResponseHeader, result: &TxnResult) -> pb::TxnResponse {
@@ -224,6 +279,34 @@ mod tests {
             delete_range(&header(), 2, &previous),
             expected.encode_to_vec()
         );
+    }
+
+    #[test]
+    fn a_transaction_answers_as_prost_would() {
+        let mut pairs = KeyValues::default();
+        (0..20).for_each(|_| pairs.push(&pair()));
+        let range = |more, pairs| OperationResult::Range {
+            revision: 300,
+            count: 21,
+            more,
+            pairs,
+        };
+        let put = OperationResult::Put {
+            revision: 301,
+            previous: None,
+        };
+        for succeeded in [false, true] {
+            let results = vec![
+                range(true, pairs.clone()),
+                put.clone(),
+                range(false, KeyValues::default()),
+            ];
+            let result = TxnResult { succeeded, results };
+            assert_eq!(
+                txn(header(), &result),
+                nested_txn(header(), &result).encode_to_vec()
+            );
+        }
     }
 
     #[test]

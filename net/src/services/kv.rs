@@ -81,7 +81,7 @@ fn decode<M: Message + Default>(
 }
 
 fn decode_by<M>(
-    decode: fn(Bytes) -> Result<M, Status>,
+    decode: impl FnOnce(Bytes) -> Result<M, Status>,
     gate: &Gate,
     context: &RequestContext,
     message: Bytes,
@@ -157,7 +157,8 @@ fn delete_range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, respo
 }
 
 fn txn(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Responder) {
-    let Some((request, mut responder)) = decode_by(decode_txn, gate, context, message, responder)
+    let decode = |message| decode_txn(message, gate.settings.txn_operations);
+    let Some((request, mut responder)) = decode_by(decode, gate, context, message, responder)
     else {
         return;
     };
@@ -173,7 +174,7 @@ fn txn(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
         responder.note(APPLYING, answering.applying());
         responder.finish(match outcome {
             Ok(Applied::Txn { revision, result }) => {
-                count_txn(compares, &result, false);
+                count_txn(compares, &result);
                 Ok(encode::txn(answering.header(revision), &result))
             }
             other => Err(unexpected(other)),

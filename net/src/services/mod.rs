@@ -18,6 +18,7 @@ mod maintenance;
 mod nested_txn;
 mod operations;
 mod peer;
+mod pinned_read;
 mod queues;
 mod range;
 mod readings;

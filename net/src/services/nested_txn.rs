@@ -8,15 +8,72 @@ use bytes::{Buf, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use reeve_api::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
-use reeve_engine::command::MAX_TXN_DEPTH;
+use reeve_engine::command::{MAX_TXN_DEPTH, Refusal};
 
-/// Numbers of `TxnRequest.success`, `TxnRequest.failure` and `RequestOp.request_txn`.
+/// Numbers of `TxnRequest.compare`, `TxnRequest.success`, `TxnRequest.failure` and `RequestOp.request_txn`.
+const COMPARE: u32 = 1;
 const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 const REQUEST_TXN: u32 = 4;
 
-/// Decodes a transaction.
-pub(super) fn decode_txn(message: Bytes) -> Result<TxnRequest, Status> {
+/// The operations of a larger request are counted before it is decoded: two bytes on the wire become more than a hundred.
+const UNCOUNTED_BYTES: usize = 32 * 1024;
+
+/// Levels in which they are counted. Deeper ones are left to the decoder, which has its own error for excessive nesting.
+const COUNTED_DEPTH: usize = 100;
+
+/// Decodes a transaction that may have `max_operations` (`--max-txn-ops`).
+pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
+    if message.len() > UNCOUNTED_BYTES
+        && has_too_many_operations(&message, max_operations, COUNTED_DEPTH)
+    {
+        return Err(Refusal::TooManyOperations.into());
+    }
+    decode_nested(message)
+}
+
+/// The length-delimited fields of a message, up to its first malformed one.
+fn delimited_fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        while !message.is_empty() {
+            let (number, wire_type) = decode_key(&mut message).ok()?;
+            let mut content = message;
+            skip_field(wire_type, number, &mut message, DecodeContext::default()).ok()?;
+            if wire_type == WireType::LengthDelimited {
+                decode_varint(&mut content).ok()?;
+                return Some((number, &content[..content.len() - message.len()]));
+            }
+        }
+        None
+    })
+}
+
+/// Whether an encoded transaction certainly breaks the limit that `check::txn` applies to the decoded one.
+fn has_too_many_operations(message: &[u8], allowed: usize, depth: usize) -> bool {
+    let (mut counts, mut nested) = ([0; 3], Vec::new());
+    for (number, content) in delimited_fields(message) {
+        if !(COMPARE..=FAILURE).contains(&number) {
+            continue;
+        }
+        let count = &mut counts[(number - COMPARE) as usize];
+        *count += 1;
+        if *count > allowed {
+            return true;
+        }
+        if number != COMPARE && depth > 0 {
+            let operation = delimited_fields(content)
+                .filter(|(number, _)| *number <= REQUEST_TXN)
+                .last();
+            nested.extend(operation.filter(|(number, _)| *number == REQUEST_TXN));
+        }
+    }
+    let left = allowed - counts.into_iter().max().unwrap_or(0);
+    nested
+        .into_iter()
+        .any(|(_, txn)| has_too_many_operations(txn, left, depth - 1))
+}
+
+fn decode_nested(message: Bytes) -> Result<TxnRequest, Status> {
     match decode(message.clone()) {
         Err(status) if is_too_deep(&status) => decode_level(message, MAX_TXN_DEPTH),
         decoded => decoded,
@@ -148,15 +205,37 @@ mod tests {
     fn transactions_are_decoded_however_deep_they_lie() {
         for levels in [0, 1, 48, 49, 50, 51, 128, MAX_TXN_DEPTH - 1] {
             let txn = nested(levels);
-            let decoded = decode_txn(txn.encode_to_vec().into());
+            let decoded = decode_nested(txn.encode_to_vec().into());
             assert!(decoded == Ok(txn), "{levels} levels");
+        }
+    }
+
+    #[test]
+    fn too_many_operations_are_refused_before_they_are_decoded() {
+        let with = |count| TxnRequest {
+            success: vec![put(&[b'k'; 300]); count],
+            ..TxnRequest::default()
+        };
+        let within = |txn| TxnRequest {
+            failure: vec![RequestOp {
+                request: Some(Request::RequestTxn(txn)),
+            }],
+            ..TxnRequest::default()
+        };
+        for (txn, fits) in [
+            (with(128), true),
+            (with(129), false),
+            (within(with(127)), true),
+            (within(with(128)), false),
+        ] {
+            assert_eq!(decode_txn(txn.encode_to_vec().into(), 128).is_ok(), fits);
         }
     }
 
     #[test]
     fn there_is_an_end_to_it() {
         let txn = nested(MAX_TXN_DEPTH).encode_to_vec();
-        let refused = decode_txn(txn.into()).unwrap_err();
+        let refused = decode_nested(txn.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
         // As deep as the largest request allows, made without a recursion of this test's own.
         let mut message = Vec::new();
@@ -168,7 +247,7 @@ mod tests {
             prost::encoding::encode_varint(operation.len() as u64, &mut message);
             message.extend_from_slice(&operation);
         }
-        let refused = decode_txn(message.into()).unwrap_err();
+        let refused = decode_nested(message.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
     }
 
@@ -199,7 +278,7 @@ mod tests {
     fn faults_below_the_limit_are_reported() {
         let mut message = nested(60).encode_to_vec();
         message.extend([0x12, 5, 1]);
-        let refused = decode_txn(message.into()).unwrap_err();
+        let refused = decode_nested(message.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
     }
 }

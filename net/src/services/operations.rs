@@ -44,23 +44,28 @@ impl Operations {
     }
 }
 
-/// Counts a transaction that was carried out. Of compares, each of which is a range, those behind the first that did not hold
-/// were not looked at; it is taken for the first of all.
-pub(super) fn count_txn(compares: usize, result: &TxnResult, is_read_only: bool) {
-    let compares = match result.succeeded {
-        true => compares as u64,
-        false => 1,
-    };
-    let mut operations = Operations::default();
-    operations.add(result);
+/// Each compare counts as a range. Those after the first that failed are not evaluated; that is assumed to be the first of all.
+fn evaluated_compares(compares: usize, succeeded: bool) -> u64 {
+    if succeeded { compares as u64 } else { 1 }
+}
+
+/// Counts a transaction that was applied.
+pub(super) fn count_txn(compares: usize, result: &TxnResult) {
     let compared = Operations {
-        ranges: compares,
+        ranges: evaluated_compares(compares, result.succeeded),
         ..Operations::default()
     };
-    if is_read_only {
-        operations.ranges += compares;
-    } else {
-        compared.count();
-    }
+    compared.count();
+    let mut operations = Operations::default();
+    operations.add(result);
+    operations.count();
+}
+
+/// Counts a read-only transaction whose chosen branch has this many ranges.
+pub(super) fn count_read_only_txn(compares: usize, succeeded: bool, ranges: usize) {
+    let operations = Operations {
+        ranges: evaluated_compares(compares, succeeded) + ranges as u64,
+        ..Operations::default()
+    };
     operations.count();
 }

@@ -1,6 +1,7 @@
 //! The metrics that are looked up when somebody asks for them.
 
 use super::alarm;
+use crate::budget::budget;
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, REEVE_VERSION};
 use crate::metrics::{self, Exposition, Kind};
 use crate::sequencer::{Gate, Published};
@@ -16,6 +17,7 @@ pub(super) async fn take(gate: &Gate) -> String {
     let (published, own) = (&gate.published, gate.identity.member);
     member(published, own, &mut to);
     peers(published, own, &mut to);
+    client_memory(&mut to);
     // A member that cannot read its store says less.
     let states = gate.read(|reader| {
         let view = reader.view();
@@ -40,6 +42,27 @@ pub(super) async fn take(gate: &Gate) -> String {
         }
     }
     to.finish()
+}
+
+fn client_memory(to: &mut Exposition) {
+    let name = "reeve_client_memory_bytes";
+    to.family(
+        Kind::Gauge,
+        name,
+        "Memory held on behalf of clients, by pool.",
+    );
+    for (label, pool) in budget().pools() {
+        to.sample(name, &[("pool", label)], pool.used() as f64);
+    }
+    let name = "reeve_client_memory_limit_bytes";
+    to.family(
+        Kind::Gauge,
+        name,
+        "Size of each pool of the memory budget. Above it, clients are slowed down.",
+    );
+    for (label, pool) in budget().pools() {
+        to.sample(name, &[("pool", label)], pool.limit() as f64);
+    }
 }
 
 /// A version without its patch level: etcd shows that of the cluster so.

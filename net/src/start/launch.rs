@@ -1,6 +1,7 @@
 //! From a configuration to running reactors, and back to an orderly end.
 
 use super::binding::{bind_clients, bind_metrics};
+use super::memory::default_reactors;
 use super::notify;
 use crate::client_port::{MetricsPort, Reception, ReceptionPart, Server, ServerOptions};
 use crate::config::Config;
@@ -9,6 +10,7 @@ use crate::grpc::Router;
 use crate::http2::{DEFAULT_CONCURRENT_STREAMS, Limits};
 use crate::log::Shown;
 use crate::reactor::{self, Reactors, StopSignal};
+use crate::storage::memory_limit;
 use crate::tls::Credentials;
 use crate::transport::{ListenAddress, Traffic, UrlListener};
 use std::future::Future;
@@ -82,7 +84,7 @@ const SLOW_STOP: Duration = Duration::from_secs(1);
 #[must_use]
 pub fn reactor_count(config: &Config) -> usize {
     match config.reactors {
-        0 => reactor::available_cores(),
+        0 => default_reactors(reactor::available_cores(), memory_limit()),
         count => count,
     }
 }

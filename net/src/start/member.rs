@@ -22,7 +22,7 @@ use crate::sequencer::{
 use crate::services::{
     Cluster, ClusterOptions, Hub, LeaseIds, PeerService, hand_out_answers, run_watches, serve,
 };
-use crate::storage::{DataDirectory, Locks};
+use crate::storage::{DataDirectory, Locks, memory_limit};
 use crate::tls::Credentials;
 use crate::transport::UrlListener;
 use reeve_engine::btree::Reader;
@@ -35,10 +35,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Messages that may wait for the sequencer or for a reactor.
+/// Messages that may wait for the sequencer.
 const MAILBOX: Capacity = Capacity {
     system: 1 << 14,
     client: 1 << 16,
+};
+
+/// Messages that may wait for a reactor. Each holds the responses of a whole turn, and the sequencer keeps what does not fit.
+const REACTOR_MAILBOX: Capacity = Capacity {
+    system: 1 << 10,
+    client: 16,
 };
 
 /// How often a member that starts looks whether it shall stop.
@@ -130,7 +136,7 @@ impl Member {
         };
         let (sequencer, submissions) = mailbox(MAILBOX);
         let (to_reactors, from_sequencer): (Vec<_>, Vec<_>) =
-            (0..reactors).map(|_| mailbox(MAILBOX)).unzip();
+            (0..reactors).map(|_| mailbox(REACTOR_MAILBOX)).unzip();
         Ok(Arc::new(Member {
             pages: directory.pages(),
             write_ahead_log: directory.write_ahead_log().to_path_buf(),
@@ -142,7 +148,7 @@ impl Member {
             authentication,
             settings,
             published: Arc::new(Published::new(quota)),
-            events: Arc::default(),
+            events: Arc::new(EventRing::for_memory(memory_limit())),
             replacements: Arc::default(),
             sequencer,
             submissions: Mutex::new(Some(submissions)),

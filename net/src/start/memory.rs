@@ -1,8 +1,36 @@
-//! Keeping the process's memory from being swapped out.
+//! Fitting the process into its memory limit, and keeping its memory from being swapped out.
 
+use crate::budget::budget;
+use crate::storage::memory_limit;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
-use rustix::thread::{CapabilitySet, capabilities};
+use rustix::thread::{CapabilitySet, capabilities, disable_transparent_huge_pages};
+
+/// By default, at most one reactor is started for this many bytes of memory.
+const BYTES_PER_REACTOR: u64 = 64 << 20;
+
+/// Transparent huge pages are used only with this much memory per reactor: they make each thread's heap take several MiB
+/// even when it is idle.
+const HUGE_PAGE_BYTES_PER_REACTOR: u64 = 512 << 20;
+
+/// Sizes the memory budget and chooses the page size. Call it before threads are started.
+pub fn fit_into_memory(reactors: usize) {
+    let Some(memory) = memory_limit() else {
+        return;
+    };
+    budget().resize(memory);
+    if memory / (reactors.max(1) as u64) < HUGE_PAGE_BYTES_PER_REACTOR
+        && let Err(error) = disable_transparent_huge_pages(true)
+    {
+        crate::warn!("failed to disable transparent huge pages", "error" => error.to_string());
+    }
+}
+
+/// The default number of reactors: one per core, but fewer if memory is short. Two always fit.
+pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
+    let fitting = memory.and_then(|bytes| usize::try_from(bytes / BYTES_PER_REACTOR).ok());
+    cores.min(fitting.unwrap_or(usize::MAX).max(2))
+}
 
 /// Locks all memory that the process uses and will use, as `--memory-mlock` asks. The page file's mapping takes itself out: it
 /// may be larger than the memory.
@@ -24,4 +52,18 @@ pub fn lock_memory() -> Result<(), String> {
     // Without ONFAULT all address space that is only reserved would be filled.
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)
         .map_err(|error| format!("--memory-mlock: cannot lock memory: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_number_of_reactors_respects_the_memory_limit() {
+        assert_eq!(default_reactors(64, Some(256 << 20)), 4);
+        assert_eq!(default_reactors(64, Some(64 << 20)), 2);
+        assert_eq!(default_reactors(1, Some(64 << 20)), 1);
+        assert_eq!(default_reactors(64, Some(64 << 30)), 64);
+        assert_eq!(default_reactors(64, None), 64);
+    }
 }

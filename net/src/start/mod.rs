@@ -14,5 +14,5 @@ pub use launch::{
     reactor_count,
 };
 pub use member::Member;
-pub use memory::lock_memory;
+pub use memory::{fit_into_memory, lock_memory};
 pub use opening::{OpenError, Opened, open};

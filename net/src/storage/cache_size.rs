@@ -23,7 +23,10 @@ const UNKNOWN_CACHE_BYTES: u64 = 192 << 20;
 const CHANGED_PART: u64 = 16;
 
 /// The bounds of that part.
-const CHANGED_BYTES: std::ops::RangeInclusive<u64> = 32 << 20..=1 << 30;
+const CHANGED_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=1 << 30;
+
+/// That part if the memory limit is unknown.
+const UNKNOWN_CHANGED_BYTES: u64 = 32 << 20;
 
 /// The part of the memory that the end of the log may take at a start, until it has been applied.
 const RECOVERED_PART: u64 = 16;
@@ -33,25 +36,25 @@ const RECOVERED_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=320 << 20;
 
 /// Bytes of entries of the log that a member takes into memory when it starts.
 pub(crate) fn recovered_bytes() -> u64 {
-    let part = memory().unwrap_or(0) / RECOVERED_PART;
+    let part = memory_limit().unwrap_or(0) / RECOVERED_PART;
     part.clamp(*RECOVERED_BYTES.start(), *RECOVERED_BYTES.end())
 }
 
 /// Bytes of clean pages to keep mapped and checked, about.
 pub(super) fn page_cache_bytes() -> u64 {
-    share(memory())
+    share(memory_limit())
 }
 
 /// Bytes of changed pages after which a checkpoint begins: those asked for, or, for 0, what the memory allows.
 pub(crate) fn changed_page_bytes(wanted: u64) -> u64 {
     match wanted {
-        0 => changed_share(memory()),
+        0 => changed_share(memory_limit()),
         bytes => bytes,
     }
 }
 
-/// `None` where nothing is known of it.
-fn memory() -> Option<u64> {
+/// The memory limit of this process in bytes; `None` if it is unknown.
+pub(crate) fn memory_limit() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok();
     let machine = machine.as_deref().and_then(total_of_machine);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -61,7 +64,7 @@ fn memory() -> Option<u64> {
 }
 
 fn changed_share(memory: Option<u64>) -> u64 {
-    let part = memory.unwrap_or(0) / CHANGED_PART;
+    let part = memory.map_or(UNKNOWN_CHANGED_BYTES, |bytes| bytes / CHANGED_PART);
     part.clamp(*CHANGED_BYTES.start(), *CHANGED_BYTES.end())
 }
 

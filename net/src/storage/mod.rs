@@ -14,7 +14,7 @@ pub use data_directory::{DataDirectory, DataDirectoryError};
 pub use open::StorageError;
 pub use remedy::asks_for_repair;
 
-pub(crate) use cache_size::{changed_page_bytes, recovered_bytes};
+pub(crate) use cache_size::{changed_page_bytes, memory_limit, recovered_bytes};
 pub(crate) use data_directory::{holds_log, make_directory};
 pub(crate) use durable::{sync_parent, write_durably};
 pub(crate) use lock::{Locks, Use};

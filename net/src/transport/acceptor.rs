@@ -89,7 +89,7 @@ impl Placement {
                 traffic,
                 slot: ConnectionSlot::take(load),
             };
-            // Full only if that reactor has stalled for thousands of connections.
+            // Full only if that reactor has stalled for hundreds of connections.
             let _ = mailbox.send(Priority::Client, arrival);
         }
     }

@@ -19,7 +19,7 @@ use self::helpers::Helpers;
 use self::remote::Remote;
 use self::run_queues::{QueueId, RunQueues};
 use self::timers::Timers;
-use async_task::Runnable;
+use async_task::{Runnable, ScheduleInfo, WithInfo};
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::io;
@@ -35,6 +35,12 @@ pub use self::timers::sleep;
 
 /// Work between two looks at what has arrived.
 const SPELL: Duration = Duration::from_micros(500);
+
+/// A reactor that has not polled its sockets for this long is overdue.
+const OVERDUE: Duration = Duration::from_millis(2);
+
+/// Bulk work runs for as long as the other tasks did before it, but for at most this long.
+const MAX_BULK_SLICE: Duration = Duration::from_millis(4);
 
 thread_local! {
     /// The executor that runs on this thread.
@@ -52,6 +58,8 @@ struct Local {
     helpers: Helpers,
     /// When the spell began that goes on.
     begun: Cell<Instant>,
+    /// The running task has asked to continue as bulk work.
+    yields_to_requests: Cell<bool>,
 }
 
 /// The executor of this thread.
@@ -82,6 +90,7 @@ impl Executor {
             descriptors: Rc::new(Descriptors::new(&remote)?),
             helpers: Helpers::new(helpers),
             begun: Cell::new(Instant::now()),
+            yields_to_requests: Cell::new(false),
             remote,
         })))
     }
@@ -157,7 +166,23 @@ impl Local {
                 break;
             }
         }
-        self.queues.work_in_background(begun.elapsed());
+        let worked = begun.elapsed();
+        self.queues.work_in_background(worked);
+        if self.queues.has_bulk() {
+            self.work_in_bulk(worked.clamp(SPELL, MAX_BULK_SLICE));
+        }
+    }
+
+    /// Runs bulk work round-robin for about `slice`, however many tasks wait.
+    fn work_in_bulk(&self, slice: Duration) {
+        let begun = Instant::now();
+        while let Some(task) = self.queues.next_bulk() {
+            self.begun.set(Instant::now());
+            task.run();
+            if begun.elapsed() >= slice {
+                break;
+            }
+        }
     }
 
     /// Frees all tasks. What one of them frees may wake others, which are freed in turn.
@@ -180,20 +205,27 @@ fn begin<T: 'static>(
     queue: QueueId,
 ) -> async_task::Task<T> {
     let remote = Arc::clone(&here().remote);
-    let (task, handle) =
-        async_task::spawn_local(future, move |task| schedule(&remote, queue, task));
+    let schedule = move |task, info| schedule(&remote, queue, task, info);
+    let (task, handle) = async_task::spawn_local(future, WithInfo(schedule));
     task.schedule();
     handle
 }
 
 /// A task is ready for another turn. On whichever thread that is found out, it runs on its own.
-fn schedule(remote: &Remote, queue: QueueId, task: Runnable) {
+fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo) {
     if NUMBER.get() != remote.number() {
         remote.push(queue, task);
         return;
     }
     HERE.with_borrow(|here| match here {
-        Some(here) => here.queues.push(queue, task),
+        Some(here) => {
+            let is_bulk = info.woken_while_running && here.yields_to_requests.take();
+            if is_bulk && queue == QueueId::FOREGROUND {
+                here.queues.push_bulk(task);
+            } else {
+                here.queues.push(queue, task);
+            }
+        }
         None => unreachable!("an executor with a number is here"),
     });
 }
@@ -216,6 +248,36 @@ pub async fn yield_if_needed() {
     if here().begun.get().elapsed() >= SPELL {
         yield_now().await;
     }
+}
+
+/// [`yield_if_needed`] for long work that any number of clients can start. All such tasks together get one time slice between
+/// two polls of the sockets, so the latency of short requests does not grow with their number.
+pub(crate) async fn yield_to_requests() {
+    if here().begun.get().elapsed() >= SPELL {
+        here().yields_to_requests.set(true);
+        yield_now().await;
+    }
+}
+
+/// Whether the tasks have run for so long that work which can wait should.
+pub(crate) fn is_overdue() -> bool {
+    here().begun.get().elapsed() >= OVERDUE
+}
+
+/// Lets `future` run for `slice` each time it is polled before [`yield_if_needed`] yields, regardless of how long other tasks ran
+/// before it. For a task that has to keep up with the work that the others produce.
+pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
+    let mut future = std::pin::pin!(future);
+    poll_fn(|context| {
+        let local = here();
+        let begun = local
+            .begun
+            .replace(Instant::now() + slice.saturating_sub(SPELL));
+        let outcome = future.as_mut().poll(context);
+        local.begun.set(begun);
+        outcome
+    })
+    .await
 }
 
 /// Has another thread do what may block.

@@ -19,6 +19,8 @@ const SAVINGS: Duration = Duration::from_millis(2);
 
 pub(super) struct RunQueues {
     first: RefCell<VecDeque<Runnable>>,
+    /// Foreground tasks that are in the middle of long work for a client.
+    bulk: RefCell<VecDeque<Runnable>>,
     background: RefCell<Vec<Background>>,
 }
 
@@ -33,6 +35,7 @@ impl RunQueues {
     pub(super) fn new() -> Self {
         RunQueues {
             first: RefCell::default(),
+            bulk: RefCell::default(),
             background: RefCell::default(),
         }
     }
@@ -68,9 +71,23 @@ impl RunQueues {
         self.first.borrow_mut().pop_front()
     }
 
+    pub(super) fn push_bulk(&self, task: Runnable) {
+        self.bulk.borrow_mut().push_back(task);
+    }
+
+    pub(super) fn has_bulk(&self) -> bool {
+        !self.bulk.borrow().is_empty()
+    }
+
+    pub(super) fn next_bulk(&self) -> Option<Runnable> {
+        self.bulk.borrow_mut().pop_front()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         let background = self.background.borrow();
-        self.first.borrow().is_empty() && background.iter().all(|queue| queue.ready.is_empty())
+        self.first.borrow().is_empty()
+            && !self.has_bulk()
+            && background.iter().all(|queue| queue.ready.is_empty())
     }
 
     fn background<T>(&self, at: usize, ask: impl FnOnce(&mut Background) -> T) -> Option<T> {
@@ -101,6 +118,7 @@ impl RunQueues {
     /// Takes out all that are ready.
     pub(super) fn take_all(&self) -> Vec<Runnable> {
         let mut all: Vec<Runnable> = self.first.borrow_mut().drain(..).collect();
+        all.extend(self.bulk.borrow_mut().drain(..));
         for queue in self.background.borrow_mut().iter_mut() {
             all.extend(queue.ready.drain(..));
         }

@@ -1,146 +1,156 @@
 //! Reading past events from the store for watchers that lag.
 
-use super::deliveries::Deliveries;
-use super::hub::{CatchUp, Hub};
-use super::index::WatcherNumber;
+use super::deliveries::{Deliveries, STRICT_BYTES};
+use super::hub::{CatchUp, Hub, Member, Scanned};
+use super::previous::{Prefetcher, read_previous};
+use crate::budget::budget;
 use crate::reactor::yield_if_needed;
 use crate::sequencer::Failure;
+use crate::services::pinned_read::PinnedRead;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Interval, Refusal};
-use reeve_engine::mvcc::{
-    Budget, Event, Observer, ScanSummary, State, Step, WatchScan, append_previous, previous_pair,
-};
+use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
 use reeve_engine::pages::Stop;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 /// Main revisions with events that one response may hold (etcd's number).
 const REVISIONS_AT_ONCE: usize = 1000;
 
+/// A scan ends after this many revisions, with or without events, so that live watchers do not wait for it.
+const REVISIONS_PER_SCAN: i64 = 16_384;
+
 /// Changes that are looked at before others have their turn.
 const SLICE: u32 = 256;
+
+/// The same in bytes of events. Each delivery to a watcher counts as [`DELIVERY_COST`] more.
+const SLICE_BYTES: usize = 256 * 1024;
+const DELIVERY_COST: usize = 64;
 
 /// Events are handed over at this size, in bytes, at the next end of a revision.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// Why a watch ends whose past is damaged (etcd's text for a store that is).
+/// Why a watch ends whose history is corrupt (etcd's text for a corrupt store).
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
-/// Lets the lagging watchers whose clients take more catch up, for one bounded scan. False if there is none.
-pub(super) async fn catch_up(hub: &Hub) -> bool {
-    let Some(mut catch_up) = hub.lagging() else {
+/// Lets the lagging watchers whose clients accept more catch up, for one bounded scan. False if there is none.
+pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
+    let Some(catch_up) = hub.lagging() else {
         return false;
     };
-    catch_up.from = catch_up.from.max(0);
-    if catch_up.from > catch_up.to {
-        hub.caught_up(&catch_up, Deliveries::default(), catch_up.to + 1);
-        return true;
-    }
-    scan(hub, &catch_up).await
-}
-
-/// Scans until enough has been found or the end is reached, and hands over what was found. What the watchers' clients have not
-/// taken yet is looked at again before the next scan.
-async fn scan(hub: &Hub, catch_up: &CatchUp) -> bool {
-    let everything = Interval::From(&[]);
-    let mut gathering = Gathering::new(hub, catch_up);
-    let mut task = WatchScan::new(everything, catch_up.from, catch_up.to, REVISIONS_AT_ONCE);
-    let summary = loop {
-        match gathering.step(&mut task) {
-            Ok(Step::Done(summary)) => break summary,
-            Ok(Step::Yield) => yield_if_needed().await,
-            Ok(Step::Refused(Refusal::Compacted { compacted })) => {
-                hub.overtaken(catch_up, compacted);
+    let read = Rc::new(PinnedRead::new(hub.gate()));
+    let to = catch_up
+        .to
+        .min(catch_up.from.saturating_add(REVISIONS_PER_SCAN));
+    let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, to, REVISIONS_AT_ONCE);
+    let mut deliveries = hub.deliveries();
+    let mut compacted = 0;
+    let next = loop {
+        let mut lacks_previous = None;
+        let step = read.view(|view| {
+            compacted = State::load(view)?.compacted;
+            let mut gatherer = Gatherer {
+                catch_up: &catch_up,
+                deliveries: &mut deliveries,
+                view,
+                lacks_previous: &mut lacks_previous,
+                concerned: Vec::new(),
+                previous: Vec::new(),
+                cost: 0,
+            };
+            scan.step_for(view, &mut Budget::new(SLICE), &mut gatherer)
+        });
+        // The scan goes on with the event for which pages were missing: in a large store the pages of all events are never in
+        // memory at once.
+        let resolved = match (step, lacks_previous) {
+            (Ok(Step::Done(summary)), _) => break summary.next,
+            (Ok(Step::Yield), _) => Ok(()),
+            (Ok(Step::Refused(Refusal::Compacted { compacted })), _) => {
+                hub.end_compacted(&catch_up, compacted);
                 return true;
             }
-            Ok(Step::Refused(_)) => return false,
-            // The scan goes on with the event for which pages were missing: what was found before stays, because in a
-            // large store the pages of all of it never are in memory at once.
-            Err(stop) => match hub.gate().resolve(stop).await {
-                Ok(()) => {}
-                Err(Failure::Damaged(page)) => {
-                    crate::error!("past events cannot be read", "error" => page.to_string());
-                    hub.unreadable(catch_up, CORRUPT);
-                    return true;
-                }
-                Err(_) => return false,
-            },
+            (Ok(Step::Refused(_)), _) => return false,
+            (Err(stop), None) => read.store().resolve(stop).await,
+            (Err(stop), Some(revision)) => {
+                let wanted = |key: &[u8]| catch_up.index.is_watched(key);
+                prefetcher
+                    .resolve(read.store(), stop, revision, &wanted)
+                    .await
+            }
+        };
+        match resolved {
+            Ok(()) => yield_if_needed().await,
+            Err(Failure::Damaged(page)) => {
+                crate::error!("past events cannot be read", "error" => page.to_string());
+                hub.end_unreadable(&catch_up, CORRUPT);
+                return true;
+            }
+            Err(_) => return false,
         }
     };
-    hub.caught_up(catch_up, gathering.deliveries, summary.next);
+    let scanned = Scanned {
+        deliveries,
+        next,
+        read,
+        compacted,
+    };
+    hub.caught_up(&catch_up, scanned).await;
     true
 }
 
-/// What one scan finds for a group of watchers.
-struct Gathering<'h> {
-    hub: &'h Hub,
-    catch_up: &'h CatchUp,
-    deliveries: Deliveries,
-    /// The watchers that the present event concerns, and whether they want the pair before it.
-    concerned: Vec<(WatcherNumber, bool)>,
+/// Gathers the events of one slice of a scan.
+struct Gatherer<'a, 'v> {
+    catch_up: &'a CatchUp,
+    deliveries: &'a mut Deliveries,
+    view: &'a ReadView<'v>,
+    /// The event whose previous value needs pages.
+    lacks_previous: &'a mut Option<Revision>,
+    concerned: Vec<&'a Member>,
+    previous: Vec<u8>,
+    cost: usize,
 }
 
-impl<'h> Gathering<'h> {
-    fn new(hub: &'h Hub, catch_up: &'h CatchUp) -> Self {
-        Gathering {
-            hub,
-            catch_up,
-            deliveries: Deliveries::default(),
-            concerned: Vec::new(),
-        }
-    }
-
-    /// Goes on for a slice.
-    fn step(&mut self, task: &mut WatchScan<'_>) -> Result<Step<ScanSummary>, Stop> {
-        let store = self.hub.gate().store();
-        let view = store.view();
-        let state = State::load(&view)?;
-        let mut observer = Looking {
-            gathering: self,
-            view: &view,
-            state: &state,
-        };
-        task.step_for(&view, &mut Budget::new(SLICE), &mut observer)
-    }
-}
-
-/// A [`Gathering`] with what it looks at in one slice.
-struct Looking<'l, 'h, 'v> {
-    gathering: &'l mut Gathering<'h>,
-    view: &'l ReadView<'v>,
-    state: &'l State,
-}
-
-impl Observer for Looking<'_, '_, '_> {
+impl Observer for Gatherer<'_, '_> {
     fn wants(&mut self, key: &[u8]) -> bool {
-        let Gathering { hub, catch_up, .. } = self.gathering;
-        hub.is_watched(catch_up, key)
+        self.catch_up.index.is_watched(key)
     }
 
     fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
-        let Gathering {
-            hub,
-            catch_up,
-            deliveries,
-            concerned,
-        } = self.gathering;
-        concerned.clear();
-        hub.concerned(catch_up, event, |number, options| {
-            concerned.push((number, options.prev_kv));
+        let catch_up = self.catch_up;
+        self.concerned.clear();
+        catch_up.index.find(event.key, |place| {
+            let member = &catch_up.members[place];
+            self.cost += DELIVERY_COST;
+            if event.revision.main >= member.next_revision && member.options.passes(event) {
+                self.concerned.push(member);
+            }
         });
-        // Read before anybody has the event: if it is missing the event comes again.
-        let mut previous = Vec::new();
-        if concerned.iter().any(|(_, wants_previous)| *wants_previous)
-            && let Some(pair) = previous_pair(self.view, self.state, event)?
-        {
-            append_previous(&mut previous, &pair);
+        // Read before any watcher has the event: if pages are missing, the event comes again.
+        self.previous.clear();
+        if self.concerned.iter().any(|member| member.options.prev_kv) {
+            read_previous(self.view, event, &mut self.previous)
+                .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
         }
-        for &(number, wants_previous) in &*concerned {
-            let previous = if wants_previous { &previous[..] } else { &[] };
-            deliveries.push(number, event, previous);
+        self.cost += event.message.len() + self.previous.len();
+        for member in &self.concerned {
+            self.deliveries
+                .add(member.number, member.options, event, &self.previous);
         }
-        Ok(match deliveries.bytes() >= BYTES_AT_ONCE {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        })
+        if catch_up.is_for_clients {
+            self.deliveries.check_budget();
+        }
+        let enough = if budget().responses.is_exhausted() {
+            STRICT_BYTES / 2
+        } else {
+            BYTES_AT_ONCE
+        };
+        if self.deliveries.has_overflowed() || self.deliveries.bytes() >= enough {
+            return Ok(ControlFlow::Break(()));
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_slice_full(&self) -> bool {
+        self.cost >= SLICE_BYTES
     }
 }

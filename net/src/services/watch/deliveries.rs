@@ -1,91 +1,149 @@
-//! Events on their way to watchers.
+//! Events on their way to watchers. Each is stored once, or twice if only some watchers want `prev_kv`.
 
 use super::index::WatcherNumber;
 use super::numbered::Numbered;
-use super::response::Batch;
-use reeve_engine::btree::ReadView;
-use reeve_engine::mvcc::{Event, State, append_previous, previous_pair};
-use reeve_engine::pages::Stop;
+use super::response::{EventBuffer, Layout, Part, event_length};
+use super::watcher::WatchOptions;
+use crate::budget::budget;
+use bytes::Bytes;
+use reeve_engine::mvcc::{Event, Revision};
+use std::collections::VecDeque;
+use std::ops::Range;
 
-/// The pair before an event, read at most once for all its watchers.
-pub(super) enum Previous {
-    /// Nobody has asked for it.
-    Unread,
-    /// As an encoded field of an event; empty if there is none.
-    Read(Vec<u8>),
-    /// Pages are missing.
-    Missing,
+/// A message with events of several revisions is not larger than this, in bytes: many clients accept 4 MiB at most.
+const MESSAGE_BYTES: usize = 1 << 20;
+
+/// While the budget is exhausted, no more than this many bytes of events are gathered at a time.
+pub(super) const STRICT_BYTES: usize = 64 * 1024;
+
+/// The events for one watcher.
+pub(super) struct Batch {
+    /// Where they are in the shared buffer. Neighbours are merged, so this is usually one range.
+    ranges: VecDeque<Range<usize>>,
+    prev_kv: bool,
+    pub(super) layout: Layout,
+    pub(super) count: u64,
+    pub(super) first: Revision,
 }
 
-impl Previous {
-    /// As an encoded field of `event`; `None` if pages are missing.
-    pub(super) fn read(&mut self, view: &ReadView<'_>, event: &Event<'_>) -> Option<&[u8]> {
-        if let Previous::Unread = self {
-            *self = read_previous(view, event);
-        }
-        match self {
-            Previous::Read(bytes) => Some(bytes),
-            _ => None,
-        }
-    }
-}
-
-/// Events on their way to watchers. `None`: something is missing, the watcher has to read from the store.
-#[derive(Default)]
+/// The events for a set of watchers.
 pub(super) struct Deliveries {
-    pub(super) by_watcher: Numbered<WatcherNumber, Option<Batch>>,
-    /// Of all events.
-    bytes: usize,
+    by_watcher: Numbered<WatcherNumber, Batch>,
+    /// Without and with `prev_kv`.
+    buffers: [EventBuffer; 2],
+    /// The last event in each buffer.
+    last: [Option<(Revision, Range<usize>)>; 2],
+    /// Ranges of all batches beyond their first.
+    extra_ranges: usize,
+    fragment_bytes: usize,
+    /// The events did not fit the budget and are only measured.
+    has_overflowed: bool,
 }
 
 impl Deliveries {
-    /// Bytes of all events.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// None yet. Watchers that accept fragments get messages of at most `fragment_bytes`.
+    pub(super) fn new(fragment_bytes: usize) -> Self {
+        Deliveries {
+            by_watcher: Numbered::default(),
+            buffers: Default::default(),
+            last: [None, None],
+            extra_ranges: 0,
+            fragment_bytes,
+            has_overflowed: false,
+        }
     }
 
-    /// Adds an event, with the pair before it if the watcher wants that.
+    /// Memory of the events.
+    pub(super) fn bytes(&self) -> usize {
+        let events: usize = self.buffers.iter().map(EventBuffer::len).sum();
+        events + self.extra_ranges * size_of::<Range<usize>>()
+    }
+
+    pub(super) fn watchers(&self) -> usize {
+        self.by_watcher.len()
+    }
+
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
+    /// Frees the events if they are many and the budget is exhausted. From then on they are only measured.
+    pub(super) fn check_budget(&mut self) {
+        let pool = &budget().responses;
+        let ranges = self.extra_ranges * size_of::<Range<usize>>();
+        if self.bytes() > STRICT_BYTES && pool.used() + ranges >= pool.limit() {
+            self.has_overflowed = true;
+            self.buffers = Default::default();
+            self.extra_ranges = 0;
+            self.by_watcher
+                .values_mut()
+                .for_each(|batch| batch.ranges = VecDeque::new());
+        }
+    }
+
+    /// Adds an event for a watcher. `previous` is its encoded `prev_kv` field, if any of its watchers wants that.
     pub(super) fn add(
         &mut self,
         number: WatcherNumber,
+        options: WatchOptions,
         event: &Event<'_>,
-        prev_kv: bool,
-        previous: &mut Previous,
-        view: &ReadView<'_>,
+        previous: &[u8],
     ) {
-        if !prev_kv {
-            return self.push(number, event, &[]);
+        let previous = if options.prev_kv { previous } else { &[] };
+        let batch = self.by_watcher.entry(number).or_insert_with(|| Batch {
+            ranges: VecDeque::new(),
+            prev_kv: options.prev_kv,
+            layout: Layout::default(),
+            count: 0,
+            first: event.revision,
+        });
+        let fragment_bytes = options.fragment.then_some(self.fragment_bytes);
+        let length = event_length(event.message, previous);
+        batch
+            .layout
+            .push(event.revision.main, length, MESSAGE_BYTES, fragment_bytes);
+        batch.count += 1;
+        if self.has_overflowed {
+            return;
         }
-        match previous.read(view, event) {
-            Some(bytes) => self.push(number, event, bytes),
-            None => {
-                self.by_watcher.insert(number, None);
+        let form = usize::from(options.prev_kv);
+        let range = match &self.last[form] {
+            Some((revision, range)) if *revision == event.revision => range.clone(),
+            _ => self.buffers[form].push(event.message, previous),
+        };
+        self.last[form] = Some((event.revision, range.clone()));
+        match batch.ranges.back_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            last => {
+                self.extra_ranges += usize::from(last.is_some());
+                batch.ranges.push_back(range);
             }
         }
     }
 
-    /// Adds an event, with its encoded previous pair or nothing.
-    pub(super) fn push(&mut self, number: WatcherNumber, event: &Event<'_>, previous: &[u8]) {
-        let batch = self
-            .by_watcher
-            .entry(number)
-            .or_insert_with(|| Some(Batch::default()));
-        if let Some(batch) = batch {
-            self.bytes += event.message.len() + previous.len();
-            batch.push(event.revision.main, event.message, previous);
+    /// Takes out the batches.
+    pub(super) fn finish(&mut self) -> Numbered<WatcherNumber, Batch> {
+        self.buffers.iter_mut().for_each(EventBuffer::seal);
+        std::mem::take(&mut self.by_watcher)
+    }
+
+    /// The messages of a batch that [`Deliveries::finish`] has returned, unless the events have overflowed.
+    pub(super) fn messages(&self, batch: Batch, mut send: impl FnMut(Part, &[Bytes])) {
+        let (mut ranges, mut pieces) = (batch.ranges, Vec::new());
+        for part in batch.layout.parts() {
+            let mut missing = part.bytes;
+            while missing > 0
+                && let Some(range) = ranges.pop_front()
+            {
+                let end = range.end.min(range.start + missing);
+                self.buffers[usize::from(batch.prev_kv)].share(range.start..end, &mut pieces);
+                missing -= end - range.start;
+                if end < range.end {
+                    ranges.push_front(end..range.end);
+                }
+            }
+            send(part, &pieces);
+            pieces.clear();
         }
     }
-}
-
-fn read_previous(view: &ReadView<'_>, event: &Event<'_>) -> Previous {
-    let read = || {
-        let state = State::load(view)?;
-        let mut bytes = Vec::new();
-        // The event borrows from the ring, the pair from the view: only the revisions are used.
-        if let Some(pair) = previous_pair(view, &state, event)? {
-            append_previous(&mut bytes, &pair);
-        }
-        Ok::<_, Stop>(bytes)
-    };
-    read().map_or(Previous::Missing, Previous::Read)
 }

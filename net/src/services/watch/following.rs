@@ -3,8 +3,9 @@
 use super::OpenStream;
 use super::hub::Hub;
 use super::index::Watched;
+use super::outbox::Sink;
 use super::watcher::WatchOptions;
-use crate::grpc::{Disconnected, ResponseSink, Status};
+use crate::grpc::Status;
 use crate::reactor::Signal;
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,35 +13,6 @@ use reeve_api::etcdserverpb::WatchResponse;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-
-/// Where the messages of a watch go.
-pub(super) enum Sink {
-    /// To a client.
-    Client(ResponseSink),
-    /// To a service of this reactor.
-    Within(Rc<Inbox>),
-}
-
-impl Sink {
-    /// Queues a message, however many wait.
-    pub(super) fn push(&self, message: Bytes) -> Result<(), Disconnected> {
-        match self {
-            Sink::Client(sink) => sink.push(message),
-            Sink::Within(inbox) => {
-                inbox.push(message);
-                Ok(())
-            }
-        }
-    }
-
-    /// Bytes that nobody has taken yet.
-    pub(super) fn unsent(&self) -> usize {
-        match self {
-            Sink::Client(sink) => sink.unsent(),
-            Sink::Within(inbox) => inbox.bytes.get(),
-        }
-    }
-}
 
 /// Messages that a service has not taken yet.
 #[derive(Default)]
@@ -51,7 +23,11 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    fn push(&self, message: Bytes) {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    pub(super) fn push(&self, message: Bytes) {
         self.bytes.set(self.bytes.get() + message.len());
         self.messages.borrow_mut().push_back(message);
         self.arrived.raise();
@@ -79,7 +55,7 @@ impl Following {
     /// Follows nothing yet.
     pub(crate) fn new(hub: &Rc<Hub>) -> Self {
         let inbox = Rc::<Inbox>::default();
-        let number = hub.open_stream(Sink::Within(Rc::clone(&inbox)));
+        let number = hub.open_stream(Sink::Service(Rc::clone(&inbox)));
         let hub = Rc::clone(hub);
         Following {
             stream: OpenStream { hub, number },
@@ -89,16 +65,9 @@ impl Following {
 
     /// Follows these keys as well, from a revision on.
     pub(crate) async fn add(&self, watched: Watched, from: i64) -> Result<(), Status> {
-        let options = WatchOptions {
-            watched,
-            prev_kv: false,
-            fragment: false,
-            no_put: false,
-            no_delete: false,
-            progress_notify: false,
-        };
+        let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
-        while let Err(stop) = hub.create(*number, 0, options.clone(), from) {
+        while let Err(stop) = hub.create(*number, 0, &watched, options, from) {
             hub.gate().resolve(stop).await?;
         }
         Ok(())

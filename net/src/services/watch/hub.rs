@@ -5,33 +5,38 @@
 //! continue from, not a queue. Lagging watchers whose clients take more share one scan of the store, until they have
 //! reached the hub's revision.
 
+mod lag;
 mod live;
 
+pub(super) use lag::{CatchUp, Member, Scanned};
+pub(super) use live::Scratch;
+
 use super::deliveries::Deliveries;
-use super::following::Sink;
-use super::hand_over::HandOver;
-use super::index::{WatcherIndex, WatcherNumber};
+use super::index::{Watched, WatcherIndex, WatcherNumber};
 use super::lagging::Lagging;
 use super::numbered::Numbered;
-use super::response::Batch;
+use super::outbox::Sink;
 use super::watcher::{WatchOptions, Watcher};
+use crate::budget::{Charge, budget};
 use crate::metrics::{Level, Time, observe, shift};
 use crate::reactor::Signal;
 use crate::sequencer::Gate;
-use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
-use reeve_engine::mvcc::{Event, State};
+use reeve_engine::mvcc::State;
 use reeve_engine::pages::Stop;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A client that has this much unread, in bytes, lags.
-const UNSENT_LIMIT: usize = 1 << 20;
+/// Watchers that are dealt with between two offers to yield.
+const WATCHERS_PER_SLICE: usize = 256;
 
-/// A message with events of several revisions is not larger than this, in bytes: many clients take 4 MiB at most.
-const MESSAGE_BYTES: usize = 1 << 20;
+/// Watchers that are checked for a due progress notification at a time.
+const NOTIFICATIONS_AT_ONCE: usize = 4096;
+
+/// Memory of a watcher besides its group, about.
+const WATCHER_BYTES: usize = 176;
 
 /// One Watch call.
 struct Stream {
@@ -46,20 +51,39 @@ struct Stream {
 pub(super) enum Creation {
     Created(i64),
     DuplicateId,
+    /// The memory budget for watchers is exhausted.
+    TooMany,
+}
+
+/// A client waits to learn how far its stream is.
+struct ProgressRequest {
+    stream: u64,
+    /// It is answered when the hub's cursor has reached this batch.
+    cursor: u64,
+    answered: Rc<Signal>,
 }
 
 #[derive(Default)]
 struct HubState {
     streams: Numbered<u64, Stream>,
-    watchers: Numbered<WatcherNumber, Watcher>,
-    /// How many of them want to be told how far they are.
-    notified: usize,
+    /// Boxed, so that growing the table moves little.
+    watchers: Numbered<WatcherNumber, Box<Watcher>>,
+    /// Those that want progress notifications, and the one to check next.
+    notified: BTreeSet<WatcherNumber>,
+    next_to_notify: WatcherNumber,
+    /// The watchers of closed streams that have not been removed yet.
+    closed: Vec<btree_map::IntoValues<i64, WatcherNumber>>,
+    progress_requests: VecDeque<ProgressRequest>,
     index: WatcherIndex,
     lagging: Lagging,
+    /// The stream that comes first in the next scan.
+    next_to_catch_up: u64,
     next_stream: u64,
     next_watcher: WatcherNumber,
     /// Live watchers have been given everything up to here.
     revision: i64,
+    /// Greater than `revision` while the revisions up to this one are being delivered.
+    delivering: i64,
     /// The next batch of the ring.
     cursor: u64,
 }
@@ -68,6 +92,8 @@ struct HubState {
 pub(crate) struct Hub {
     gate: Rc<Gate>,
     state: RefCell<HubState>,
+    /// The memory of the watchers.
+    charge: RefCell<Charge>,
     /// The ring has new events, or a watcher starts in the past.
     news: Signal,
     progress_interval: Duration,
@@ -81,6 +107,7 @@ impl Hub {
         Rc::new(Hub {
             gate,
             state: RefCell::default(),
+            charge: RefCell::new(budget().watchers.charge()),
             news: Signal::default(),
             progress_interval,
             fragment_bytes,
@@ -113,9 +140,24 @@ impl Hub {
             return;
         };
         shift(Level::WatchStreams, -1);
-        for watcher in stream.watchers.into_values() {
-            self.forget(&mut state, watcher);
+        state.closed.push(stream.watchers.into_values());
+        drop(state);
+        if self.remove_closed() {
+            self.news.raise();
         }
+    }
+
+    /// Removes some of the watchers of closed streams. True if there may be more.
+    pub(super) fn remove_closed(&self) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        for _ in 0..WATCHERS_PER_SLICE {
+            match state.closed.last_mut().map(Iterator::next) {
+                Some(Some(watcher)) => self.forget(state, watcher),
+                Some(None) => drop(state.closed.pop()),
+                None => return false,
+            }
+        }
+        true
     }
 
     /// Creates a watcher and tells the client. `start` is the first revision wanted; 0 for what comes from now on.
@@ -126,6 +168,7 @@ impl Hub {
         &self,
         stream: u64,
         id: i64,
+        watched: &Watched,
         options: WatchOptions,
         start: i64,
     ) -> Result<Creation, Stop> {
@@ -136,20 +179,26 @@ impl Hub {
         if open.is_none_or(|open| id != 0 && open.watchers.contains_key(&id)) {
             return Ok(Creation::DuplicateId);
         }
+        let is_client = open.is_some_and(|open| matches!(open.sink, Sink::Client(_)));
+        if is_client && budget().watchers.is_exhausted() {
+            return Ok(Creation::TooMany);
+        }
         let current = self.count_in(state)?;
         let Some(open) = state.streams.get_mut(&stream) else {
             unreachable!("it was there just now");
         };
         let id = if id == 0 { free_id(open) } else { id };
         let next_revision = if start <= 0 { current + 1 } else { start };
-        let live = next_revision > state.revision;
+        let live = next_revision > state.revision.max(state.delivering);
         let number = state.next_watcher;
         state.next_watcher += 1;
         open.watchers.insert(id, number);
-        state.index.add(&options.watched, number);
-        state.notified += usize::from(options.progress_notify);
+        let group = state.index.add(watched, number);
+        if options.progress_notify {
+            state.notified.insert(number);
+        }
         if !live {
-            state.lagging.insert(number);
+            state.lagging.insert(stream, number);
         }
         if !live || options.progress_notify {
             self.news.raise();
@@ -162,18 +211,18 @@ impl Hub {
         };
         send(&open.sink, &response);
         shift(Level::Watchers, 1);
-        state.watchers.insert(
-            number,
-            Watcher {
-                stream,
-                id,
-                options,
-                start,
-                next_revision,
-                live,
-                told: begun,
-            },
-        );
+        let watcher = Watcher {
+            stream,
+            id,
+            group,
+            options,
+            start,
+            next_revision,
+            live,
+            told: begun,
+        };
+        state.watchers.insert(number, Box::new(watcher));
+        self.count_memory(state);
         observe(Time::WatchControl, begun.elapsed());
         Ok(Creation::Created(id))
     }
@@ -219,9 +268,43 @@ impl Hub {
         observe(Time::WatchControl, begun.elapsed());
     }
 
-    /// Answers a client's wish to know how far it is, if all its watchers are live and have reached their start.
-    pub(super) fn report_progress(&self, stream: u64) {
-        let state = self.state.borrow();
+    /// Answers a progress request once the events that are in the ring now have been delivered: a client that has had the response
+    /// to a write is told at least that revision.
+    pub(super) async fn request_progress(&self, stream: u64) {
+        let answered = Rc::<Signal>::default();
+        self.state
+            .borrow_mut()
+            .progress_requests
+            .push_back(ProgressRequest {
+                stream,
+                cursor: self.gate.events.next(),
+                answered: Rc::clone(&answered),
+            });
+        self.news.raise();
+        answered.wait().await;
+    }
+
+    /// Only between two revisions.
+    fn answer_progress_requests(&self, state: &mut HubState) {
+        // Without watchers the cursor does not move.
+        let reached = if state.watchers.is_empty() {
+            u64::MAX
+        } else {
+            state.cursor
+        };
+        while state
+            .progress_requests
+            .front()
+            .is_some_and(|request| request.cursor <= reached)
+            && let Some(request) = state.progress_requests.pop_front()
+        {
+            self.report_progress(state, request.stream);
+            request.answered.raise();
+        }
+    }
+
+    /// Tells a client how far it is, if all its watchers are live and have reached their start.
+    fn report_progress(&self, state: &HubState, stream: u64) {
         let Some(open) = state.streams.get(&stream) else {
             return;
         };
@@ -248,11 +331,17 @@ impl Hub {
     fn forget(&self, state: &mut HubState, number: WatcherNumber) {
         if let Some(watcher) = state.watchers.remove(&number) {
             shift(Level::Watchers, -1);
-            state.index.remove(&watcher.options.watched, number);
-            state.notified -= usize::from(watcher.options.progress_notify);
-            state.lagging.remove(number);
+            state.index.remove(&watcher.group, number);
+            state.notified.remove(&number);
+            state.lagging.remove(watcher.stream, number);
             self.gate.events.remove_watcher();
+            self.count_memory(state);
         }
+    }
+
+    fn count_memory(&self, state: &HubState) {
+        let bytes = state.watchers.len() * WATCHER_BYTES + state.index.bytes();
+        self.charge.borrow_mut().set(bytes);
     }
 
     fn current_revision(&self) -> Result<i64, Stop> {
@@ -261,100 +350,35 @@ impl Hub {
         State::load(&view).map(|state| state.revision)
     }
 
-    /// Gives a watcher its events, or lets it lag from `first_revision` on.
-    fn hand_over(
-        &self,
-        state: &mut HubState,
-        number: WatcherNumber,
-        delivery: Option<Batch>,
-        first_revision: i64,
-        header_revision: Option<i64>,
-        hand_over: &mut HandOver,
-    ) {
-        let Some(watcher) = state.watchers.get_mut(&number) else {
-            return;
-        };
-        let Some(stream) = state.streams.get(&watcher.stream) else {
-            return;
-        };
-        let crowded = header_revision.is_none() && stream.sink.unsent() > UNSENT_LIMIT;
-        let Some(mut events) = delivery.filter(|_| !crowded) else {
-            watcher.lag_from(first_revision);
-            state.lagging.insert(number);
-            return;
-        };
-        hand_over.note(events.count());
-        watcher.next_revision = events.revision + 1;
-        watcher.told = hand_over.begun;
-        let revision = header_revision.unwrap_or(events.revision);
-        let head = pb::WatchResponse {
-            header: Some(self.gate.header(revision)),
-            watch_id: watcher.id,
-            ..pb::WatchResponse::default()
-        };
-        while let Some(events) = events.take_message(MESSAGE_BYTES) {
-            // A client that has gone is noticed where its stream is served.
-            if watcher.options.fragment && events.len() >= self.fragment_bytes {
-                for fragment in events.fragments(&head, self.fragment_bytes) {
-                    let _ = stream.sink.push(fragment);
-                }
-            } else {
-                let _ = stream.sink.push(events.whole(&head));
-            }
-        }
+    /// Somewhere to gather events.
+    pub(super) fn deliveries(&self) -> Deliveries {
+        Deliveries::new(self.fragment_bytes)
     }
 
-    /// Tells watchers that asked for it, and were told nothing for long, how far they are.
+    /// Sends progress notifications to watchers that asked for them and have had no message for an interval.
     pub(crate) fn notify_progress(&self, now: Instant) {
-        let mut state = self.state.borrow_mut();
-        if state.notified == 0 {
-            return;
-        }
-        let HubState {
-            watchers,
-            streams,
-            revision,
-            ..
-        } = &mut *state;
-        let mut has_told = false;
-        for watcher in watchers.values_mut() {
-            let quiet = now.saturating_duration_since(watcher.told) >= self.progress_interval;
-            if !watcher.options.progress_notify || !quiet || !watcher.is_at(*revision) {
+        let state = &mut *self.state.borrow_mut();
+        let mut numbers = state.notified.range(state.next_to_notify..);
+        let mut has_notified = false;
+        for number in numbers.by_ref().take(NOTIFICATIONS_AT_ONCE) {
+            let Some(watcher) = state.watchers.get_mut(number) else {
                 continue;
-            }
-            watcher.told = now;
-            has_told = true;
-            if let Some(stream) = streams.get(&watcher.stream) {
-                send(&stream.sink, &self.progress(watcher.id, *revision));
+            };
+            let is_quiet = now.saturating_duration_since(watcher.told) >= self.progress_interval;
+            if is_quiet
+                && watcher.is_at(state.revision)
+                && let Some(stream) = state.streams.get(&watcher.stream)
+                && !stream.sink.is_full()
+            {
+                watcher.told = now;
+                has_notified = true;
+                send(&stream.sink, &self.progress(watcher.id, state.revision));
             }
         }
-        if has_told {
+        state.next_to_notify = numbers.next().copied().unwrap_or(0);
+        if has_notified {
             observe(Time::WatchProgress, now.elapsed());
         }
-    }
-
-    /// The lagging watchers whose clients take more, the revision at which the furthest behind of them continues, and
-    /// the one up to which they are to catch up.
-    pub(super) fn lagging(&self) -> Option<CatchUp> {
-        let state = self.state.borrow();
-        let ready = |number: &&WatcherNumber| {
-            let watcher = state.watchers.get(number);
-            let stream = watcher.and_then(|watcher| state.streams.get(&watcher.stream));
-            stream.is_some_and(|stream| stream.sink.unsent() <= UNSENT_LIMIT)
-        };
-        let group: BTreeSet<_> = state.lagging.iter().filter(ready).copied().collect();
-        let next = |number: &WatcherNumber| {
-            state
-                .watchers
-                .get(number)
-                .map(|watcher| watcher.next_revision)
-        };
-        let from = group.iter().filter_map(next).min()?;
-        Some(CatchUp {
-            group,
-            from,
-            to: state.revision,
-        })
     }
 
     /// How the hub is woken.
@@ -365,7 +389,7 @@ impl Hub {
     /// Whether time alone may give the hub something to do.
     pub(super) fn needs_ticks(&self) -> bool {
         let state = self.state.borrow();
-        !state.lagging.is_empty() || state.notified > 0
+        !state.lagging.is_empty() || !state.notified.is_empty()
     }
 
     /// Whether any watcher lags.
@@ -373,115 +397,10 @@ impl Hub {
         !self.state.borrow().lagging.is_empty()
     }
 
-    /// Whether any watcher of the group looks at this key.
-    pub(super) fn is_watched(&self, catch_up: &CatchUp, key: &[u8]) -> bool {
-        let mut is_watched = false;
-        self.state.borrow_mut().index.find(key, |number| {
-            is_watched |= catch_up.group.contains(&number);
-        });
-        is_watched
-    }
-
-    /// Calls `found` with the watchers of the group that an event of a scan concerns.
-    pub(super) fn concerned(
-        &self,
-        catch_up: &CatchUp,
-        event: &Event<'_>,
-        mut found: impl FnMut(WatcherNumber, &WatchOptions),
-    ) {
-        let mut state = self.state.borrow_mut();
-        let HubState {
-            index, watchers, ..
-        } = &mut *state;
-        index.find(event.key, |number| {
-            // Other lagging watchers continue from other revisions: they would miss what lies between.
-            if let Some(watcher) = watchers.get(&number)
-                && catch_up.group.contains(&number)
-                && watcher.wants(event)
-            {
-                found(number, &watcher.options);
-            }
-        });
-    }
-
-    /// Hands over what a scan has found for the group, up to and without revision `next`.
-    pub(super) fn caught_up(&self, catch_up: &CatchUp, found: Deliveries, next: i64) {
-        let mut state = self.state.borrow_mut();
-        let header = Some(state.revision.max(next - 1));
-        let mut hand_over = HandOver::begin();
-        for (number, delivery) in found.by_watcher {
-            let from = catch_up.from;
-            self.hand_over(&mut state, number, delivery, from, header, &mut hand_over);
-        }
-        hand_over.end();
-        for number in &catch_up.group {
-            let HubState {
-                watchers,
-                lagging,
-                revision,
-                ..
-            } = &mut *state;
-            let Some(watcher) = watchers.get_mut(number) else {
-                continue;
-            };
-            watcher.next_revision = watcher.next_revision.max(next);
-            if watcher.next_revision > *revision {
-                watcher.live = true;
-                lagging.remove(*number);
-            }
-        }
-    }
-
-    /// Ends the watchers of the group that would continue before the compacted revision.
-    pub(super) fn overtaken(&self, catch_up: &CatchUp, compacted: i64) {
-        let response = pb::WatchResponse {
-            // The revision is left out, as etcd does.
-            header: Some(self.gate.header(0)),
-            canceled: true,
-            compact_revision: compacted,
-            ..pb::WatchResponse::default()
-        };
-        self.end(catch_up, &response, |watcher| {
-            watcher.next_revision < compacted
-        });
-    }
-
-    /// Ends all watchers of the group: what they wait for cannot be read.
-    pub(super) fn unreadable(&self, catch_up: &CatchUp, reason: &str) {
-        let response = pb::WatchResponse {
-            header: Some(self.gate.header(0)),
-            canceled: true,
-            cancel_reason: reason.to_owned(),
-            ..pb::WatchResponse::default()
-        };
-        self.end(catch_up, &response, |_| true);
-    }
-
-    /// Ends those watchers of the group that `concerned` names, with this response.
-    fn end(
-        &self,
-        catch_up: &CatchUp,
-        response: &pb::WatchResponse,
-        concerned: impl Fn(&Watcher) -> bool,
-    ) {
-        let mut state = self.state.borrow_mut();
-        for &number in &catch_up.group {
-            let Some(watcher) = state.watchers.get(&number) else {
-                continue;
-            };
-            if !concerned(watcher) {
-                continue;
-            }
-            let (stream, id) = (watcher.stream, watcher.id);
-            if let Some(open) = state.streams.get_mut(&stream) {
-                open.watchers.remove(&id);
-                let response = pb::WatchResponse {
-                    watch_id: id,
-                    ..response.clone()
-                };
-                send(&open.sink, &response);
-            }
-            self.forget(&mut state, number);
+    /// A stream accepts events again.
+    pub(super) fn resume(&self, stream: u64) {
+        if self.state.borrow().lagging.has_stream(stream) {
+            self.news.raise();
         }
     }
 
@@ -491,26 +410,6 @@ impl Hub {
     /// Pages are needed to know where the store stands.
     pub(super) fn header(&self) -> Result<ResponseHeader, Stop> {
         Ok(self.gate.header(self.current_revision()?))
-    }
-}
-
-/// A scan for lagging watchers.
-#[derive(Debug)]
-pub(super) struct CatchUp {
-    pub(super) group: BTreeSet<WatcherNumber>,
-    pub(super) from: i64,
-    pub(super) to: i64,
-}
-
-impl HubState {
-    /// Every live watcher continues from the store, from `revision` on.
-    fn all_lag(&mut self, revision: i64) {
-        for (number, watcher) in &mut self.watchers {
-            if watcher.live {
-                watcher.lag_from(revision);
-                self.lagging.insert(*number);
-            }
-        }
     }
 }
 
@@ -524,8 +423,7 @@ fn free_id(stream: &mut Stream) -> i64 {
 }
 
 fn send(sink: &Sink, response: &pb::WatchResponse) {
-    // A client that has gone is noticed where its stream is served.
-    let _ = sink.push(Bytes::from(prost::Message::encode_to_vec(response)));
+    sink.push(prost::Message::encode_to_vec(response));
 }
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
 //! Which watchers does an event concern?
 //!
-//! Watchers of single keys are found by hash, watchers of intervals in an interval tree (Cormen et al., "Introduction to
-//! Algorithms", section 14.3) that lies implicitly in a sorted array. The array is made anew only when enough has changed;
-//! until then additions are kept in a short list that is searched to its end.
+//! Watchers of the same keys form a group. Groups of single keys are found by hash, the others in an interval tree.
+
+mod intervals;
 
 use bytes::Bytes;
-use std::collections::HashMap;
+use intervals::Intervals;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
 
 /// Number of a watcher on its reactor.
 pub(crate) type WatcherNumber = usize;
 
-/// So many additions and removals are put up with before the array is made anew, unless it is larger.
-const CHANGES_BEFORE_REBUILD: usize = 64;
+/// Memory of a group besides its keys and members, about.
+const GROUP_BYTES: usize = 400;
 
 /// The keys that a watcher watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,8 +51,21 @@ impl Watched {
         }
     }
 
+    /// The key after the last one, if there is a bound; empty for a single key.
+    fn end(&self) -> Option<&[u8]> {
+        match self {
+            Watched::Key(_) => Some(&[]),
+            Watched::Range(_, end) => Some(end),
+            Watched::From(_) => None,
+        }
+    }
+
+    /// Bytes of the keys.
+    pub(crate) fn bytes(&self) -> usize {
+        self.start().len() + self.end().map_or(0, <[u8]>::len)
+    }
+
     /// Whether the key is watched.
-    #[cfg(test)]
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
             Watched::Key(only) => key == only.as_ref(),
@@ -59,151 +75,87 @@ impl Watched {
     }
 }
 
-/// An interval of the tree; no end means no bound.
-#[derive(Clone, Debug)]
-struct Interval {
-    start: Bytes,
-    end: Option<Bytes>,
-    watcher: WatcherNumber,
-    /// The greatest end in the subtree of which this is the root.
-    furthest: Option<Bytes>,
-    removed: bool,
+/// The watchers of the same keys.
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) watched: Watched,
+    members: RefCell<BTreeSet<WatcherNumber>>,
 }
 
-impl Interval {
-    fn contains(&self, key: &[u8]) -> bool {
-        self.start.as_ref() <= key && ends_after(self.end.as_ref(), key)
-    }
-}
-
-fn ends_after(end: Option<&Bytes>, key: &[u8]) -> bool {
-    end.is_none_or(|end| key < end.as_ref())
-}
-
-/// The watchers of one reactor by what they watch.
+/// Watchers by what they watch. Adding and removing one takes logarithmic time.
 #[derive(Debug, Default)]
 pub(crate) struct WatcherIndex {
-    keys: HashMap<Bytes, Vec<WatcherNumber>>,
-    /// Sorted by start; the middle of each part is the root of that part.
-    tree: Vec<Interval>,
-    /// Added since the tree was made.
-    recent: Vec<Interval>,
-    removals: usize,
+    keys: HashMap<Bytes, Rc<Group>>,
+    intervals: Intervals,
+    /// Memory of the groups.
+    bytes: usize,
 }
 
 impl WatcherIndex {
-    /// Adds a watcher.
-    pub(crate) fn add(&mut self, watched: &Watched, watcher: WatcherNumber) {
-        let (start, end) = match watched {
-            Watched::Key(key) => {
-                self.keys.entry(key.clone()).or_default().push(watcher);
-                return;
-            }
-            Watched::Range(start, end) => (start.clone(), Some(end.clone())),
-            Watched::From(start) => (start.clone(), None),
+    /// Adds a watcher, and returns its group.
+    pub(crate) fn add(&mut self, watched: &Watched, watcher: WatcherNumber) -> Rc<Group> {
+        let known = match watched {
+            Watched::Key(key) => self.keys.get(key),
+            _ => self.intervals.get(watched),
         };
-        let furthest = end.clone();
-        self.recent.push(Interval {
-            start,
-            end,
-            watcher,
-            furthest,
-            removed: false,
-        });
+        let group = known
+            .cloned()
+            .unwrap_or_else(|| self.add_group(watched.clone()));
+        group.members.borrow_mut().insert(watcher);
+        group
     }
 
-    /// Removes a watcher that was added with the same keys.
-    pub(crate) fn remove(&mut self, watched: &Watched, watcher: WatcherNumber) {
-        if let Watched::Key(key) = watched {
-            if let Some(watchers) = self.keys.get_mut(key) {
-                watchers.retain(|&other| other != watcher);
-                if watchers.is_empty() {
-                    self.keys.remove(key);
-                }
-            }
+    fn add_group(&mut self, watched: Watched) -> Rc<Group> {
+        self.bytes += GROUP_BYTES + watched.bytes();
+        let members = RefCell::default();
+        let group = Rc::new(Group { watched, members });
+        if let Watched::Key(key) = &group.watched {
+            self.keys.insert(key.clone(), Rc::clone(&group));
+        } else {
+            self.intervals.insert(Rc::clone(&group));
+        }
+        group
+    }
+
+    /// Removes a watcher from its group.
+    pub(crate) fn remove(&mut self, group: &Group, watcher: WatcherNumber) {
+        let mut members = group.members.borrow_mut();
+        if !members.remove(&watcher) || !members.is_empty() {
             return;
         }
-        if let Some(place) = self
-            .recent
-            .iter()
-            .position(|interval| interval.watcher == watcher)
-        {
-            self.recent.swap_remove(place);
-            return;
+        self.bytes -= GROUP_BYTES + group.watched.bytes();
+        if let Watched::Key(key) = &group.watched {
+            self.keys.remove(key);
+        } else {
+            self.intervals.remove(&group.watched);
         }
-        let start = self
-            .tree
-            .partition_point(|interval| interval.start.as_ref() < watched.start());
-        let same = self
-            .tree
-            .iter_mut()
-            .skip(start)
-            .find(|interval| interval.watcher == watcher);
-        if let Some(interval) = same {
-            interval.removed = true;
-            self.removals += 1;
-        }
+    }
+
+    /// Memory of the groups, about.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Calls `found` with each watcher of `key`, in no particular order.
-    pub(crate) fn find(&mut self, key: &[u8], mut found: impl FnMut(WatcherNumber)) {
-        self.rebuild_if_due();
-        for &watcher in self.keys.get(key).into_iter().flatten() {
-            found(watcher);
-        }
-        for interval in self.recent.iter().filter(|interval| interval.contains(key)) {
-            found(interval.watcher);
-        }
-        find_in(&self.tree, key, &mut found);
+    pub(crate) fn find(&self, key: &[u8], mut found: impl FnMut(WatcherNumber)) {
+        self.find_groups(key, |group| {
+            group.members.borrow().iter().copied().for_each(&mut found)
+        });
     }
 
-    fn rebuild_if_due(&mut self) {
-        let patience = CHANGES_BEFORE_REBUILD.max(self.tree.len() / 8);
-        if self.recent.len() + self.removals <= patience {
-            return;
+    /// Whether `key` has a watcher.
+    pub(crate) fn is_watched(&self, key: &[u8]) -> bool {
+        let mut is_watched = false;
+        self.find_groups(key, |_| is_watched = true);
+        is_watched
+    }
+
+    fn find_groups(&self, key: &[u8], mut found: impl FnMut(&Group)) {
+        if let Some(group) = self.keys.get(key) {
+            found(group);
         }
-        self.tree.retain(|interval| !interval.removed);
-        self.tree.append(&mut self.recent);
-        self.tree.sort_by(|one, other| one.start.cmp(&other.start));
-        self.removals = 0;
-        note_furthest(&mut self.tree);
+        self.intervals.find(key, &mut found);
     }
-}
-
-/// Notes for each root of a part how far the part reaches, and gives that.
-fn note_furthest(part: &mut [Interval]) -> Option<Option<Bytes>> {
-    let middle = part.len() / 2;
-    let (before, rest) = part.split_at_mut(middle);
-    let (root, after) = rest.split_first_mut()?;
-    root.furthest = root.end.clone();
-    for reach in [note_furthest(before), note_furthest(after)]
-        .into_iter()
-        .flatten()
-    {
-        root.furthest = match (root.furthest.take(), reach) {
-            (Some(one), Some(other)) => Some(one.max(other)),
-            _ => None,
-        };
-    }
-    Some(root.furthest.clone())
-}
-
-fn find_in(part: &[Interval], key: &[u8], found: &mut impl FnMut(WatcherNumber)) {
-    let middle = part.len() / 2;
-    let Some(root) = part.get(middle) else {
-        return;
-    };
-    if !ends_after(root.furthest.as_ref(), key) {
-        return;
-    }
-    find_in(&part[..middle], key, found);
-    if root.start.as_ref() > key {
-        return;
-    }
-    if !root.removed && root.contains(key) {
-        found(root.watcher);
-    }
-    find_in(&part[middle + 1..], key, found);
 }
 
 #[cfg(test)]
@@ -214,7 +166,7 @@ mod tests {
         Bytes::copy_from_slice(text.as_bytes())
     }
 
-    fn found(index: &mut WatcherIndex, key: &[u8]) -> Vec<WatcherNumber> {
+    fn found(index: &WatcherIndex, key: &[u8]) -> Vec<WatcherNumber> {
         let mut all = Vec::new();
         index.find(key, |watcher| all.push(watcher));
         all.sort_unstable();
@@ -250,12 +202,12 @@ mod tests {
             state % bound
         };
         let mut index = WatcherIndex::default();
-        let mut list: Vec<(WatcherNumber, Watched)> = Vec::new();
+        let mut list: Vec<(WatcherNumber, Rc<Group>)> = Vec::new();
         for step in 0..6000 {
             let key = |number: u64| text(&format!("{number:03}"));
             if random(3) == 0 && !list.is_empty() {
-                let (watcher, watched) = list.swap_remove(random(list.len() as u64) as usize);
-                index.remove(&watched, watcher);
+                let (watcher, group) = list.swap_remove(random(list.len() as u64) as usize);
+                index.remove(&group, watcher);
             } else {
                 let (from, length) = (random(200), random(40));
                 let watched = match random(8) {
@@ -263,15 +215,19 @@ mod tests {
                     1..=3 => Watched::Key(key(from)),
                     _ => Watched::Range(key(from), key(from + 1 + length)),
                 };
-                index.add(&watched, step);
-                list.push((step, watched));
+                list.push((step, index.add(&watched, step)));
             }
             let probe = key(random(240));
-            let contains = list.iter().filter(|(_, watched)| watched.contains(&probe));
+            let contains = list
+                .iter()
+                .filter(|(_, group)| group.watched.contains(&probe));
             let mut expected: Vec<_> = contains.map(|(watcher, _)| *watcher).collect();
             expected.sort_unstable();
-            assert_eq!(found(&mut index, &probe), expected, "step {step}");
+            assert_eq!(found(&index, &probe), expected, "step {step}");
         }
-        assert!(!index.tree.is_empty(), "the tree took part");
+        for (watcher, group) in list {
+            index.remove(&group, watcher);
+        }
+        assert_eq!(index.bytes(), 0);
     }
 }

@@ -1,26 +1,41 @@
-//! The watchers that lag, which metrics count.
+//! The watchers that lag, by stream. Metrics count them.
 
 use super::index::WatcherNumber;
 use crate::metrics::{Level, shift};
-use std::{collections::BTreeSet, ops::Deref};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Lagging(BTreeSet<WatcherNumber>);
+pub(super) struct Lagging(BTreeMap<u64, BTreeSet<WatcherNumber>>);
 
 impl Lagging {
-    pub(super) fn insert(&mut self, number: WatcherNumber) {
-        shift(Level::SlowWatchers, i64::from(self.0.insert(number)));
+    pub(super) fn insert(&mut self, stream: u64, number: WatcherNumber) {
+        let is_new = self.0.entry(stream).or_default().insert(number);
+        shift(Level::SlowWatchers, i64::from(is_new));
     }
 
-    pub(super) fn remove(&mut self, number: WatcherNumber) {
-        shift(Level::SlowWatchers, -i64::from(self.0.remove(&number)));
+    pub(super) fn remove(&mut self, stream: u64, number: WatcherNumber) {
+        let Some(watchers) = self.0.get_mut(&stream) else {
+            return;
+        };
+        shift(Level::SlowWatchers, -i64::from(watchers.remove(&number)));
+        if watchers.is_empty() {
+            self.0.remove(&stream);
+        }
     }
-}
 
-impl Deref for Lagging {
-    type Target = BTreeSet<WatcherNumber>;
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 
-    fn deref(&self) -> &BTreeSet<WatcherNumber> {
-        &self.0
+    pub(super) fn has_stream(&self, stream: u64) -> bool {
+        self.0.contains_key(&stream)
+    }
+
+    /// All streams with their lagging watchers, beginning at `first` and wrapping around.
+    pub(super) fn streams_from(
+        &self,
+        first: u64,
+    ) -> impl Iterator<Item = (&u64, &BTreeSet<WatcherNumber>)> {
+        self.0.range(first..).chain(self.0.range(..first))
     }
 }

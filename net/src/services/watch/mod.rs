@@ -8,7 +8,10 @@ mod hub;
 mod index;
 mod lagging;
 mod numbered;
+mod outbox;
+mod previous;
 mod response;
+mod streamed;
 mod watcher;
 
 pub(crate) use following::Following;
@@ -16,12 +19,15 @@ pub(crate) use hub::Hub;
 pub(crate) use index::Watched;
 
 use super::kv::{check_leader, with_leader};
-use crate::grpc::{RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed};
+use crate::grpc::{
+    Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed,
+};
 use crate::reactor;
 use crate::sequencer::Gate;
 use bytes::Bytes;
-use following::Sink;
-use hub::Creation;
+use futures_lite::future;
+use hub::{Creation, Scratch};
+use outbox::{Outbox, Sink};
 use prost::Message;
 use reeve_api::etcdserverpb::{
     self as pb, watch_create_request::FilterType, watch_methods, watch_request::RequestUnion,
@@ -35,6 +41,10 @@ use watcher::WatchOptions;
 
 /// How often slow watchers and progress notifications are looked after.
 const TICK: Duration = Duration::from_millis(50);
+
+/// One task delivers the events that all writers cause. With the usual slice, which other tasks may have used up before it runs,
+/// it would fall behind under load.
+const TIME_SLICE: Duration = Duration::from_millis(3);
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
@@ -50,13 +60,17 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
 
 /// Delivers events for ever.
 pub(crate) async fn run(hub: Rc<Hub>) {
+    reactor::with_time_slice(TIME_SLICE, deliver(&hub)).await;
+}
+
+async fn deliver(hub: &Hub) {
     let mut notified = Instant::now();
+    let mut scratch = Scratch::default();
     loop {
-        while hub.deliver_live() {
-            reactor::yield_if_needed().await;
-        }
-        let busy = hub.has_lagging() && catch_up::catch_up(&hub).await;
-        // It looks at every watcher, so not for each event.
+        let mut busy = hub.deliver_live(&mut scratch).await;
+        busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
+        busy |= hub.remove_closed();
+        // It looks at many watchers, so not for each event.
         if notified.elapsed() >= TICK / 2 {
             notified = Instant::now();
             hub.notify_progress(notified);
@@ -67,7 +81,7 @@ pub(crate) async fn run(hub: Rc<Hub>) {
             let tick = async {
                 reactor::sleep(TICK).await;
             };
-            futures_lite::future::or(hub.news().wait(), tick).await;
+            future::or(hub.news().wait(), tick).await;
         } else {
             // An idle server sleeps.
             hub.news().wait().await;
@@ -94,36 +108,62 @@ async fn serve(
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(hub.gate(), &context)?;
+    let outbox = Outbox::new(sink);
+    let sink = Sink::Client(Rc::clone(&outbox));
     let stream = OpenStream {
-        number: hub.open_stream(Sink::Client(sink.clone())),
+        number: hub.open_stream(Sink::Client(Rc::clone(&outbox))),
         hub,
     };
-    while let Some(message) = requests.next().await? {
+    // A client that has asked for all it wants goes on listening until it resets the call.
+    let mut has_requests = true;
+    loop {
         // A client that asks for more than it reads has to wait.
-        sink.ready()
-            .await
-            .map_err(|_| super::errors::watch_canceled())?;
-        match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
-            Some(RequestUnion::CreateRequest(request)) => {
-                while let Err(stop) = create(&stream, &sink, &context, &request) {
-                    stream.hub.gate().resolve(stop).await?;
-                }
+        outbox.flush().await.map_err(|status| {
+            if status.code == Code::Canceled {
+                super::errors::watch_canceled()
+            } else {
+                status
             }
-            Some(RequestUnion::CancelRequest(request)) => {
-                stream.hub.cancel(stream.number, request.watch_id)
+        })?;
+        stream.hub.resume(stream.number);
+        let request = async {
+            if !has_requests {
+                return std::future::pending().await;
             }
-            Some(RequestUnion::ProgressRequest(_)) => {
-                // Whoever has been answered about a write is told at least of that revision.
-                while stream.hub.deliver_live() {
-                    reactor::yield_if_needed().await;
-                }
-                stream.hub.report_progress(stream.number);
-            }
+            Some(requests.next().await)
+        };
+        let attention = async {
+            outbox.needs_attention.wait().await;
+            None
+        };
+        let next = future::or(request, attention).await;
+        match next.transpose()? {
+            Some(Some(message)) => handle(&stream, &sink, &context, message).await?,
+            Some(None) => has_requests = false,
             None => {}
         }
     }
-    // The client has asked for all it wants, and goes on listening until it resets the call.
-    std::future::pending().await
+}
+
+async fn handle(
+    stream: &OpenStream,
+    sink: &Sink,
+    context: &RequestContext,
+    message: Bytes,
+) -> Result<(), Status> {
+    match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
+        Some(RequestUnion::CreateRequest(request)) => {
+            while let Err(stop) = create(stream, sink, context, &request) {
+                stream.hub.gate().resolve(stop).await?;
+            }
+        }
+        Some(RequestUnion::CancelRequest(request)) => {
+            stream.hub.cancel(stream.number, request.watch_id)
+        }
+        Some(RequestUnion::ProgressRequest(_)) => stream.hub.request_progress(stream.number).await,
+        None => {}
+    }
+    Ok(())
 }
 
 /// Why the sender of a call may not see these keys, if so. It is looked at when a watcher is made, and not again.
@@ -148,7 +188,7 @@ fn refusal(
 
 fn create(
     stream: &OpenStream,
-    sink: &ResponseSink,
+    sink: &Sink,
     context: &RequestContext,
     request: &pb::WatchCreateRequest,
 ) -> Result<(), Stop> {
@@ -161,8 +201,7 @@ fn create(
             cancel_reason: reason.to_owned(),
             ..pb::WatchResponse::default()
         };
-        // A client that has gone is noticed by the caller.
-        let _ = sink.push(Bytes::from(response.encode_to_vec()));
+        sink.push(response.encode_to_vec());
         Ok(())
     };
     let has = |filter: FilterType| request.filters.contains(&(filter as i32));
@@ -173,11 +212,15 @@ fn create(
     if let Some(refusal) = refusal(stream.hub.gate(), context, request)? {
         return refuse(&refusal);
     }
-    let Some(watched) = Watched::new(request.key.clone(), request.range_end.clone()) else {
+    // Copies, so that the watcher does not keep the whole request in memory.
+    let (key, range_end) = (
+        Bytes::copy_from_slice(&request.key),
+        Bytes::copy_from_slice(&request.range_end),
+    );
+    let Some(watched) = Watched::new(key, range_end) else {
         return refuse("mvcc: watcher range is empty");
     };
     let options = WatchOptions {
-        watched,
         prev_kv: request.prev_kv,
         fragment: request.fragment,
         no_put,
@@ -187,11 +230,13 @@ fn create(
     let created = stream.hub.create(
         stream.number,
         request.watch_id,
+        &watched,
         options,
         request.start_revision,
     )?;
-    if created == Creation::DuplicateId {
-        refuse("mvcc: duplicate watch ID provided on the WatchStream")?;
+    match created {
+        Creation::Created(_) => Ok(()),
+        Creation::DuplicateId => refuse("mvcc: duplicate watch ID provided on the WatchStream"),
+        Creation::TooMany => refuse("etcdserver: too many watchers for the memory limit"),
     }
-    Ok(())
 }

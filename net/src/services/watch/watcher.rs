@@ -1,18 +1,28 @@
 //! A watcher, and what its client asked for.
 
-use super::index::Watched;
+use super::index::Group;
 use reeve_engine::mvcc::{ChangeKind, Event};
+use std::rc::Rc;
 use std::time::Instant;
 
 /// What a client asked for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WatchOptions {
-    pub(super) watched: Watched,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
     pub(super) progress_notify: bool,
+}
+
+impl WatchOptions {
+    /// Whether an event passes the filters.
+    pub(super) fn passes(self, event: &Event<'_>) -> bool {
+        match event.kind {
+            ChangeKind::Delete => !self.no_delete,
+            ChangeKind::Create | ChangeKind::Put => !self.no_put,
+        }
+    }
 }
 
 /// One watcher.
@@ -22,6 +32,7 @@ pub(super) struct Watcher {
     pub(super) stream: u64,
     /// What the client calls it.
     pub(super) id: i64,
+    pub(super) group: Rc<Group>,
     pub(super) options: WatchOptions,
     /// The revision that its client wanted to start at; 0 for what came from then on.
     pub(super) start: i64,
@@ -47,10 +58,6 @@ impl Watcher {
 
     /// Whether it is to have this event, and has not had it.
     pub(super) fn wants(&self, event: &Event<'_>) -> bool {
-        let filtered = match event.kind {
-            ChangeKind::Delete => self.options.no_delete,
-            ChangeKind::Create | ChangeKind::Put => self.options.no_put,
-        };
-        !filtered && event.revision.main >= self.next_revision
+        self.options.passes(event) && event.revision.main >= self.next_revision
     }
 }

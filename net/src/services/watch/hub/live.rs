@@ -1,133 +1,281 @@
 //! New events on their way from the ring to the live watchers.
+//!
+//! Delivery yields often, also within a revision. Meanwhile watchers come and go, but one that is created does not become live
+//! at the revision that is being delivered, and progress is only reported between revisions.
 
-use super::{Hub, HubState, UNSENT_LIMIT};
-use crate::services::watch::deliveries::{Deliveries, Previous};
+use super::lag::WATCHERS_PER_SCAN;
+use super::{Hub, HubState, WATCHERS_PER_SLICE};
+use crate::budget::budget;
+use crate::reactor::yield_if_needed;
+use crate::sequencer::{EventBatch, Failure};
+use crate::services::watch::deliveries::STRICT_BYTES;
 use crate::services::watch::hand_over::HandOver;
-use crate::services::watch::response::SingleEvent;
-use reeve_engine::btree::ReadView;
-use reeve_engine::mvcc::{Event, Events};
+use crate::services::watch::index::WatcherNumber;
+use crate::services::watch::outbox::Sink;
+use crate::services::watch::previous::{Prefetcher, read_previous};
+use crate::services::watch::response::{Head, event_length, put_event};
+use crate::services::watch::watcher::{WatchOptions, Watcher};
+use reeve_engine::mvcc::Event;
 
 /// Batches that are taken from the ring at a time.
-const BATCHES_AT_ONCE: usize = 256;
+const BATCHES_AT_ONCE: usize = 64;
+
+/// What the delivery of live events keeps from one event to the next.
+#[derive(Default)]
+pub(in super::super) struct Scratch {
+    pub(in super::super) prefetcher: Prefetcher,
+    /// The live watchers that want the present event.
+    concerned: Vec<(WatcherNumber, WatchOptions)>,
+    /// Its encoded `prev_kv` field, if one of them wants that.
+    previous: Vec<u8>,
+}
+
+/// The events of a revision have to be read from the store instead.
+struct Undeliverable;
 
 impl Hub {
     /// Hands what is new in the ring to the live watchers. True if there may be more.
-    pub(crate) fn deliver_live(&self) -> bool {
-        let mut state = self.state.borrow_mut();
-        let state = &mut *state;
-        if state.watchers.is_empty() {
-            return false;
+    pub(in super::super) async fn deliver_live(&self, scratch: &mut Scratch) -> bool {
+        let (cursor, is_watched) = {
+            let state = self.state.borrow();
+            (state.cursor, !state.watchers.is_empty())
+        };
+        let limit = if is_watched { BATCHES_AT_ONCE } else { 0 };
+        let (first, batches) = self.gate.events.read(cursor, limit);
+        let is_full = batches.len() == BATCHES_AT_ONCE;
+        for (batch, number) in batches.into_iter().zip(first..) {
+            self.deliver_batch(&batch, number == first && first > cursor, scratch)
+                .await;
+            let state = &mut *self.state.borrow_mut();
+            // Both move ahead by themselves when the last watcher leaves and a new one comes.
+            state.cursor = state.cursor.max(number + 1);
+            state.revision = state.revision.max(batch.revision);
+            self.answer_progress_requests(state);
         }
-        let (first, batches) = self.gate.events.read(state.cursor, BATCHES_AT_ONCE);
-        let lost = first > state.cursor;
-        state.cursor = first + batches.len() as u64;
-        for (place, batch) in batches.iter().enumerate() {
-            if batch.revision <= state.revision {
-                continue;
-            }
-            let gap = batch.after_revision > state.revision || (lost && place == 0);
-            match &batch.events {
-                Some(events) if !gap && events.oversized().is_empty() => {
-                    self.deliver(state, events);
-                }
-                _ => state.all_lag(state.revision + 1),
-            }
-            state.revision = batch.revision;
-        }
-        batches.len() == BATCHES_AT_ONCE
+        self.answer_progress_requests(&mut self.state.borrow_mut());
+        scratch.concerned.clear();
+        scratch.concerned.shrink_to(WATCHERS_PER_SLICE);
+        scratch.previous.clear();
+        scratch.previous.shrink_to(STRICT_BYTES);
+        is_full
     }
 
-    /// Hands events to the live watchers, each transaction in a message of its own, as etcd does.
-    fn deliver(&self, state: &mut HubState, events: &Events) {
-        let mut deliveries = Deliveries::default();
-        let store = self.gate.store();
-        let view = store.view();
-        let mut revision = 0;
-        let mut events = events.iter().peekable();
-        while let Some(event) = events.next() {
-            if event.revision.main != revision {
-                self.hand_over_live(state, &mut deliveries, revision);
-                revision = event.revision.main;
-            }
-            let is_last = events
-                .peek()
-                .is_none_or(|next| next.revision.main != revision);
-            if is_last && deliveries.by_watcher.is_empty() {
-                self.hand_over_single(state, &event, &view);
-                continue;
-            }
-            let watchers = &state.watchers;
-            let mut previous = Previous::Unread;
-            state.index.find(event.key, |number| {
-                let Some(watcher) = watchers.get(&number) else {
-                    return;
-                };
-                if watcher.live && watcher.wants(&event) {
-                    deliveries.add(
-                        number,
-                        &event,
-                        watcher.options.prev_kv,
-                        &mut previous,
-                        &view,
-                    );
-                }
-            });
-        }
-        self.hand_over_live(state, &mut deliveries, revision);
-    }
-
-    /// Gives the live watchers what one transaction is to them.
-    fn hand_over_live(&self, state: &mut HubState, deliveries: &mut Deliveries, revision: i64) {
-        if deliveries.by_watcher.is_empty() {
+    /// `follows_loss`: the ring has dropped the batches before this one.
+    async fn deliver_batch(&self, batch: &EventBatch, follows_loss: bool, scratch: &mut Scratch) {
+        let delivered = self.state.borrow().revision;
+        if batch.revision <= delivered {
             return;
         }
-        let mut hand_over = HandOver::begin();
-        for (number, delivery) in deliveries.by_watcher.drain() {
-            self.hand_over(state, number, delivery, revision, None, &mut hand_over);
+        self.state.borrow_mut().delivering = batch.revision;
+        let has_gap = follows_loss || batch.after_revision > delivered;
+        let events = batch
+            .events
+            .as_ref()
+            .filter(|events| !has_gap && events.oversized().is_empty());
+        let Some(events) = events else {
+            return self.all_lag(delivered + 1).await;
+        };
+        // Each transaction goes in a message of its own, as in etcd.
+        let mut events = events.iter().peekable();
+        while let Some(first) = events.next() {
+            let revision = first.revision.main;
+            let is_same = |event: &Event<'_>| event.revision.main == revision;
+            let outcome = if events.peek().is_some_and(is_same) {
+                let rest = std::iter::from_fn(|| events.next_if(is_same));
+                self.deliver_several(std::iter::once(first).chain(rest), revision, scratch)
+                    .await
+            } else {
+                self.deliver_single(&first, scratch).await
+            };
+            if outcome.is_err() {
+                return self.all_lag(revision).await;
+            }
         }
-        hand_over.end();
     }
 
-    /// Hands over the last event of a transaction of which no watcher has got another one. Most transactions have only one, and
-    /// then nothing has to be gathered.
-    fn hand_over_single(&self, state: &mut HubState, event: &Event<'_>, view: &ReadView<'_>) {
-        let HubState {
-            index,
-            watchers,
-            streams,
-            lagging,
-            ..
-        } = state;
-        let revision = event.revision.main;
-        let (mut previous, mut begun) = (Previous::Unread, None);
-        index.find(event.key, |number| {
-            let watcher = watchers.get_mut(&number);
-            let Some(watcher) = watcher.filter(|it| it.live && it.wants(event)) else {
-                return;
-            };
-            let Some(stream) = streams.get(&watcher.stream) else {
-                return;
-            };
-            let previous = match watcher.options.prev_kv {
-                true => previous.read(view, event),
-                false => Some(&[][..]),
-            };
-            let Some(previous) = previous.filter(|_| stream.sink.unsent() <= UNSENT_LIMIT) else {
-                watcher.lag_from(revision);
-                return lagging.insert(number);
-            };
-            let (single, hand_over) = begun.get_or_insert_with(|| {
-                let single = SingleEvent::new(self.gate.header(revision), event.message);
-                (single, HandOver::begin())
+    /// Finds the watchers of an event, and reads its previous value if one of them wants that.
+    async fn prepare(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Undeliverable> {
+        yield_if_needed().await;
+        scratch.concerned.clear();
+        scratch.previous.clear();
+        let add = |state: &HubState, concerned: &mut Vec<_>, number| {
+            let watcher = state.watchers.get(&number);
+            let watcher = watcher.filter(|watcher| watcher.live && watcher.wants(event));
+            concerned.extend(watcher.map(|watcher| (number, watcher.options)));
+        };
+        let (mut found, mut later) = (0, Vec::new());
+        {
+            let state = self.state.borrow();
+            state.index.find(event.key, |number| {
+                found += 1;
+                if found <= WATCHERS_PER_SLICE {
+                    add(&state, &mut scratch.concerned, number);
+                } else {
+                    later.push(number);
+                }
             });
-            hand_over.note(1);
-            watcher.next_revision = revision + 1;
-            watcher.told = hand_over.begun;
-            // A client that has gone is noticed where its stream is served.
-            let _ = stream.sink.push(single.message(watcher.id, previous));
-        });
-        if let Some((_, hand_over)) = begun {
+        }
+        for numbers in later.chunks(WATCHERS_PER_SLICE) {
+            for &number in numbers {
+                add(&self.state.borrow(), &mut scratch.concerned, number);
+            }
+            yield_if_needed().await;
+        }
+        if scratch.concerned.iter().any(|(_, options)| options.prev_kv) {
+            self.read_previous(event, scratch)
+                .await
+                .map_err(|_| Undeliverable)?;
+        }
+        Ok(())
+    }
+
+    async fn read_previous(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Failure> {
+        let wanted = |key: &[u8]| self.state.borrow().index.is_watched(key);
+        loop {
+            let store = self.gate.store();
+            let outcome = read_previous(&store.view(), event, &mut scratch.previous);
+            let Err(stop) = outcome else {
+                return Ok(());
+            };
+            scratch
+                .prefetcher
+                .resolve(&store, stop, event.revision, &wanted)
+                .await?;
+        }
+    }
+
+    /// Delivers a revision with one event. Most have only one, and then nothing has to be gathered.
+    async fn deliver_single(
+        &self,
+        event: &Event<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Undeliverable> {
+        self.prepare(event, scratch).await?;
+        if scratch.concerned.is_empty() {
+            return Ok(());
+        }
+        let pool = &budget().responses;
+        let fits =
+            event_length(event.message, &scratch.previous) <= STRICT_BYTES || !pool.is_exhausted();
+        let revision = event.revision.main;
+        let head = Head::new(self.gate.header(revision));
+        // Without and with `prev_kv`.
+        let mut encoded = [None, None];
+        for (slice, watchers) in scratch.concerned.chunks(WATCHERS_PER_SLICE).enumerate() {
+            if slice > 0 {
+                yield_if_needed().await;
+            }
+            let state = &mut *self.state.borrow_mut();
+            let mut hand_over = HandOver::begin();
+            for &(number, options) in watchers {
+                if !fits {
+                    state.lag(number, revision);
+                } else if let Some((watcher, sink)) =
+                    state.accept_live(number, revision, 1, &mut hand_over)
+                {
+                    let shared = encoded[usize::from(options.prev_kv)].get_or_insert_with(|| {
+                        let previous = if options.prev_kv {
+                            &scratch.previous[..]
+                        } else {
+                            &[]
+                        };
+                        let mut bytes = Vec::new();
+                        put_event(event.message, previous, &mut bytes);
+                        pool.count(bytes)
+                    });
+                    sink.push_events(&head, watcher.id, false, std::slice::from_ref(shared));
+                }
+            }
             hand_over.end();
+        }
+        Ok(())
+    }
+
+    async fn deliver_several(
+        &self,
+        events: impl Iterator<Item = Event<'_>>,
+        revision: i64,
+        scratch: &mut Scratch,
+    ) -> Result<(), Undeliverable> {
+        let mut deliveries = self.deliveries();
+        for event in events {
+            self.prepare(&event, scratch).await?;
+            if scratch.concerned.len().max(deliveries.watchers()) > WATCHERS_PER_SCAN {
+                return Err(Undeliverable);
+            }
+            for &(number, options) in &scratch.concerned {
+                deliveries.add(number, options, &event, &scratch.previous);
+            }
+            deliveries.check_budget();
+            if deliveries.has_overflowed() {
+                return Err(Undeliverable);
+            }
+        }
+        let head = Head::new(self.gate.header(revision));
+        let mut batches = deliveries.finish().into_iter().peekable();
+        while batches.peek().is_some() {
+            let mut hand_over = HandOver::begin();
+            for (number, batch) in batches.by_ref().take(WATCHERS_PER_SLICE) {
+                let state = &mut *self.state.borrow_mut();
+                if let Some((watcher, sink)) =
+                    state.accept_live(number, revision, batch.count, &mut hand_over)
+                {
+                    deliveries.messages(batch, |part, events| {
+                        sink.push_events(&head, watcher.id, part.is_fragment, events)
+                    });
+                }
+            }
+            hand_over.end();
+            yield_if_needed().await;
+        }
+        Ok(())
+    }
+
+    /// Every live watcher continues from the store, at `revision`.
+    async fn all_lag(&self, revision: i64) {
+        let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
+        for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
+            for &number in numbers {
+                self.state.borrow_mut().lag(number, revision);
+            }
+            yield_if_needed().await;
+        }
+    }
+}
+
+impl HubState {
+    /// Notes that a live watcher gets `count` events of `revision`, and returns where they go. If its stream is full, it lags
+    /// instead.
+    fn accept_live(
+        &mut self,
+        number: WatcherNumber,
+        revision: i64,
+        count: u64,
+        hand_over: &mut HandOver,
+    ) -> Option<(&Watcher, &Sink)> {
+        let watcher = self.watchers.get_mut(&number)?;
+        let sink = &self.streams.get(&watcher.stream)?.sink;
+        if sink.is_full() {
+            watcher.lag_from(revision);
+            self.lagging.insert(watcher.stream, number);
+            sink.wake_hub_when_read();
+            return None;
+        }
+        hand_over.note(count);
+        watcher.next_revision = revision + 1;
+        watcher.told = hand_over.begun;
+        Some((&**watcher, sink))
+    }
+
+    /// Has a watcher that is live continue from the store, at `revision`.
+    fn lag(&mut self, number: WatcherNumber, revision: i64) {
+        if let Some(watcher) = self
+            .watchers
+            .get_mut(&number)
+            .filter(|watcher| watcher.live)
+        {
+            watcher.lag_from(revision);
+            self.lagging.insert(watcher.stream, number);
         }
     }
 }

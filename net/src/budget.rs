@@ -1,0 +1,201 @@
+//! The memory budget of the process: the bytes held on behalf of clients, across all reactors.
+//!
+//! The budget is a share of the memory limit, split into pools so that one kind of use cannot block another: unread responses
+//! never stop requests from arriving, and unfinished requests never stop finished ones from being served. Counting never
+//! fails. Code that is about to allocate checks its pool first, and waits or works in smaller pieces while it is exhausted.
+
+use bytes::Bytes;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A [`Charge`] follows its owner in steps of this many bytes, so small requests never write to a shared cache line.
+const STEP_BYTES: usize = 16 * 1024;
+
+/// The limit of [`MemoryBudget::serving`] on large hosts. Twice this much may be in use, which must stay below the bytes of
+/// proposals at which a reactor refuses more.
+const MAX_SERVING_BYTES: usize = 48 << 20;
+
+/// The memory that is assumed if the limit is unknown.
+const ASSUMED_MEMORY: usize = 2 << 30;
+
+static BUDGET: MemoryBudget = MemoryBudget::for_memory(ASSUMED_MEMORY);
+
+/// The budget of this process.
+pub(crate) fn budget() -> &'static MemoryBudget {
+    &BUDGET
+}
+
+/// The pools.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    /// Requests that are partly received, or complete and not yet started.
+    pub(crate) buffered: Pool,
+    /// Requests that are being served, at their decompressed size, and reservations for those that may finish arriving.
+    pub(crate) serving: Pool,
+    /// Responses and watch events that are being built or wait for their clients. A shared buffer counts once.
+    pub(crate) responses: Pool,
+    /// The state of watchers.
+    pub(crate) watchers: Pool,
+}
+
+impl MemoryBudget {
+    /// The budget of a process that may use `memory` bytes.
+    pub(crate) const fn for_memory(memory: usize) -> Self {
+        let serving = memory / 32;
+        MemoryBudget {
+            buffered: Pool::new(memory / 16),
+            serving: Pool::new(if serving < MAX_SERVING_BYTES {
+                serving
+            } else {
+                MAX_SERVING_BYTES
+            }),
+            responses: Pool::new(memory / 8),
+            watchers: Pool::new(memory / 8 * 3),
+        }
+    }
+
+    /// Sizes the pools for a memory limit.
+    pub(crate) fn resize(&self, memory: u64) {
+        let wanted = MemoryBudget::for_memory(usize::try_from(memory).unwrap_or(usize::MAX));
+        for ((_, pool), (_, wanted)) in self.pools().into_iter().zip(wanted.pools()) {
+            pool.limit.store(wanted.limit(), Ordering::Relaxed);
+        }
+    }
+
+    /// All pools, with their names in metrics.
+    pub(crate) fn pools(&self) -> [(&'static str, &Pool); 4] {
+        [
+            ("buffered", &self.buffered),
+            ("serving", &self.serving),
+            ("responses", &self.responses),
+            ("watchers", &self.watchers),
+        ]
+    }
+}
+
+/// One part of the budget, on a cache line of its own.
+#[derive(Debug)]
+#[repr(align(64))]
+pub(crate) struct Pool {
+    limit: AtomicUsize,
+    used: AtomicUsize,
+}
+
+impl Pool {
+    const fn new(limit: usize) -> Self {
+        Pool {
+            limit: AtomicUsize::new(limit),
+            used: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used() >= self.limit()
+    }
+
+    /// A charge of no bytes yet.
+    pub(crate) fn charge(&'static self) -> Charge {
+        Charge {
+            pool: self,
+            bytes: 0,
+        }
+    }
+
+    /// Counts a buffer until its last slice is dropped, however many clients share it.
+    pub(crate) fn count(&'static self, buffer: Vec<u8>) -> Bytes {
+        let bytes = buffer.capacity();
+        self.count_as(buffer, bytes)
+    }
+
+    /// [`Pool::count`] for any owner of `bytes` bytes of memory.
+    pub(crate) fn count_as(
+        &'static self,
+        buffer: impl AsRef<[u8]> + Send + 'static,
+        bytes: usize,
+    ) -> Bytes {
+        let mut charge = self.charge();
+        charge.set_exactly(bytes);
+        Bytes::from_owner(Counted {
+            buffer,
+            _charge: charge,
+        })
+    }
+}
+
+/// Bytes that count against a pool until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    pool: &'static Pool,
+    bytes: usize,
+}
+
+impl Charge {
+    /// Changes the amount, rounded down to a step.
+    #[inline]
+    pub(crate) fn set(&mut self, bytes: usize) {
+        self.set_exactly(bytes / STEP_BYTES * STEP_BYTES);
+    }
+
+    #[inline]
+    fn set_exactly(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            // The addition wraps, so it subtracts when the amount shrinks.
+            let difference = bytes.wrapping_sub(self.bytes);
+            self.pool.used.fetch_add(difference, Ordering::Relaxed);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set_exactly(0);
+    }
+}
+
+struct Counted<B> {
+    buffer: B,
+    _charge: Charge,
+}
+
+impl<B: AsRef<[u8]>> AsRef<[u8]> for Counted<B> {
+    fn as_ref(&self) -> &[u8] {
+        self.buffer.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_buffer_counts_once_until_its_last_slice_is_dropped() {
+        static POOL: Pool = Pool::new(1000);
+        let whole = POOL.count(vec![0; 1000]);
+        let (first, second) = (whole.slice(..1), whole.slice(1..));
+        drop((whole, second));
+        assert!(POOL.is_exhausted());
+        assert_eq!(POOL.used(), 1000);
+        drop(first);
+        assert_eq!(POOL.used(), 0);
+    }
+
+    #[test]
+    fn a_charge_grows_and_shrinks_in_steps() {
+        static POOL: Pool = Pool::new(1 << 20);
+        let mut charge = POOL.charge();
+        for (bytes, steps) in [(100, 0), (3 * STEP_BYTES + 1, 3), (STEP_BYTES, 1)] {
+            charge.set(bytes);
+            assert_eq!(POOL.used(), steps * STEP_BYTES);
+        }
+        drop(charge);
+        assert_eq!(POOL.used(), 0);
+    }
+}

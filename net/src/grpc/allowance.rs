@@ -1,0 +1,47 @@
+//! How much of a large response may be produced next.
+
+use super::call::{CallId, Carrier, Disconnected};
+use crate::budget::budget;
+use crate::reactor::yield_to_requests;
+use std::future::poll_fn;
+
+/// Bytes of a piece while the budget for responses is not exhausted.
+const PIECE_BYTES: usize = 256 * 1024;
+
+/// The bounds of a piece while it is.
+const STRICT_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 1024;
+
+/// The size of the next piece of a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Allowance {
+    pub(crate) bytes: usize,
+    /// The budget is exhausted and `bytes` is what the client accepts right now. The rest of a larger value must be read again
+    /// later instead of being held. This way clients that read never wait for memory held by clients that do not.
+    pub(crate) is_strict: bool,
+}
+
+impl Allowance {
+    /// Waits until less than `threshold` bytes of the call are unsent and other requests have had their turn.
+    pub(super) async fn wait(
+        carrier: &dyn Carrier,
+        call: CallId,
+        threshold: usize,
+    ) -> Result<Self, Disconnected> {
+        poll_fn(|cx| carrier.poll_unsent_below(call, threshold, cx)).await?;
+        yield_to_requests().await;
+        if !budget().responses.is_exhausted() {
+            return Ok(Allowance {
+                bytes: PIECE_BYTES,
+                is_strict: false,
+            });
+        }
+        poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
+        // Many calls may have been woken together, and the first ones use up the capacity.
+        yield_to_requests().await;
+        let capacity = poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
+        Ok(Allowance {
+            bytes: capacity.clamp(*STRICT_PIECE_BYTES.start(), *STRICT_PIECE_BYTES.end()),
+            is_strict: true,
+        })
+    }
+}

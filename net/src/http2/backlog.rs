@@ -1,0 +1,122 @@
+//! Calls that have arrived and cannot start at once: because memory is short, because the client does not read its responses, or
+//! because starting them would block the reactor for too long.
+
+use super::calls::Ready;
+use super::serve::Connection;
+use crate::reactor::{self, Signal};
+use futures_lite::future;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// Decoding a request of this size may take milliseconds.
+const LARGE_REQUEST_BYTES: usize = 64 * 1024;
+
+/// The calls of one read are started directly for this long. The clock is read once per [`CALLS_PER_CHECK`].
+const DIRECT_TIME: Duration = Duration::from_millis(1);
+const CALLS_PER_CHECK: usize = 8;
+
+/// How often a connection checks whether other connections have freed memory.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The waiting calls of one connection.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Calls that need no further memory. They overtake the others.
+    runnable: RefCell<VecDeque<Ready>>,
+    awaiting_memory: RefCell<VecDeque<Ready>>,
+    has_task: Cell<bool>,
+    changed: Signal,
+}
+
+impl Connection {
+    /// Starts or queues the calls of a read that began at `begun`.
+    pub(super) fn start_calls(&self, ready: Vec<Ready>, begun: Instant) {
+        let backlog = &self.backlog;
+        let mut is_late = false;
+        for (call, number) in ready.into_iter().zip(1_usize..) {
+            is_late =
+                is_late || number.is_multiple_of(CALLS_PER_CHECK) && begun.elapsed() > DIRECT_TIME;
+            let (needs_memory, bytes) = match &call {
+                Ready::Unary { request, .. } => (request.needs_memory(), request.serving_bytes()),
+                Ready::Streaming { .. } | Ready::Plain { .. } => (false, 0),
+            };
+            let queue = if needs_memory {
+                &backlog.awaiting_memory
+            } else {
+                &backlog.runnable
+            };
+            // Checked for each call: one read may bring a thousand, and each may have a large response.
+            let must_wait = is_late
+                || bytes >= LARGE_REQUEST_BYTES
+                || !queue.borrow().is_empty()
+                || self.calls.borrow().is_congested()
+                || needs_memory && !self.calls.borrow().may_serve(bytes);
+            if must_wait {
+                queue.borrow_mut().push_back(call);
+            } else {
+                self.dispatch(call);
+            }
+        }
+    }
+
+    /// Has the backlog looked at, if there is one.
+    #[inline]
+    pub(super) fn wake_backlog(&self) {
+        if self.backlog.has_task.get() {
+            self.backlog.changed.raise();
+        } else if self.has_backlog()
+            && let Some(this) = self.this.upgrade()
+        {
+            self.backlog.has_task.set(true);
+            reactor::spawn(this.work_off_backlog()).detach();
+        }
+    }
+
+    fn has_backlog(&self) -> bool {
+        !self.backlog.runnable.borrow().is_empty() || self.awaits_memory()
+    }
+
+    fn awaits_memory(&self) -> bool {
+        !self.backlog.awaiting_memory.borrow().is_empty()
+            || self.calls.borrow().inflow.awaits_memory()
+    }
+
+    async fn work_off_backlog(self: Rc<Self>) {
+        while self.has_backlog() {
+            reactor::yield_to_requests().await;
+            self.quietly(super::calls::Calls::regulate);
+            if let Some(call) = self.next_to_start() {
+                self.dispatch(call);
+            } else if self.awaits_memory() {
+                let poll = async {
+                    reactor::sleep(MEMORY_POLL_INTERVAL).await;
+                };
+                future::or(self.backlog.changed.wait(), poll).await;
+            } else if self.has_backlog() {
+                self.backlog.changed.wait().await;
+            }
+        }
+        self.backlog.has_task.set(false);
+    }
+
+    fn next_to_start(&self) -> Option<Ready> {
+        let mut calls = self.calls.borrow_mut();
+        if calls.is_congested() {
+            return None;
+        }
+        let mut awaiting = self.backlog.awaiting_memory.borrow_mut();
+        let may_start = match awaiting.front() {
+            Some(Ready::Unary { call, request, .. }) => {
+                !calls.is_open(*call) || calls.may_serve(request.serving_bytes())
+            }
+            _ => false,
+        };
+        // The memory that the first kind gets is limited, so it cannot starve the second.
+        if may_start {
+            return awaiting.pop_front();
+        }
+        self.backlog.runnable.borrow_mut().pop_front()
+    }
+}

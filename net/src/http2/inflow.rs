@@ -1,0 +1,294 @@
+//! Back-pressure on requests: keeps what a connection holds of them within the memory budget, without refusing any.
+//!
+//! Withholding the connection window is not enough. The client decides which streams use that window, and gRPC clients send one
+//! frame of each stream in turn, so memory would fill with thousands of incomplete messages of which none can finish. Instead, a
+//! connection that holds too much is *throttled*: SETTINGS reduce all stream windows to 1 KiB, which is enough for small requests
+//! and for the length prefix of large ones. A large message then gets a window for all of its rest, in order of arrival, as soon
+//! as memory for serving it can be reserved. Reserved memory is always freed again without further input on other streams.
+
+use super::call::{Incoming, Purpose};
+use super::calls::{Calls, Received};
+use super::limits::{CONNECTION_SHARE_BYTES, windows};
+use crate::budget::{Charge, MemoryBudget, Pool};
+use crate::grpc::{CallId, Status};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The stream window of a throttled connection. Requests of up to this size never wait for memory.
+pub(super) const THROTTLED_WINDOW: usize = 1024;
+
+/// The streaming and HTTP calls of a throttled connection share this many bytes of window, up to [`LIGHT_BYTES`] each.
+const STREAMING_WINDOWS: usize = 1024 * 1024;
+
+/// A connection that holds less than this is not slowed down because of other connections.
+const LIGHT_BYTES: usize = 32 * 1024;
+
+/// With this many bytes of complete requests waiting and the pool exhausted, the connection window is withheld as well.
+const HOLD_BYTES: usize = 256 * 1024;
+
+/// While other clients wait for memory, a message must arrive within this many sweeps (seconds) of its reservation.
+const RESERVATION_SWEEPS: u32 = 10;
+
+/// The memory of one connection's requests, in bytes.
+#[derive(Debug)]
+pub(super) struct Inflow {
+    /// Incomplete messages, and those that wait for a streaming handler.
+    held: usize,
+    /// Complete unary requests without a reservation that have not been started.
+    ready: usize,
+    /// Reservations for incomplete messages.
+    reserved: usize,
+    /// Unary requests that are being served, and reservations for complete ones.
+    in_service: usize,
+    buffered_charge: Charge,
+    serving_charge: Charge,
+    /// Calls whose messages cannot finish without a reservation.
+    awaiting: VecDeque<CallId>,
+    stream_window: u32,
+    is_throttled: bool,
+    holds_window: bool,
+}
+
+impl Inflow {
+    pub(super) fn new(budget: &'static MemoryBudget) -> Self {
+        Inflow {
+            held: 0,
+            ready: 0,
+            reserved: 0,
+            in_service: 0,
+            buffered_charge: budget.buffered.charge(),
+            serving_charge: budget.serving.charge(),
+            awaiting: VecDeque::new(),
+            stream_window: windows(budget).0,
+            is_throttled: false,
+            holds_window: false,
+        }
+    }
+
+    /// Updates the total after a call's messages have changed.
+    pub(super) fn recount(&mut self, incoming: &mut Incoming) {
+        let held = incoming.waiting_bytes + incoming.messages.held_bytes();
+        self.held = self.held + held - incoming.held;
+        incoming.held = held;
+    }
+
+    /// Takes back the reservation of a message that is complete, and returns its size.
+    pub(super) fn end_reservation(&mut self, incoming: &mut Incoming) -> usize {
+        self.reserved -= incoming.reserved;
+        std::mem::take(&mut incoming.reserved)
+    }
+
+    /// Counts a complete unary request.
+    pub(super) fn add_ready(&mut self, request: &Received) {
+        match request.reserved {
+            0 => self.ready += request.message.len(),
+            reserved => self.in_service += reserved,
+        }
+    }
+
+    /// Stops counting a call that has ended.
+    pub(super) fn forget(&mut self, incoming: &Incoming) {
+        self.held -= incoming.held;
+        self.reserved -= incoming.reserved;
+    }
+
+    /// Whether messages wait for a reservation.
+    pub(super) fn awaits_memory(&self) -> bool {
+        !self.awaiting.is_empty()
+    }
+
+    fn count_serving(&mut self) {
+        self.serving_charge.set(self.in_service + self.reserved);
+    }
+
+    #[cfg(test)]
+    pub(super) fn assert_empty(&self) {
+        assert_eq!(
+            [self.held, self.ready, self.reserved, self.in_service],
+            [0; 4]
+        );
+    }
+}
+
+impl Received {
+    /// Whether it may only be started when [`Calls::may_serve`] says so.
+    pub(super) fn needs_memory(&self) -> bool {
+        self.reserved == 0 && (self.is_compressed || self.message.len() > THROTTLED_WINDOW)
+    }
+
+    /// The memory that serving it takes; unknown, and so the maximum, if it is compressed.
+    pub(super) fn serving_bytes(&self) -> usize {
+        if self.is_compressed {
+            usize::MAX
+        } else {
+            self.message.len()
+        }
+    }
+}
+
+/// What one connection may have of a pool.
+fn share(pool: &Pool) -> usize {
+    (pool.limit() / 2).min(CONNECTION_SHARE_BYTES)
+}
+
+impl Calls {
+    /// Whether another request of `bytes` may be served now.
+    pub(super) fn may_serve(&self, bytes: usize) -> bool {
+        let (pool, own) = (
+            &self.budget.serving,
+            self.inflow.in_service + self.inflow.reserved,
+        );
+        if own < LIGHT_BYTES {
+            // Busy connections stop at the limit, so they cannot keep the overdraft from others.
+            return bytes <= LIGHT_BYTES || pool.used() < 2 * pool.limit();
+        }
+        own < share(pool) && !pool.is_exhausted()
+    }
+
+    /// The message for the handler of a unary call, which then counts as being served until [`Calls::release_request`]. `None`
+    /// if the call has ended, also because its message cannot be decompressed.
+    pub(super) fn begin_service(&mut self, id: CallId, request: Received) -> Option<Bytes> {
+        match request.reserved {
+            0 => self.inflow.ready -= request.message.len(),
+            reserved => self.inflow.in_service -= reserved,
+        }
+        let message = match (self.is_open(id), request.is_compressed) {
+            (false, _) => None,
+            (true, false) => Some(request.message),
+            (true, true) => self.decompress(id, &request.message).ok(),
+        };
+        self.inflow.in_service += message.as_ref().map_or(0, Bytes::len);
+        self.regulate();
+        message
+    }
+
+    /// A handler no longer holds a request of `bytes`.
+    pub(super) fn release_request(&mut self, bytes: usize) {
+        self.inflow.in_service -= bytes;
+        self.regulate();
+    }
+
+    /// Updates the charges, and throttles the connection or lets it go on.
+    #[inline]
+    pub(super) fn regulate(&mut self) {
+        let inflow = &mut self.inflow;
+        let buffered = inflow.held + inflow.ready;
+        inflow.buffered_charge.set(buffered);
+        inflow.count_serving();
+        if inflow.is_throttled || buffered >= LIGHT_BYTES {
+            self.adjust_windows(buffered);
+        }
+    }
+
+    fn adjust_windows(&mut self, buffered: usize) {
+        let pool = &self.budget.buffered;
+        let is_exhausted = pool.is_exhausted();
+        if !self.inflow.is_throttled && (is_exhausted || buffered > share(pool)) {
+            self.throttle(true);
+        }
+        self.reserve_for_awaiting();
+        let inflow = &self.inflow;
+        let is_settled = inflow.reserved == 0 && inflow.awaiting.is_empty();
+        if inflow.is_throttled && is_settled && !is_exhausted && buffered <= share(pool) / 2 {
+            self.throttle(false);
+        }
+        // A message with a reservation needs the connection window to finish.
+        let holds = is_exhausted && self.inflow.ready >= HOLD_BYTES && self.inflow.reserved == 0;
+        if holds != std::mem::replace(&mut self.inflow.holds_window, holds) {
+            self.connection.hold_receiving(holds);
+        }
+    }
+
+    fn throttle(&mut self, is_throttled: bool) {
+        self.inflow.is_throttled = is_throttled;
+        let window = if is_throttled {
+            THROTTLED_WINDOW as u32
+        } else {
+            self.inflow.stream_window
+        };
+        self.connection.set_stream_window(window);
+        let open: Vec<CallId> = self.table.iter().map(|call| call.id).collect();
+        for id in open {
+            self.give_credit(id);
+        }
+    }
+
+    /// Opens the window of a call as far as its handler keeps up and memory allows.
+    pub(super) fn give_credit(&mut self, id: CallId) {
+        let (Some(call), Ok(window)) = (self.table.get(id), self.connection.receive_window(id))
+        else {
+            return;
+        };
+        let incoming = &mut call.incoming;
+        let full = match call.purpose {
+            _ if !self.inflow.is_throttled => self.inflow.stream_window as usize,
+            Purpose::Unary(..) => THROTTLED_WINDOW,
+            _ => (STREAMING_WINDOWS / (self.streaming + self.plain).max(1))
+                .clamp(THROTTLED_WINDOW, LIGHT_BYTES),
+        };
+        if incoming.complete || (incoming.waiting_bytes >= full / 2 && incoming.reserved == 0) {
+            return;
+        }
+        let missing = incoming.messages.missing_bytes();
+        let wanted = if !self.inflow.is_throttled || missing == 0 {
+            if window > full / 2 { 0 } else { full }
+        } else if missing <= window {
+            0
+        } else if incoming.reserved > 0 {
+            // The surplus is for padding and for the prefix of the next message.
+            missing + THROTTLED_WINDOW
+        } else {
+            if !std::mem::replace(&mut incoming.awaits_reservation, true) {
+                self.inflow.awaiting.push_back(id);
+            }
+            0
+        };
+        if wanted > 0 {
+            // A stream that is gone needs none.
+            let _ = self.connection.raise_window(id, wanted);
+        }
+    }
+
+    fn reserve_for_awaiting(&mut self) {
+        while let Some(&id) = self.inflow.awaiting.front() {
+            let messages = self.table.get(id).map(|call| &call.incoming.messages);
+            let bytes = match messages.filter(|messages| messages.missing_bytes() > 0) {
+                Some(messages) if messages.is_compressed() => self.limits.max_message_bytes,
+                Some(messages) => messages.held_bytes() + messages.missing_bytes(),
+                None => 0,
+            };
+            if bytes > 0 && !self.may_serve(bytes) {
+                return;
+            }
+            self.inflow.awaiting.pop_front();
+            if let Some(call) = self.table.get(id) {
+                call.incoming.awaits_reservation = false;
+                call.incoming.reserved = bytes;
+                call.incoming.reserved_sweeps = 0;
+                self.inflow.reserved += bytes;
+                self.inflow.count_serving();
+                self.give_credit(id);
+            }
+        }
+    }
+
+    /// Fails the calls that hold a reservation without using it while memory is short.
+    pub(super) fn expire_reservations(&mut self) {
+        if self.inflow.reserved == 0 || !self.budget.serving.is_exhausted() {
+            return;
+        }
+        let reserving = self.table.iter().filter(|call| call.incoming.reserved > 0);
+        for id in reserving.map(|call| call.id).collect::<Vec<_>>() {
+            let Some(call) = self.table.get(id) else {
+                continue;
+            };
+            call.incoming.reserved_sweeps += 1;
+            if call.incoming.reserved_sweeps > RESERVATION_SWEEPS {
+                self.inflow.end_reservation(&mut call.incoming);
+                let text =
+                    "the request did not arrive within 10s while the server was short of memory";
+                self.abort(id, Status::unavailable(text));
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Long reads of one root, so that a compaction does not affect them.
+
+use crate::grpc::Status;
+use crate::reactor::{self, yield_to_requests};
+use crate::sequencer::{Gate, StoreSide};
+use futures_lite::future;
+use reeve_engine::btree::{Pinned, ReadView};
+use reeve_engine::mvcc::Step;
+use reeve_engine::pages::Outcome;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// A pin keeps pages from being reused, so it is given up when the client reads nothing for this long,
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// or reads so slowly that the response takes this long.
+const PIN_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The root that was current when a read began.
+///
+/// If the client is too slow, the read continues on newer roots. It must name its revision, and then gives the same result
+/// unless that revision has been compacted.
+pub(super) struct PinnedRead {
+    store: Rc<StoreSide>,
+    pin: RefCell<Option<Pinned>>,
+    begun: Instant,
+}
+
+impl PinnedRead {
+    pub(super) fn new(gate: &Gate) -> Self {
+        let store = gate.store();
+        PinnedRead {
+            pin: RefCell::new(Some(store.pin())),
+            store,
+            begun: Instant::now(),
+        }
+    }
+
+    pub(super) fn store(&self) -> &Rc<StoreSide> {
+        &self.store
+    }
+
+    /// Runs one slice of the read.
+    pub(super) fn view<T>(&self, slice: impl FnOnce(&ReadView<'_>) -> T) -> T {
+        let pin = self.pin.borrow();
+        let pinned = pin.as_ref().and_then(|pin| self.store.view_pinned(pin));
+        slice(&pinned.unwrap_or_else(|| self.store.view()))
+    }
+
+    /// The result of a slice; `None` if the read goes on. Waits for missing pages, and yields to other requests.
+    pub(super) async fn finish_slice<T>(
+        &self,
+        step: Outcome<Step<T>>,
+    ) -> Result<Option<T>, Status> {
+        match step {
+            Ok(Step::Done(done)) => return Ok(Some(done)),
+            Ok(Step::Refused(refusal)) => return Err(refusal.into()),
+            Ok(Step::Yield) => {}
+            Err(stop) => self.store.resolve(stop).await?,
+        }
+        yield_to_requests().await;
+        Ok(None)
+    }
+
+    /// Waits for something that depends on the client, and gives up the pin if that takes too long.
+    pub(super) async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> T {
+        let unpin = async {
+            let left = PIN_TIMEOUT.saturating_sub(self.begun.elapsed());
+            reactor::sleep(left.min(STALL_TIMEOUT)).await;
+            drop(self.pin.take());
+            std::future::pending().await
+        };
+        future::or(client, unpin).await
+    }
+}

@@ -1,0 +1,125 @@
+//! The first pass over a range: its size, and its key-values as long as they are few.
+
+use crate::budget::budget;
+use crate::grpc::{Responder, Status};
+use crate::services::encode;
+use crate::services::pinned_read::PinnedRead;
+use reeve_engine::command::RangeRequest;
+use reeve_engine::mvcc::{Budget, KeyValue, RangeSummary, RangeTask};
+
+/// Records that a read looks at before others have their turn; fewer if they are large.
+pub(super) const SLICE: u32 = 512;
+
+/// A response that has this many bytes before its last key-value is sent in pieces.
+const WHOLE_BYTES: usize = 256 << 10;
+
+/// While the budget is exhausted, any response above this size is.
+const STRICT_WHOLE_BYTES: usize = 4 << 10;
+
+/// More than there is in a response besides its key-values.
+const SUMMARY_BYTES: usize = 64;
+
+/// The key-values that a pass has found.
+pub(super) struct Collected {
+    count: i64,
+    bytes: usize,
+    /// Bytes of the same response that are held elsewhere.
+    held_before: usize,
+    /// `None` once they are too many.
+    pub(super) encoded: Option<Vec<u8>>,
+}
+
+impl Collected {
+    pub(super) fn with_capacity(bytes: usize) -> Self {
+        Collected {
+            count: 0,
+            bytes: 0,
+            held_before: 0,
+            encoded: Some(Vec::with_capacity(bytes)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, pair: &KeyValue<'_>) {
+        let length = encode::pair_length(pair) as usize;
+        let held = self.held_before + self.bytes;
+        self.count += 1;
+        self.bytes += length;
+        let Some(encoded) = &mut self.encoded else {
+            return;
+        };
+        if held + length > STRICT_WHOLE_BYTES
+            && (held >= WHOLE_BYTES || budget().responses.is_exhausted())
+        {
+            self.encoded = None;
+        } else {
+            // With the summary, which would otherwise double the buffer of a large value.
+            encoded.reserve(length + SUMMARY_BYTES);
+            encode::put_pair(pair, encoded);
+        }
+    }
+}
+
+/// A range after its first pass.
+pub(super) struct Measured<'r> {
+    /// With the revision that was read.
+    pub(super) request: RangeRequest<'r>,
+    pub(super) summary: RangeSummary,
+    /// The key-values in the response, and their encoded size.
+    pub(super) count: i64,
+    pub(super) bytes: usize,
+    /// The key-values, unless they are too many.
+    pub(super) encoded: Option<Vec<u8>>,
+}
+
+/// Reads a range, of a response of which `held_before` bytes are in memory already. Once it is known to be large, values are no
+/// longer read.
+pub(super) async fn measure<'r>(
+    read: &PinnedRead,
+    request: RangeRequest<'r>,
+    held_before: usize,
+    responder: &Responder,
+) -> Result<Measured<'r>, Status> {
+    let mut collected = Collected {
+        held_before,
+        ..Collected::with_capacity(0)
+    };
+    let mut charge = budget().responses.charge();
+    let mut task = RangeTask::new(request);
+    loop {
+        if responder.is_closed() {
+            return Err(Status::canceled());
+        }
+        let step = read.view(|view| {
+            task.step(view, &mut Budget::new(SLICE), &mut |pair| {
+                collected.add(&pair)
+            })
+        });
+        charge.set(held_before + collected.encoded.as_ref().map_or(0, Vec::capacity));
+        if let Some(summary) = read.finish_slice(step).await? {
+            return Ok(Measured {
+                request: at_revision(request, summary.revision),
+                summary,
+                count: collected.count,
+                bytes: collected.bytes,
+                encoded: collected.encoded,
+            });
+        }
+        if collected.encoded.is_none() {
+            task = task.measuring();
+        }
+    }
+}
+
+/// The request with `current` as its revision, unless it names one.
+pub(super) fn at_revision(request: RangeRequest<'_>, current: i64) -> RangeRequest<'_> {
+    let revision = if request.revision > 0 {
+        request.revision
+    } else {
+        current
+    };
+    RangeRequest {
+        revision,
+        ..request
+    }
+}

@@ -1,0 +1,204 @@
+//! The second pass over a range: its key-values are encoded as fast as the client reads them.
+
+use super::measure::Measured;
+use crate::budget::budget;
+use crate::grpc::{Allowance, MessageWriter, Responder, Status, check_length};
+use crate::services::encode;
+use crate::services::pinned_read::PinnedRead;
+use bytes::Bytes;
+use reeve_engine::command::RangeRequest;
+use reeve_engine::mvcc::{Budget, RangeTask, Step};
+use std::collections::VecDeque;
+
+/// A part of a response.
+pub(super) enum Segment<'r> {
+    Encoded(Vec<u8>),
+    /// The key-values of a range, which take this many bytes.
+    Unread(RangeRequest<'r>, usize),
+}
+
+impl<'r> Segment<'r> {
+    /// The key-values of a range.
+    pub(super) fn of(range: Measured<'r>) -> Self {
+        let unread = Segment::Unread(range.request, range.bytes);
+        range.encoded.map_or(unread, Segment::Encoded)
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Segment::Encoded(bytes) => bytes.len(),
+            Segment::Unread(_, bytes) => *bytes,
+        }
+    }
+}
+
+/// Sends a response that consists of `segments`.
+pub(super) async fn respond(read: &PinnedRead, segments: Vec<Segment<'_>>, responder: Responder) {
+    let length = segments.iter().map(Segment::len).sum();
+    if let Err(status) = check_length(length) {
+        return responder.finish(Err(status));
+    }
+    let (mut parts, mut encoded) = (Vec::new(), Vec::new());
+    for segment in segments {
+        match segment {
+            Segment::Encoded(bytes) if encoded.is_empty() => encoded = bytes,
+            Segment::Encoded(bytes) => encoded.extend_from_slice(&bytes),
+            Segment::Unread(request, bytes) => {
+                let before = budget().responses.count(std::mem::take(&mut encoded));
+                parts.push((before, request, bytes));
+            }
+        }
+    }
+    if parts.is_empty() {
+        return responder.finish(Ok(encoded.into()));
+    }
+    let tail = budget().responses.count(encoded);
+    let mut writer = responder.begin(length as u32);
+    let written = async {
+        for (before, request, bytes) in parts {
+            read.wait_for_client(writer.write(before)).await?;
+            write_range(read, request, bytes, &mut writer).await?;
+        }
+        Ok::<_, Status>(read.wait_for_client(writer.write(tail)).await?)
+    };
+    match written.await {
+        Ok(()) => writer.finish(),
+        Err(status) => writer.fail(status),
+    }
+}
+
+async fn write_range(
+    read: &PinnedRead,
+    request: RangeRequest<'_>,
+    mut missing: usize,
+    writer: &mut MessageWriter,
+) -> Result<(), Status> {
+    let mut pieces = Pieces::new(request);
+    while missing > 0 {
+        let allowance = read.wait_for_client(writer.allowance()).await?;
+        let piece = pieces.next(read, allowance, missing).await?;
+        missing -= piece.len();
+        writer.write(piece).await?;
+    }
+    Ok(())
+}
+
+/// The encoded key-values of a range as a stream of bytes.
+pub(super) struct Pieces<'r> {
+    request: RangeRequest<'r>,
+    task: RangeTask<'r>,
+    is_task_done: bool,
+    /// Bytes that come next.
+    produced: Bytes,
+    /// What follows those: keys whose key-values were too large to be held, and how many of their bytes were produced.
+    postponed: VecDeque<(Box<[u8]>, usize)>,
+    /// The size of the previous piece; the next one is usually as large.
+    expected_bytes: usize,
+}
+
+impl<'r> Pieces<'r> {
+    /// `request` must name its revision.
+    pub(super) fn new(request: RangeRequest<'r>) -> Self {
+        Pieces {
+            request,
+            task: RangeTask::new(request).without_total(),
+            is_task_done: false,
+            produced: Bytes::new(),
+            postponed: VecDeque::new(),
+            expected_bytes: 0,
+        }
+    }
+
+    /// The next bytes, at most `most`. There may be none, if one slice has not found any.
+    pub(super) async fn next(
+        &mut self,
+        read: &PinnedRead,
+        allowance: Allowance,
+        most: usize,
+    ) -> Result<Bytes, Status> {
+        if self.produced.is_empty() {
+            if !self.postponed.is_empty() {
+                self.continue_postponed(read, allowance).await?;
+            } else if self.is_task_done {
+                return Err(changed());
+            } else {
+                self.read_slice(read, allowance).await?;
+            }
+        }
+        let piece = self.produced.split_to(most.min(self.produced.len()));
+        if self.produced.is_empty() {
+            // An empty slice would keep its buffer.
+            self.produced = Bytes::new();
+        }
+        Ok(piece)
+    }
+
+    async fn read_slice(&mut self, read: &PinnedRead, allowance: Allowance) -> Result<(), Status> {
+        let mut piece = Vec::with_capacity(self.expected_bytes.min(2 * allowance.bytes));
+        let mut units = Budget::new((allowance.bytes / Budget::BYTES_PER_UNIT) as u32);
+        let step = read.view(|view| {
+            self.task.step(view, &mut units, &mut |pair| {
+                let length = encode::pair_length(&pair) as usize;
+                if !self.postponed.is_empty() || allowance.is_strict && length > allowance.bytes {
+                    self.postponed.push_back((pair.key.into(), 0));
+                } else {
+                    piece.reserve(length);
+                    encode::put_pair(&pair, &mut piece);
+                }
+            })
+        });
+        self.expected_bytes = piece.len() + piece.len() / 8;
+        if !piece.is_empty() {
+            self.produced = budget().responses.count(piece);
+        }
+        // The caller yields before the next slice.
+        if !matches!(step, Ok(Step::Yield)) {
+            self.is_task_done = read.finish_slice(step).await?.is_some();
+        }
+        Ok(())
+    }
+
+    /// Reads the first postponed key-value again, and produces as much of its rest as is allowed.
+    async fn continue_postponed(
+        &mut self,
+        read: &PinnedRead,
+        allowance: Allowance,
+    ) -> Result<(), Status> {
+        let Some((key, offset)) = self.postponed.front_mut() else {
+            return Ok(());
+        };
+        let mut encoded = Vec::new();
+        let mut task = RangeTask::new(RangeRequest {
+            key: &key[..],
+            range_end: &[],
+            ..self.request
+        });
+        let step = read.view(|view| {
+            task.step(view, &mut Budget::unlimited(), &mut |pair| {
+                encode::put_pair(&pair, &mut encoded)
+            })
+        });
+        if read.finish_slice(step).await?.is_none() {
+            return Ok(());
+        }
+        let rest = encoded
+            .get(*offset..)
+            .filter(|rest| !rest.is_empty())
+            .ok_or_else(changed)?;
+        let length = if allowance.is_strict {
+            rest.len().min(allowance.bytes)
+        } else {
+            rest.len()
+        };
+        self.produced = budget().responses.count(rest[..length].to_vec());
+        *offset += length;
+        if length == rest.len() {
+            self.postponed.pop_front();
+        }
+        Ok(())
+    }
+}
+
+fn changed() -> Status {
+    Status::internal("the range is shorter than it was measured")
+}

@@ -1,0 +1,130 @@
+//! RangeStream: a range in several messages. Header, `more` and `count` come with the last one, and none is empty.
+//!
+//! A measuring pass runs one message ahead of the pass that reads the values, so no message has to be held in memory as a whole.
+
+use super::authorize;
+use super::measure::{SLICE, at_revision};
+use super::pieces::Pieces;
+use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode};
+use crate::sequencer::Gate;
+use crate::services::pinned_read::PinnedRead;
+use crate::services::{convert, encode, kv};
+use reeve_api::etcdserverpb as pb;
+use reeve_engine::auth::Need;
+use reeve_engine::command::{RangeRequest, check};
+use reeve_engine::mvcc::{Budget, RangeSummary, RangeTask, State, Step};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// Key-values in the first message. Each further one has twice as many, up to [`SLICE`].
+const FIRST_CHUNK: usize = 10;
+
+pub(super) async fn range_stream(
+    gate: Rc<Gate>,
+    context: RequestContext,
+    requests: RequestStream,
+    sink: ResponseSink,
+) -> Result<(), Status> {
+    kv::check_leader(&gate, &context)?;
+    let request: pb::RangeRequest = decode(requests.single().await?)?;
+    let converted = convert::range(&request);
+    check::range(&converted)?;
+    if !converted.is_default_order() {
+        return Err(Status::unimplemented(
+            "RangeStream does not support custom sort orders",
+        ));
+    }
+    if converted.has_revision_filters() {
+        return Err(Status::unimplemented(
+            "RangeStream does not support revision filters",
+        ));
+    }
+    if !request.serializable {
+        gate.linearizable().await.map_err(Status::from)?;
+    }
+    let read = PinnedRead::new(&gate);
+    authorize(&gate, &context, &read, &[Need::Read(converted.interval())]).await?;
+    send(&gate, &read, converted, &sink).await
+}
+
+async fn send(
+    gate: &Gate,
+    read: &PinnedRead,
+    request: RangeRequest<'_>,
+    sink: &ResponseSink,
+) -> Result<(), Status> {
+    let current = loop {
+        let state = read.view(|view| State::load(view));
+        if let Some(state) = read.finish_slice(state.map(Step::Done)).await? {
+            break state.revision;
+        }
+    };
+    let mut chunks = Chunks::new(request, gate.settings.request_bytes / 2);
+    let mut pieces = Pieces::new(at_revision(request, current));
+    loop {
+        let (mut missing, summary) = chunks.next(read).await?;
+        let mut tail = Vec::new();
+        if let Some(summary) = &summary {
+            encode::put_range_summary(&gate.header(summary.revision), summary, &mut tail);
+        }
+        let head = encode::range_stream_head(missing + tail.len());
+        sink.begin(head.len() + missing + tail.len(), head)?;
+        while missing > 0 {
+            let allowance = read.wait_for_client(sink.allowance()).await?;
+            let piece = pieces.next(read, allowance, missing).await?;
+            missing -= piece.len();
+            sink.push_piece(piece)?;
+        }
+        if summary.is_some() {
+            return Ok(sink.push_piece(tail.into())?);
+        }
+    }
+}
+
+/// Decides where the messages end.
+struct Chunks<'r> {
+    task: RangeTask<'r>,
+    /// Encoded sizes of the key-values that are measured and belong to no message yet.
+    lengths: VecDeque<usize>,
+    summary: Option<RangeSummary>,
+    /// A message is full with this many key-values, or with this many bytes.
+    pairs: usize,
+    bytes: usize,
+}
+
+impl<'r> Chunks<'r> {
+    fn new(request: RangeRequest<'r>, bytes: usize) -> Self {
+        Chunks {
+            task: RangeTask::new(request).measuring(),
+            lengths: VecDeque::new(),
+            summary: None,
+            pairs: FIRST_CHUNK,
+            bytes: bytes.max(1),
+        }
+    }
+
+    /// The bytes of the key-values in the next message, and the summary if it is the last one.
+    async fn next(&mut self, read: &PinnedRead) -> Result<(usize, Option<RangeSummary>), Status> {
+        // One key-value more than fits shows that this message is not the last.
+        while self.summary.is_none() && self.lengths.len() <= self.pairs {
+            let step = read.view(|view| {
+                self.task.step(view, &mut Budget::new(SLICE), &mut |pair| {
+                    self.lengths.push_back(encode::pair_length(&pair) as usize);
+                })
+            });
+            self.summary = read.finish_slice(step).await?;
+        }
+        let (mut pairs, mut bytes) = (0, 0);
+        while pairs < self.pairs
+            && bytes < self.bytes
+            && let Some(length) = self.lengths.pop_front()
+        {
+            pairs += 1;
+            bytes += length;
+        }
+        if bytes < self.bytes {
+            self.pairs = (self.pairs * 2).min(SLICE as usize);
+        }
+        Ok((bytes, self.summary.filter(|_| self.lengths.is_empty())))
+    }
+}

@@ -1,0 +1,82 @@
+//! Transactions that consist of ranges alone: read at one root, on this reactor, and sent like plain ranges.
+
+use super::authorize;
+use super::measure::{SLICE, measure};
+use super::pieces::{Segment, respond};
+use crate::grpc::{RequestContext, Responder, Status};
+use crate::reactor::{self, yield_to_requests};
+use crate::sequencer::Gate;
+use crate::services::operations::count_read_only_txn;
+use crate::services::pinned_read::PinnedRead;
+use crate::services::{convert, encode};
+use reeve_api::etcdserverpb as pb;
+use reeve_engine::auth::Need;
+use reeve_engine::command::{Operation, Txn, check};
+use reeve_engine::mvcc::{Budget, ReadTxnTask};
+use std::rc::Rc;
+
+pub(in crate::services) fn read_only_txn(
+    gate: &Rc<Gate>,
+    context: &RequestContext,
+    request: pb::TxnRequest,
+    responder: Responder,
+) {
+    let (gate, context) = (Rc::clone(gate), context.clone());
+    reactor::spawn(async move {
+        let txn = convert::txn(&request);
+        match measure_txn(&gate, &context, &txn, &responder).await {
+            Ok((read, segments)) => respond(&read, segments, responder).await,
+            Err(status) => responder.finish(Err(status)),
+        }
+    })
+    .detach();
+}
+
+async fn measure_txn<'r>(
+    gate: &Gate,
+    context: &RequestContext,
+    txn: &'r Txn<'r>,
+    responder: &Responder,
+) -> Result<(PinnedRead, Vec<Segment<'r>>), Status> {
+    check::txn(txn, gate.settings.txn_operations)?;
+    if !txn.is_serializable() {
+        gate.linearizable().await.map_err(Status::from)?;
+    }
+    let _room = responder.room().await;
+    yield_to_requests().await;
+    let read = PinnedRead::new(gate);
+    authorize(gate, context, &read, &Need::of_txn(txn)).await?;
+    let mut task = ReadTxnTask::new(txn);
+    let (revision, succeeded) = loop {
+        let step = read.view(|view| task.decide(view, &mut Budget::new(SLICE)));
+        if let Some(decision) = read.finish_slice(step).await? {
+            break decision;
+        }
+    };
+    let branch = if succeeded {
+        &txn.success
+    } else {
+        &txn.failure
+    };
+    let mut segments = vec![Segment::Encoded(encode::txn_head(
+        &gate.header(revision),
+        succeeded,
+    ))];
+    let mut held = 0;
+    for operation in branch {
+        let Operation::Range(request) = operation else {
+            unreachable!("the transaction is read-only");
+        };
+        let range = measure(&read, *request, held, responder).await?;
+        held += range.encoded.as_ref().map_or(0, Vec::len);
+        let (head, tail) = encode::around_txn_range(&range.summary, range.bytes);
+        segments.extend([
+            Segment::Encoded(head),
+            Segment::of(range),
+            Segment::Encoded(tail),
+        ]);
+        yield_to_requests().await;
+    }
+    count_read_only_txn(txn.compares.len(), succeeded, branch.len());
+    Ok((read, segments))
+}

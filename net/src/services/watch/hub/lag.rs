@@ -1,0 +1,195 @@
+//! The hub's side of catching up: choosing the watchers for a scan, and handing them what it has found.
+
+use super::{Hub, HubState, Stream, WATCHERS_PER_SLICE, send};
+use crate::reactor::yield_if_needed;
+use crate::services::pinned_read::PinnedRead;
+use crate::services::watch::deliveries::{Batch, Deliveries};
+use crate::services::watch::hand_over::HandOver;
+use crate::services::watch::index::{WatcherIndex, WatcherNumber};
+use crate::services::watch::outbox::Sink;
+use crate::services::watch::response::Head;
+use crate::services::watch::streamed::StreamedEvents;
+use crate::services::watch::watcher::WatchOptions;
+use reeve_api::etcdserverpb as pb;
+use std::rc::Rc;
+
+/// Watchers that share one scan.
+pub(super) const WATCHERS_PER_SCAN: usize = 8192;
+
+/// A watcher that takes part in a scan.
+pub(in super::super) struct Member {
+    pub(in super::super) number: WatcherNumber,
+    pub(in super::super) options: WatchOptions,
+    pub(in super::super) next_revision: i64,
+}
+
+/// A scan for lagging watchers.
+pub(in super::super) struct CatchUp {
+    pub(in super::super) members: Vec<Member>,
+    /// Positions in `members` by key.
+    pub(in super::super) index: WatcherIndex,
+    /// Services of this server get scans of their own: their events cannot be streamed.
+    pub(in super::super) is_for_clients: bool,
+    pub(in super::super) from: i64,
+    pub(in super::super) to: i64,
+}
+
+/// What a scan has found.
+pub(in super::super) struct Scanned {
+    pub(in super::super) deliveries: Deliveries,
+    /// The first revision that it has not looked at.
+    pub(in super::super) next: i64,
+    /// The root that it has read, and the compacted revision there.
+    pub(in super::super) read: Rc<PinnedRead>,
+    pub(in super::super) compacted: i64,
+}
+
+impl Hub {
+    /// Lagging watchers whose streams accept more events. If not all fit one scan, the streams take turns.
+    pub(in super::super) fn lagging(&self) -> Option<CatchUp> {
+        let state = &mut *self.state.borrow_mut();
+        let (mut members, mut index) = (Vec::new(), WatcherIndex::default());
+        let (mut is_for_clients, mut left_out) = (None, None);
+        for (&stream, numbers) in state.lagging.streams_from(state.next_to_catch_up) {
+            let Some(open) = state
+                .streams
+                .get(&stream)
+                .filter(|open| !open.sink.is_full())
+            else {
+                continue;
+            };
+            let is_client = matches!(open.sink, Sink::Client(_));
+            if *is_for_clients.get_or_insert(is_client) != is_client
+                || members.len() == WATCHERS_PER_SCAN
+            {
+                left_out.get_or_insert(stream);
+                continue;
+            }
+            for &number in numbers.iter().take(WATCHERS_PER_SCAN - members.len()) {
+                if let Some(watcher) = state.watchers.get(&number) {
+                    index.add(&watcher.group.watched, members.len());
+                    members.push(Member {
+                        number,
+                        options: watcher.options,
+                        next_revision: watcher.next_revision,
+                    });
+                }
+            }
+        }
+        state.next_to_catch_up = left_out.unwrap_or(0);
+        let from = members.iter().map(|member| member.next_revision).min()?;
+        Some(CatchUp {
+            members,
+            index,
+            is_for_clients: is_for_clients?,
+            from: from.max(0),
+            to: state.revision,
+        })
+    }
+
+    /// Hands over what a scan has found. Watchers that have reached the hub's revision become live.
+    pub(in super::super) async fn caught_up(&self, catch_up: &CatchUp, mut scanned: Scanned) {
+        let mut batches = scanned.deliveries.finish();
+        let revision = self.state.borrow().revision.max(scanned.next - 1);
+        let head = Rc::new(Head::new(self.gate.header(revision)));
+        for members in catch_up.members.chunks(WATCHERS_PER_SLICE) {
+            let mut hand_over = HandOver::begin();
+            for member in members {
+                let batch = batches.remove(&member.number);
+                let state = &mut *self.state.borrow_mut();
+                state.advance(member.number, batch, &scanned, &head, &mut hand_over);
+            }
+            hand_over.end();
+            yield_if_needed().await;
+        }
+    }
+
+    /// Ends the watchers of a scan that would continue before the compacted revision.
+    pub(in super::super) fn end_compacted(&self, catch_up: &CatchUp, compacted: i64) {
+        let response = pb::WatchResponse {
+            // The revision is left out, as etcd does.
+            header: Some(self.gate.header(0)),
+            canceled: true,
+            compact_revision: compacted,
+            ..pb::WatchResponse::default()
+        };
+        let members = catch_up.members.iter();
+        self.end(
+            members.filter(|member| member.next_revision < compacted),
+            response,
+        );
+    }
+
+    /// Ends all watchers of a scan: their events cannot be read.
+    pub(in super::super) fn end_unreadable(&self, catch_up: &CatchUp, reason: &str) {
+        let response = pb::WatchResponse {
+            header: Some(self.gate.header(0)),
+            canceled: true,
+            cancel_reason: reason.to_owned(),
+            ..pb::WatchResponse::default()
+        };
+        self.end(catch_up.members.iter(), response);
+    }
+
+    fn end<'m>(&self, members: impl Iterator<Item = &'m Member>, mut response: pb::WatchResponse) {
+        let state = &mut *self.state.borrow_mut();
+        for member in members {
+            let Some(watcher) = state.watchers.get(&member.number) else {
+                continue;
+            };
+            if let Some(open) = state.streams.get_mut(&watcher.stream) {
+                open.watchers.remove(&watcher.id);
+                response.watch_id = watcher.id;
+                send(&open.sink, &response);
+            }
+            self.forget(state, member.number);
+        }
+    }
+}
+
+impl HubState {
+    /// Gives a watcher its events of a scan, if it has any, and moves it to the end of the scan.
+    fn advance(
+        &mut self,
+        number: WatcherNumber,
+        batch: Option<Batch>,
+        scanned: &Scanned,
+        head: &Rc<Head>,
+        hand_over: &mut HandOver,
+    ) {
+        let Some(watcher) = self.watchers.get_mut(&number) else {
+            return;
+        };
+        let Some(Stream { sink, .. }) = self.streams.get(&watcher.stream) else {
+            return;
+        };
+        if let Some(batch) = batch {
+            hand_over.note(batch.count);
+            watcher.told = hand_over.begun;
+            match sink {
+                Sink::Client(outbox) if scanned.deliveries.has_overflowed() => {
+                    outbox.stream(StreamedEvents {
+                        read: Rc::clone(&scanned.read),
+                        compacted: scanned.compacted,
+                        head: Rc::clone(head),
+                        watch_id: watcher.id,
+                        group: Rc::clone(&watcher.group),
+                        options: watcher.options,
+                        first: batch.first,
+                        layout: batch.layout,
+                    })
+                }
+                _ => scanned.deliveries.messages(batch, |part, events| {
+                    sink.push_events(head, watcher.id, part.is_fragment, events)
+                }),
+            }
+        }
+        watcher.next_revision = watcher.next_revision.max(scanned.next);
+        if watcher.next_revision > self.revision {
+            watcher.live = true;
+            self.lagging.remove(watcher.stream, number);
+        } else if sink.is_full() {
+            sink.wake_hub_when_read();
+        }
+    }
+}

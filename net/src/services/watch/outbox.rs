@@ -1,0 +1,167 @@
+//! Where the messages of a watch stream go.
+
+use super::following::Inbox;
+use super::response::Head;
+use super::streamed::StreamedEvents;
+use crate::budget::budget;
+use crate::grpc::{ResponseSink, Status};
+use crate::reactor::Signal;
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// Bytes that a stream may have unread before its watchers lag: a sixteenth of the budget for responses, within these bounds.
+const UNSENT_BYTES: std::ops::RangeInclusive<usize> = 1 << 20..=4 << 20;
+
+/// The same while that budget is exhausted.
+const STRICT_UNSENT_BYTES: usize = 4 * 1024;
+
+/// Events of up to this size are copied into a message that can be sent at once.
+const COPIED_BYTES: usize = 2 * 1024;
+
+/// The receiver of a stream's messages.
+pub(super) enum Sink {
+    Client(Rc<Outbox>),
+    /// A service of this reactor.
+    Service(Rc<Inbox>),
+}
+
+impl Sink {
+    /// Queues a message, however many wait.
+    pub(super) fn push(&self, message: Vec<u8>) {
+        self.push_pieces(message, &[]);
+    }
+
+    /// Queues a message with encoded events, which are shared rather than copied.
+    pub(super) fn push_events(
+        &self,
+        head: &Head,
+        watch_id: i64,
+        is_fragment: bool,
+        events: &[Bytes],
+    ) {
+        let length: usize = events.iter().map(Bytes::len).sum();
+        let is_copied = match self {
+            Sink::Client(outbox) => length <= COPIED_BYTES && outbox.sink.unsent() == 0,
+            Sink::Service(_) => true,
+        };
+        if !is_copied {
+            return self.push_pieces(head.encode(watch_id, is_fragment, 0), events);
+        }
+        let mut message = head.encode(watch_id, is_fragment, length);
+        events
+            .iter()
+            .for_each(|piece| message.extend_from_slice(piece));
+        self.push(message);
+    }
+
+    fn push_pieces(&self, first: Vec<u8>, rest: &[Bytes]) {
+        match self {
+            Sink::Client(outbox) if outbox.is_busy.get() => {
+                outbox.defer(Deferred::Message(first, rest.to_vec()))
+            }
+            // A client that has gone is noticed where its stream is served.
+            Sink::Client(outbox) => {
+                if let Err(status) = outbox.send(first, rest) {
+                    outbox.defer(Deferred::Failure(status));
+                }
+            }
+            Sink::Service(inbox) => inbox.push(first.into()),
+        }
+    }
+
+    /// Whether so much is unread that no further events should be queued.
+    pub(super) fn is_full(&self) -> bool {
+        match self {
+            Sink::Client(outbox) => outbox.is_busy.get() || is_too_much(outbox.sink.unsent()),
+            Sink::Service(inbox) => inbox.bytes() > *UNSENT_BYTES.start(),
+        }
+    }
+
+    /// Has the hub woken when the client has read enough.
+    pub(super) fn wake_hub_when_read(&self) {
+        if let Sink::Client(outbox) = self {
+            outbox.needs_attention.raise();
+        }
+    }
+}
+
+fn is_too_much(unsent: usize) -> bool {
+    unsent > STRICT_UNSENT_BYTES && unsent > unsent_limit()
+}
+
+fn unsent_limit() -> usize {
+    let pool = &budget().responses;
+    if pool.is_exhausted() {
+        return STRICT_UNSENT_BYTES;
+    }
+    (pool.limit() / 16).clamp(*UNSENT_BYTES.start(), *UNSENT_BYTES.end())
+}
+
+/// What the task of a stream has to send, in order.
+enum Deferred {
+    Streamed(Box<StreamedEvents>),
+    Message(Vec<u8>, Vec<Bytes>),
+    Failure(Status),
+}
+
+/// The sending side of a Watch call.
+pub(super) struct Outbox {
+    sink: ResponseSink,
+    deferred: RefCell<VecDeque<Deferred>>,
+    /// Something is deferred or in the middle of being sent; further messages have to queue behind it.
+    is_busy: Cell<bool>,
+    /// The task of the stream should call [`Outbox::flush`].
+    pub(super) needs_attention: Signal,
+}
+
+impl Outbox {
+    pub(super) fn new(sink: ResponseSink) -> Rc<Self> {
+        Rc::new(Outbox {
+            sink,
+            deferred: RefCell::default(),
+            is_busy: Cell::new(false),
+            needs_attention: Signal::default(),
+        })
+    }
+
+    /// Queues events that are read from the store while they are sent.
+    pub(super) fn stream(&self, events: StreamedEvents) {
+        self.defer(Deferred::Streamed(Box::new(events)));
+    }
+
+    fn defer(&self, deferred: Deferred) {
+        self.deferred.borrow_mut().push_back(deferred);
+        self.is_busy.set(true);
+        self.needs_attention.raise();
+    }
+
+    fn send(&self, first: Vec<u8>, rest: &[Bytes]) -> Result<(), Status> {
+        let length = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
+        self.sink.begin(length, first.into())?;
+        for piece in rest {
+            self.sink.push_piece(piece.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Sends what is deferred, and waits until the client has read enough for more to be queued.
+    pub(super) async fn flush(&self) -> Result<(), Status> {
+        loop {
+            let next = self.deferred.borrow_mut().pop_front();
+            match next {
+                Some(Deferred::Streamed(events)) => events.send(&self.sink).await?,
+                Some(Deferred::Message(first, rest)) => self.send(first, &rest)?,
+                Some(Deferred::Failure(status)) => return Err(status),
+                None => {
+                    self.is_busy.set(false);
+                    self.sink.unsent_below(unsent_limit() + 1).await?;
+                    if !self.is_busy.get() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+}

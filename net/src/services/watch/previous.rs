@@ -1,0 +1,112 @@
+//! Reading the `prev_kv` of events from the store.
+
+use crate::reactor;
+use crate::sequencer::{Failure, StoreSide};
+use futures_lite::future::poll_once;
+use reeve_engine::btree::ReadView;
+use reeve_engine::command::Interval;
+use reeve_engine::mvcc::{
+    Budget, Event, Observer, Revision, State, WatchScan, append_previous, previous_pair,
+};
+use reeve_engine::pages::Stop;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::rc::Rc;
+
+/// Changes, and bytes of them, whose previous values are prefetched together.
+const PREFETCH_CHANGES: u32 = 64;
+const PREFETCH_BYTES: usize = 1 << 20;
+
+/// Replaces `into` by the encoded `prev_kv` field of `event`, which is empty if there is none.
+pub(super) fn read_previous(
+    view: &ReadView<'_>,
+    event: &Event<'_>,
+    into: &mut Vec<u8>,
+) -> Result<(), Stop> {
+    into.clear();
+    if let Some(pair) = previous_pair(view, &State::load(view)?, event)? {
+        append_previous(into, &pair);
+    }
+    Ok(())
+}
+
+/// Previous values are scattered over the page file. Reading them from disk one at a time would be slower than the writes that
+/// cause the events, so those of the following events are requested together.
+#[derive(Default)]
+pub(super) struct Prefetcher {
+    /// The changes that were looked at last.
+    covered: Option<RangeInclusive<Revision>>,
+}
+
+impl Prefetcher {
+    /// Waits for the pages that the previous value of the change at `revision` lacks. If that takes time, also requests those for
+    /// the next changes of keys that are `wanted`.
+    pub(super) async fn resolve(
+        &mut self,
+        store: &Rc<StoreSide>,
+        stop: Stop,
+        revision: Revision,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), Failure> {
+        let mut resolving = std::pin::pin!(store.resolve(stop));
+        if let Some(outcome) = poll_once(&mut resolving).await {
+            return outcome;
+        }
+        if !self
+            .covered
+            .as_ref()
+            .is_some_and(|covered| covered.contains(&revision))
+        {
+            self.covered = Some(revision..=prefetch(store, revision, wanted));
+        }
+        resolving.await
+    }
+}
+
+/// Returns the last change that it has looked at.
+fn prefetch(store: &Rc<StoreSide>, after: Revision, wanted: &dyn Fn(&[u8]) -> bool) -> Revision {
+    let view = store.view();
+    let mut ahead = LookAhead {
+        store,
+        view: &view,
+        wanted,
+        last: after,
+        bytes: 0,
+    };
+    let next = Revision::new(after.main, after.sub + 1);
+    let mut scan =
+        WatchScan::new(Interval::From(&[]), after.main, i64::MAX, usize::MAX).starting_at(next);
+    // Whatever stops it is met again by the read that needs it.
+    let _ = scan.step_for(&view, &mut Budget::new(PREFETCH_CHANGES), &mut ahead);
+    ahead.last
+}
+
+struct LookAhead<'a, 'v> {
+    store: &'a Rc<StoreSide>,
+    view: &'a ReadView<'v>,
+    wanted: &'a dyn Fn(&[u8]) -> bool,
+    last: Revision,
+    bytes: usize,
+}
+
+impl Observer for LookAhead<'_, '_> {
+    fn wants(&mut self, key: &[u8]) -> bool {
+        (self.wanted)(key)
+    }
+
+    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
+        self.last = event.revision;
+        self.bytes += event.message.len();
+        match previous_pair(self.view, &State::load(self.view)?, event) {
+            Ok(pair) => self.bytes += pair.map_or(0, |pair| pair.value.len()),
+            Err(stop) => {
+                let store = Rc::clone(self.store);
+                reactor::spawn(async move { store.resolve(stop).await }).detach();
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_slice_full(&self) -> bool {
+        self.bytes >= PREFETCH_BYTES
+    }
+}

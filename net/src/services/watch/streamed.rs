@@ -1,0 +1,152 @@
+//! Events that do not fit the memory budget, such as the deletion of a million keys with `prev_kv`.
+//!
+//! A revision must arrive in one message. The shared scan has measured the messages; here they are read again for one watcher,
+//! piece by piece, as fast as its client reads.
+
+use super::index::Group;
+use super::previous::read_previous;
+use super::response::{Head, Layout, put_event};
+use super::watcher::WatchOptions;
+use crate::budget::budget;
+use crate::grpc::{ResponseSink, Status};
+use crate::services::pinned_read::PinnedRead;
+use reeve_engine::btree::ReadView;
+use reeve_engine::command::Interval;
+use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
+use reeve_engine::pages::Stop;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+
+/// Changes that are looked at for one piece.
+const SLICE: u32 = 512;
+
+/// The measured events of one watcher.
+pub(super) struct StreamedEvents {
+    /// The root that was measured, and its compacted revision.
+    pub(super) read: Rc<PinnedRead>,
+    pub(super) compacted: i64,
+    pub(super) head: Rc<Head>,
+    pub(super) watch_id: i64,
+    pub(super) group: Rc<Group>,
+    pub(super) options: WatchOptions,
+    pub(super) first: Revision,
+    pub(super) layout: Layout,
+}
+
+impl StreamedEvents {
+    pub(super) async fn send(&self, sink: &ResponseSink) -> Result<(), Status> {
+        let mut scan = self.scan_from(self.first);
+        let mut partial = None;
+        for part in self.layout.parts() {
+            let head = self.head.encode(self.watch_id, part.is_fragment, 0);
+            sink.begin(head.len() + part.bytes, head.into())?;
+            let mut missing = part.bytes;
+            while missing > 0 {
+                let allowance = self.read.wait_for_client(sink.allowance()).await?;
+                let mut piece = Vec::new();
+                let limit = missing.min(allowance.bytes);
+                let step = self
+                    .read
+                    .view(|view| self.produce(view, &mut scan, &mut partial, limit, &mut piece));
+                missing -= piece.len();
+                sink.push_piece(budget().responses.count(piece))?;
+                let is_done = self.read.finish_slice(step).await?.is_some();
+                if is_done && missing > 0 {
+                    // Clients resume such a watch, and then learn that its revision is compacted.
+                    return Err(Status::unavailable(
+                        "the events were compacted while they were being sent",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn scan_from(&self, first: Revision) -> WatchScan<'static> {
+        WatchScan::new(
+            Interval::From(&[]),
+            first.main,
+            self.layout.revision,
+            usize::MAX,
+        )
+        .starting_at(first)
+    }
+
+    /// Appends up to `limit` bytes of events to `piece`. Done if no more can follow.
+    fn produce(
+        &self,
+        view: &ReadView<'_>,
+        scan: &mut WatchScan<'static>,
+        partial: &mut Option<(Revision, usize)>,
+        limit: usize,
+        piece: &mut Vec<u8>,
+    ) -> Result<Step<()>, Stop> {
+        // Only after the pin was given up. A compaction at the first revision already removes previous values.
+        let compacted = State::load(view)?.compacted;
+        if compacted != self.compacted && compacted >= self.first.main {
+            return Ok(Step::Done(()));
+        }
+        let mut encoder = Encoder {
+            events: self,
+            view,
+            piece,
+            limit,
+            partial,
+            previous: Vec::new(),
+        };
+        let step = scan.step_for(view, &mut Budget::new(SLICE), &mut encoder);
+        if let Some((revision, _)) = *partial {
+            *scan = self.scan_from(revision);
+            return step.map(|_| Step::Yield);
+        }
+        Ok(if step? == Step::Yield {
+            Step::Yield
+        } else {
+            Step::Done(())
+        })
+    }
+}
+
+/// Fills one piece.
+struct Encoder<'a, 'v> {
+    events: &'a StreamedEvents,
+    view: &'a ReadView<'v>,
+    piece: &'a mut Vec<u8>,
+    limit: usize,
+    /// The event of which only this many bytes have been produced. It is read again for the next piece.
+    partial: &'a mut Option<(Revision, usize)>,
+    previous: Vec<u8>,
+}
+
+impl Observer for Encoder<'_, '_> {
+    fn wants(&mut self, key: &[u8]) -> bool {
+        self.events.group.watched.contains(key)
+    }
+
+    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
+        let options = self.events.options;
+        if !options.passes(event) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        if options.prev_kv {
+            read_previous(self.view, event, &mut self.previous)?;
+        }
+        let start = self.piece.len();
+        put_event(event.message, &self.previous, self.piece);
+        let skipped = self.partial.take().map_or(0, |(_, produced)| produced);
+        self.piece
+            .drain(start..self.piece.len().min(start + skipped));
+        if self.piece.len() > self.limit {
+            self.piece.truncate(self.limit);
+            *self.partial = Some((event.revision, skipped + self.limit - start));
+        }
+        if self.piece.capacity() > 2 * self.limit {
+            self.piece.shrink_to(self.limit);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_slice_full(&self) -> bool {
+        self.piece.len() >= self.limit
+    }
+}
