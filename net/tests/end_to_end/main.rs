@@ -35,6 +35,8 @@ mod health;
 #[cfg(test)]
 mod listeners;
 #[cfg(test)]
+mod memory;
+#[cfg(test)]
 mod nested_txns;
 #[cfg(test)]
 mod past_watch;

@@ -103,6 +103,7 @@ pub struct Launch {
     environment: Vec<(String, String)>,
     user: Option<u32>,
     memory_megabytes: Option<u64>,
+    cgroup: Option<PathBuf>,
     subcommand: Option<&'static str>,
     /// The value of `--io`; without one, whatever the server chooses.
     io: Option<String>,
@@ -143,6 +144,7 @@ impl Launch {
             environment: Vec::new(),
             user: None,
             memory_megabytes: None,
+            cgroup: None,
             subcommand: None,
             io: None,
         }
@@ -243,6 +245,12 @@ impl Launch {
         self
     }
 
+    /// In this cgroup instead of under the limit of [`Launch::memory`].
+    pub fn cgroup(mut self, directory: &Path) -> Launch {
+        self.cgroup = Some(directory.to_owned());
+        self
+    }
+
     /// Another thing than to serve.
     pub fn subcommand(mut self, name: &'static str) -> Launch {
         self.subcommand = Some(name);
@@ -257,9 +265,15 @@ impl Launch {
             peer_url,
             initial_cluster,
         } = &self.membership;
-        let mut command = match self.memory_megabytes {
-            None => Command::new(&self.program),
-            Some(megabytes) => {
+        let mut command = match (&self.cgroup, self.memory_megabytes) {
+            (None, None) => Command::new(&self.program),
+            (Some(cgroup), _) => {
+                let mut shell = Command::new("sh");
+                shell.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
+                shell.arg(cgroup.join("cgroup.procs")).arg(&self.program);
+                shell
+            }
+            (None, Some(megabytes)) => {
                 let script = format!("ulimit -m {} && exec \"$0\" \"$@\"", megabytes << 10);
                 let mut shell = Command::new("sh");
                 shell.arg("-c").arg(script).arg(&self.program);

@@ -1,0 +1,230 @@
+//! Large ranges: alone, in transactions, as streams and sorted.
+
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use reeve_api::etcdserverpb::*;
+use tokio::task::JoinSet;
+use tonic::Streaming;
+
+use super::scene::{END, FIRST, Scene, begin, key, load, next, scaled, value};
+use crate::support::http2::*;
+use crate::support::run;
+
+const METHODS: [&str; 3] = [kv_methods::RANGE, kv_methods::TXN, kv_methods::RANGE_STREAM];
+const MEGABYTE: usize = 1_000_000;
+
+fn everything() -> RangeRequest {
+    RangeRequest {
+        key: FIRST,
+        range_end: END,
+        ..RangeRequest::default()
+    }
+}
+
+/// The encoded request for a range by one of [`METHODS`].
+fn request(method: &str, range: RangeRequest) -> Bytes {
+    if method != kv_methods::TXN {
+        return range.encode_to_vec().into();
+    }
+    let operation = RequestOp {
+        request: Some(request_op::Request::RequestRange(range)),
+    };
+    let txn = TxnRequest {
+        success: vec![operation],
+        ..TxnRequest::default()
+    };
+    txn.encode_to_vec().into()
+}
+
+async fn ask(scene: &Scene, method: &str, range: RangeRequest) -> Streaming<Bytes> {
+    begin(&mut scene.client().await, method, request(method, range)).await
+}
+
+/// Reads a response, which must hold exactly the keys `numbers` with their values of `bytes`.
+async fn check(
+    method: &str,
+    mut responses: Streaming<Bytes>,
+    numbers: impl Iterator<Item = u64>,
+    bytes: usize,
+) {
+    let mut pairs = Vec::new();
+    loop {
+        let range = match method {
+            kv_methods::RANGE => next::<RangeResponse>(&mut responses).await,
+            kv_methods::TXN => match next::<TxnResponse>(&mut responses)
+                .await
+                .responses
+                .remove(0)
+                .response
+            {
+                Some(response_op::Response::ResponseRange(range)) => range,
+                other => panic!("{other:?}"),
+            },
+            _ => next::<RangeStreamResponse>(&mut responses)
+                .await
+                .range_response
+                .expect("a chunk"),
+        };
+        pairs.extend(range.kvs);
+        if range.header.is_some() {
+            break;
+        }
+    }
+    assert!(responses.message().await.expect("success").is_none());
+    let found = pairs.into_iter().map(|pair| (pair.key, pair.value));
+    assert!(
+        found.eq(numbers.map(|number| (key(number), value(number, bytes)))),
+        "{method}"
+    );
+}
+
+#[test]
+fn a_compaction_does_not_affect_a_range_that_has_begun() {
+    const KEYS: u64 = 8000;
+    let scene = Scene::new("ranges during a compaction");
+    run(async {
+        let mut client = scene.client().await;
+        load(&mut client, KEYS, 1000).await;
+        let mut begun = Vec::new();
+        for method in METHODS {
+            begun.push((method, ask(&scene, method, everything()).await));
+        }
+        let delete = DeleteRangeRequest {
+            key: FIRST,
+            range_end: END,
+            prev_kv: false,
+        };
+        client
+            .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
+            .await
+            .expect("a delete");
+        let revision = client.put(b"later", b"").await.expect("a put");
+        let compaction = CompactionRequest {
+            revision,
+            physical: true,
+        };
+        client
+            .call::<CompactionResponse>(kv_methods::COMPACT, &compaction)
+            .await
+            .expect("a compaction");
+        for (method, responses) in begun {
+            check(method, responses, 0..KEYS, 1000).await;
+        }
+    });
+    scene.finish();
+}
+
+#[test]
+fn a_sort_with_a_limit_finds_the_first_among_many() {
+    const KEYS: u64 = 2500;
+    let scene = Scene::new("sorted with a limit");
+    run(async {
+        // Values that are compared as a whole, and those of which a prefix does not decide.
+        for bytes in [50, 200] {
+            load(&mut scene.client().await, KEYS, bytes).await;
+            let range = RangeRequest {
+                sort_target: SortTarget::Value.into(),
+                sort_order: SortOrder::Ascend.into(),
+                limit: 30,
+                ..everything()
+            };
+            let responses = ask(&scene, kv_methods::RANGE, range).await;
+            check(kv_methods::RANGE, responses, (KEYS - 30..KEYS).rev(), bytes).await;
+        }
+    });
+    scene.finish();
+}
+
+#[test]
+fn clients_that_do_not_read_starve_nobody() {
+    const KEYS: u64 = 20;
+    let mut scene = Scene::new("unread ranges");
+    run(async { load(&mut scene.client().await, KEYS, MEGABYTE).await });
+    scene.start_bystander(None);
+    let mut unread = Vec::new();
+    for number in 0..scaled(50).max(50) {
+        let mut connection = Connection::open(&scene.server.endpoint());
+        // Half of them open no window, the others leave their socket unread.
+        if number % 2 == 0 {
+            connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
+            connection.send(&frame(WINDOW_UPDATE, 0, 0, &[0x40, 0, 0, 0]));
+        }
+        let method = METHODS[number as usize % METHODS.len()];
+        connection.send(&frame(HEADERS, END_HEADERS, 1, &call_headers(method)));
+        connection.send(&frame(
+            DATA,
+            END_STREAM,
+            1,
+            &message(&request(method, everything())),
+        ));
+        unread.push(connection);
+    }
+    let held = "reeve_client_memory_bytes{pool=\"responses\"}";
+    scene.wait_for_metric(held, |bytes| bytes >= 30e6);
+    run(async {
+        for method in METHODS {
+            check(
+                method,
+                ask(&scene, method, everything()).await,
+                0..KEYS,
+                MEGABYTE,
+            )
+            .await;
+        }
+    });
+    drop(unread);
+    scene.wait_for_metric(held, |bytes| bytes == 0.0);
+    scene.finish();
+}
+
+#[test]
+fn ranges_in_transactions_are_not_held_in_memory() {
+    let mut scene = Scene::new("ranges in transactions");
+    let keys = scaled(80).clamp(20, 80);
+    run(async { load(&mut scene.client().await, keys, MEGABYTE).await });
+    scene.start_bystander(None);
+    run(async {
+        let mut begun = Vec::new();
+        for _ in 0..scaled(12).max(12) {
+            begun.push(ask(&scene, kv_methods::TXN, everything()).await);
+        }
+        // Twelve at a time, for the memory of this test.
+        while !begun.is_empty() {
+            let some = begun.drain(..begun.len().min(12));
+            let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
+            checks.collect::<JoinSet<()>>().join_all().await;
+        }
+    });
+    scene.finish();
+}
+
+#[test]
+fn a_range_sorted_by_value_does_not_hold_the_values() {
+    let mut scene = Scene::new("sorted by value");
+    let keys = scaled(80).max(20);
+    run(async { load(&mut scene.client().await, keys, MEGABYTE).await });
+    scene.start_bystander(None);
+    let sorted = |order: SortOrder, limit| RangeRequest {
+        sort_target: SortTarget::Value.into(),
+        sort_order: order.into(),
+        limit,
+        ..everything()
+    };
+    run(async {
+        let method = kv_methods::RANGE;
+        let mut begun = Vec::new();
+        for _ in 0..12 {
+            begun.push(ask(&scene, method, sorted(SortOrder::Ascend, 0)).await);
+        }
+        check(method, begun.remove(0), (0..keys).rev(), MEGABYTE).await;
+        check(
+            method,
+            ask(&scene, method, sorted(SortOrder::Descend, 7)).await,
+            0..7,
+            MEGABYTE,
+        )
+        .await;
+    });
+    scene.finish();
+}

@@ -1,0 +1,150 @@
+//! Many, large and malformed requests.
+
+use std::io::Write as _;
+
+use bytes::Bytes;
+use flate2::{Compression, write::GzEncoder};
+use prost::Message as _;
+use reeve_api::etcdserverpb::*;
+use tokio::task::JoinSet;
+
+use super::scene::{END, FIRST, Scene, key, scaled, value};
+use crate::support::grpc::Client;
+use crate::support::http2::*;
+use crate::support::run;
+
+/// Puts `count` values at once, spread over `connections`.
+async fn burst(scene: &Scene, connections: u64, count: u64, bytes: usize) {
+    let mut puts = JoinSet::new();
+    let value = value(0, bytes);
+    for connection in 0..connections {
+        let client = scene.client().await;
+        for number in (connection..count).step_by(connections as usize) {
+            let (mut client, value) = (client.clone(), value.clone());
+            puts.spawn(async move { client.put(&key(number), &value).await.expect("a put") });
+        }
+    }
+    puts.join_all().await;
+    let stored = scene.client().await.count(&FIRST, &END).await;
+    assert_eq!(stored.expect("a count") as u64, count);
+}
+
+#[test]
+fn a_burst_on_one_connection_is_not_refused() {
+    let mut scene = Scene::new("burst on one connection");
+    scene.start_bystander(None);
+    run(burst(&scene, 1, scaled(2000).max(2000), 20_000));
+    scene.finish();
+}
+
+#[test]
+fn a_burst_of_large_puts_on_many_connections_is_not_refused() {
+    let mut scene = Scene::new("burst on many connections");
+    scene.start_bystander(None);
+    run(burst(&scene, scaled(40), scaled(200).max(60), 1_000_000));
+    scene.finish();
+}
+
+#[test]
+fn malformed_transactions_are_dealt_with_quickly() {
+    let mut scene = Scene::new("malformed transactions");
+    scene.start_bystander(None);
+    run(async {
+        let mut calls = JoinSet::new();
+        for _ in 0..scaled(4) {
+            // Compares with the wrong wire type, which are skipped; and empty operations.
+            for (field, failure) in [
+                ([0x08, 0], None),
+                (
+                    [0x12, 0],
+                    Some("etcdserver: too many operations in txn request"),
+                ),
+            ] {
+                let mut client = scene.client().await;
+                calls.spawn(async move {
+                    let outcome = client
+                        .call_raw(kv_methods::TXN, field.repeat(700_000).into())
+                        .await;
+                    assert_eq!(outcome.as_ref().err().map(tonic::Status::message), failure);
+                });
+            }
+        }
+        calls.join_all().await;
+    });
+    scene.finish();
+}
+
+/// Enables authentication, and returns a token.
+async fn log_in(client: &mut Client) -> String {
+    let root = || "root".to_owned();
+    let user = AuthUserAddRequest {
+        name: root(),
+        password: root(),
+        ..Default::default()
+    };
+    let grant = AuthUserGrantRoleRequest {
+        user: root(),
+        role: root(),
+    };
+    for (path, request) in [
+        (auth_methods::USER_ADD, user.encode_to_vec()),
+        (
+            auth_methods::ROLE_ADD,
+            AuthRoleAddRequest { name: root() }.encode_to_vec(),
+        ),
+        (auth_methods::USER_GRANT_ROLE, grant.encode_to_vec()),
+        (auth_methods::AUTH_ENABLE, Vec::new()),
+    ] {
+        client.call_raw(path, request.into()).await.expect(path);
+    }
+    let login = AuthenticateRequest {
+        name: root(),
+        password: root(),
+    };
+    let response = client
+        .call::<AuthenticateResponse>(auth_methods::AUTHENTICATE, &login)
+        .await;
+    response.expect("a token").token
+}
+
+#[test]
+fn compressed_requests_count_at_their_full_size() {
+    let mut scene = Scene::new("gzip requests that wait");
+    let token = run(async { log_in(&mut scene.client().await).await });
+    scene.start_bystander(Some(token));
+    let put = PutRequest {
+        key: key(0),
+        value: Bytes::from(vec![0; 2_000_000]),
+        ..PutRequest::default()
+    };
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder
+        .write_all(&put.encode_to_vec())
+        .expect("compression");
+    let mut body = message(&encoder.finish().expect("compression"));
+    body[0] = 1;
+    // A request waits until the member has applied the index in its token.
+    let more = header_block(&[
+        ("grpc-encoding", "gzip"),
+        ("token", "abcdefghijklmnop.99999999"),
+    ]);
+    let headers = [call_headers(kv_methods::PUT), more].concat();
+    let mut connections = Vec::new();
+    for _ in 0..scaled(10).max(2) {
+        let mut connection = Connection::open(&scene.server.endpoint());
+        // As many as fit the connection window.
+        for stream in (1..200).step_by(2) {
+            connection.send(&frame(HEADERS, END_HEADERS, stream, &headers));
+            connection.send(&frame(DATA, END_STREAM, stream, &body));
+        }
+        connection.send(&frame(PING, 0, 0, &[0; 8]));
+        connections.push(connection);
+    }
+    for connection in &mut connections {
+        while connection.frame(std::time::Duration::from_secs(60)).0 != PING {}
+    }
+    scene.wait_for_metric("etcd_network_client_grpc_received_bytes_total", |bytes| {
+        bytes >= 6e6
+    });
+    scene.finish();
+}

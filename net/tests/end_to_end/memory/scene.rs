@@ -1,0 +1,219 @@
+//! A member with little memory, a bystander, and what the cases have in common.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLockWriteGuard};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::etcdserverpb::request_op::Request;
+use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse, kv_methods};
+use tonic::Streaming;
+
+use crate::support::grpc::Client;
+use crate::support::http1::Http;
+use crate::support::process::resident_bytes;
+use crate::support::server::{Launch, Server};
+use crate::support::{notice, run, setting, turn};
+
+const MEMORY_MEGABYTES: u64 = 256;
+
+/// The size of a case that is `full` at 100 percent.
+pub fn scaled(full: u64) -> u64 {
+    (full * setting("REEVE_MEMORY_PERCENT", 10) / 100).max(1)
+}
+
+/// A cgroup that is removed when this is dropped.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    fn create() -> Option<Cgroup> {
+        let parent = PathBuf::from(std::env::var_os("REEVE_MEMORY_CGROUP")?);
+        let group = Cgroup(parent.join(format!("reeve-test-{}", std::process::id())));
+        fs::create_dir(&group.0).expect("a cgroup");
+        let files = ["memory.max", "memory.limit_in_bytes"].map(|name| group.0.join(name));
+        let limit = files
+            .iter()
+            .find(|file| file.exists())
+            .expect("the memory controller");
+        fs::write(limit, (MEMORY_MEGABYTES << 20).to_string()).expect("a memory limit");
+        Some(group)
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+/// The member of one case, which has the machine to itself.
+pub struct Scene {
+    name: &'static str,
+    pub server: Server,
+    is_over: Arc<AtomicBool>,
+    peak: JoinHandle<u64>,
+    bystander: Option<JoinHandle<Duration>>,
+    _cgroup: Option<Cgroup>,
+    _turn: RwLockWriteGuard<'static, ()>,
+}
+
+impl Scene {
+    pub fn new(name: &'static str) -> Scene {
+        Scene::with_reactors(name, setting("REEVE_MEMORY_REACTORS", 2))
+    }
+
+    pub fn with_reactors(name: &'static str, reactors: u64) -> Scene {
+        let turn = turn::alone();
+        let cgroup = Cgroup::create();
+        let mut launch = Launch::under_test()
+            .memory(MEMORY_MEGABYTES)
+            .argument("--quota-backend-bytes=8589934592")
+            .argument(format!("--reactors={reactors}"));
+        if let Some(cgroup) = &cgroup {
+            launch = launch.cgroup(&cgroup.0);
+        }
+        let server = launch.start();
+        let is_over = Arc::<AtomicBool>::default();
+        let (pid, stop) = (server.pid(), Arc::clone(&is_over));
+        let peak = thread::spawn(move || {
+            let mut peak = resident_bytes(pid);
+            while !stop.load(Ordering::Relaxed) {
+                peak = peak.max(resident_bytes(pid));
+                thread::sleep(Duration::from_millis(5));
+            }
+            peak
+        });
+        Scene {
+            name,
+            server,
+            is_over,
+            peak,
+            bystander: None,
+            _cgroup: cgroup,
+            _turn: turn,
+        }
+    }
+
+    pub async fn client(&self) -> Client {
+        Client::connect(&self.server.endpoint()).await
+    }
+
+    /// Starts a client that puts a small value again and again.
+    pub fn start_bystander(&mut self, token: Option<String>) {
+        let (endpoint, stop) = (self.server.endpoint(), Arc::clone(&self.is_over));
+        let put = async move {
+            let mut client = Client::connect(&endpoint).await;
+            if let Some(token) = token {
+                client = client.with("token", token);
+            }
+            let mut slowest = Duration::ZERO;
+            while slowest.is_zero() || !stop.load(Ordering::Relaxed) {
+                let begun = Instant::now();
+                client
+                    .put(b"bystander", b"value")
+                    .await
+                    .expect("the bystander is served");
+                slowest = slowest.max(begun.elapsed());
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            slowest
+        };
+        self.bystander = Some(thread::spawn(move || run(put)));
+    }
+
+    /// Waits until the sum of a metric's samples meets a condition.
+    pub fn wait_for_metric(&self, name: &str, is_reached: impl Fn(f64) -> bool) {
+        let begun = Instant::now();
+        while !is_reached(self.metric(name)) {
+            assert!(
+                begun.elapsed() < Duration::from_secs(120),
+                "{name} stays at {}",
+                self.metric(name)
+            );
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn metric(&self, name: &str) -> f64 {
+        let text = Http::connect(&self.server.endpoint())
+            .ask("GET", "/metrics", &[], "")
+            .body;
+        let samples = text.lines().filter(|line| line.starts_with(name));
+        samples
+            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+            .sum()
+    }
+
+    /// Checks the memory that the member has used, and how long the bystander has waited.
+    pub fn finish(mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+        assert!(self.server.lives(), "{}", self.server.printed());
+        let peak = self.peak.join().expect("the member lives");
+        let slowest = self
+            .bystander
+            .map(|thread| thread.join().expect("the bystander is served"));
+        let slowest = slowest.unwrap_or_default();
+        notice(&format!(
+            "memory, {}: peak {} MiB, slowest put {slowest:?}",
+            self.name,
+            peak >> 20
+        ));
+        assert!(peak < MEMORY_MEGABYTES << 20, "{peak} bytes");
+        assert!(slowest < Duration::from_millis(setting("REEVE_MEMORY_WAIT_MS", u64::MAX)));
+    }
+}
+
+/// All keys of [`key`] are in this interval.
+pub const FIRST: Bytes = Bytes::from_static(b"k/");
+pub const END: Bytes = Bytes::from_static(b"k0");
+
+pub fn key(number: u64) -> Bytes {
+    format!("k/{number:09}").into()
+}
+
+/// A value that differs from the others in its last bytes, in descending order. Each byte depends on its position.
+pub fn value(number: u64, bytes: usize) -> Bytes {
+    let pattern: Vec<u8> = (0..=250).take(bytes).collect();
+    let mut value = pattern.repeat(bytes / pattern.len() + 1);
+    value.truncate(bytes - 8);
+    value.extend((!number).to_be_bytes());
+    value.into()
+}
+
+/// Writes `count` keys with values of `bytes`.
+pub async fn load(client: &mut Client, count: u64, bytes: usize) {
+    let batch = (1_000_000 / bytes).clamp(1, 128);
+    for first in (0..count).step_by(batch) {
+        let put = |number| RequestOp {
+            request: Some(Request::RequestPut(PutRequest {
+                key: key(number),
+                value: value(number, bytes),
+                ..PutRequest::default()
+            })),
+        };
+        let request = TxnRequest {
+            success: (first..count.min(first + batch as u64)).map(put).collect(),
+            ..TxnRequest::default()
+        };
+        client
+            .call::<TxnResponse>(kv_methods::TXN, &request)
+            .await
+            .expect("a transaction");
+    }
+}
+
+/// Begins a call and returns once its response has begun. The client reads ahead by one window at most.
+pub async fn begin(client: &mut Client, path: &str, request: Bytes) -> Streaming<Bytes> {
+    let request = tokio_stream::once(request);
+    client.stream_raw(path, request).await.expect("a response")
+}
+
+/// The next message of a call.
+pub async fn next<M: Message + Default>(responses: &mut Streaming<Bytes>) -> M {
+    let message = responses.message().await.expect("the call goes on");
+    M::decode(message.expect("a message")).expect("a valid message")
+}

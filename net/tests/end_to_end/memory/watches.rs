@@ -1,0 +1,257 @@
+//! Many watchers, and large events.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::watch_request::RequestUnion;
+use reeve_api::etcdserverpb::*;
+use tokio::task::JoinSet;
+use tonic::Streaming;
+
+use super::scene::{END, FIRST, Scene, key, load, next, scaled, value};
+use crate::support::{notice, run};
+
+const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
+
+fn everything() -> WatchCreateRequest {
+    WatchCreateRequest {
+        key: FIRST,
+        range_end: END,
+        prev_kv: true,
+        ..WatchCreateRequest::default()
+    }
+}
+
+/// Opens a stream with `count` watchers, on a connection of its own. Also returns how many were refused.
+async fn try_watch(
+    scene: &Scene,
+    count: u64,
+    create: impl Fn(u64) -> WatchCreateRequest + Send + 'static,
+) -> (Streaming<Bytes>, u64) {
+    let requests = (0..count).map(move |number| {
+        let request_union = Some(RequestUnion::CreateRequest(create(number)));
+        Bytes::from(WatchRequest { request_union }.encode_to_vec())
+    });
+    let mut client = scene.client().await;
+    let responses = client
+        .stream_raw(watch_methods::WATCH, tokio_stream::iter(requests))
+        .await;
+    let (mut responses, mut refused) = (responses.expect("a stream"), 0);
+    for _ in 0..count {
+        let response: WatchResponse = next(&mut responses).await;
+        assert!(response.created);
+        if response.canceled {
+            assert_eq!(
+                response.cancel_reason,
+                "etcdserver: too many watchers for the memory limit"
+            );
+            refused += 1;
+        }
+    }
+    (responses, refused)
+}
+
+async fn watch(scene: &Scene, count: u64, create: WatchCreateRequest) -> Streaming<Bytes> {
+    let (responses, refused) = try_watch(scene, count, move |_| create.clone()).await;
+    assert_eq!(refused, 0);
+    responses
+}
+
+#[test]
+fn an_event_is_shared_by_its_watchers() {
+    let mut scene = Scene::new("one event for many watchers");
+    scene.start_bystander(None);
+    let (watchers, value) = (scaled(5000), value(0, 1_000_000));
+    run(async {
+        let create = WatchCreateRequest {
+            key: key(0),
+            ..WatchCreateRequest::default()
+        };
+        let mut responses = watch(&scene, watchers, create).await;
+        scene
+            .client()
+            .await
+            .put(&key(0), &value)
+            .await
+            .expect("a put");
+        // The messages of any further watchers stay in the server.
+        let read = watchers.min(5000);
+        let mut ids = BTreeSet::new();
+        for _ in 0..read {
+            let mut response: WatchResponse = next(&mut responses).await;
+            assert!(response.events.remove(0).kv.expect("a key-value").value == value);
+            ids.insert(response.watch_id);
+        }
+        assert_eq!(ids.len() as u64, read);
+    });
+    scene.finish();
+}
+
+/// Deletes `keys` values of `bytes` in one revision, under `streams` watchers of which every second one accepts fragments.
+fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u64) {
+    let mut scene = Scene::new(name);
+    run(async { load(&mut scene.client().await, keys, bytes).await });
+    scene.start_bystander(None);
+    run(async {
+        let mut watches = Vec::new();
+        for number in 0..streams {
+            let fragment = number % 2 == 1;
+            watches.push((
+                fragment,
+                watch(
+                    &scene,
+                    1,
+                    WatchCreateRequest {
+                        fragment,
+                        ..everything()
+                    },
+                )
+                .await,
+            ));
+        }
+        let delete = DeleteRangeRequest {
+            key: FIRST,
+            range_end: END,
+            prev_kv: false,
+        };
+        let mut client = scene.client().await;
+        client
+            .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
+            .await
+            .expect("a delete");
+        client.put(&key(0), b"after").await.expect("a put");
+        for (accepts_fragments, mut responses) in watches {
+            let (mut number, mut is_fragment) = (0, true);
+            let mut later = Vec::new();
+            while is_fragment {
+                let response: WatchResponse = next(&mut responses).await;
+                is_fragment = response.fragment;
+                assert!(accepts_fragments || !is_fragment);
+                for event in response.events {
+                    if number == keys {
+                        later.push(event);
+                        continue;
+                    }
+                    let previous = event.prev_kv.expect("a previous value");
+                    assert!(previous.key == key(number) && previous.value == value(number, bytes));
+                    number += 1;
+                }
+            }
+            assert_eq!(number, keys, "a revision is split only into fragments");
+            if later.is_empty() {
+                later = next::<WatchResponse>(&mut responses).await.events;
+            }
+            assert_eq!(later.remove(0).kv.expect("a key-value").value, "after");
+        }
+    });
+    scene.finish();
+}
+
+#[test]
+fn a_large_delete_is_shared_by_its_watchers() {
+    delete_under_watchers(
+        "delete under prev_kv watchers",
+        scaled(200_000),
+        256,
+        scaled(50).clamp(20, 50),
+    );
+}
+
+#[test]
+fn a_revision_larger_than_the_budget_is_streamed() {
+    delete_under_watchers(
+        "revision larger than the budget",
+        scaled(60).max(60),
+        1_000_000,
+        4,
+    );
+}
+
+#[test]
+fn many_watchers_leave_at_once() {
+    let mut scene = Scene::new("many watchers leave");
+    scene.start_bystander(None);
+    let count = scaled(100_000);
+    let shapes: [fn(u64) -> WatchCreateRequest; 3] = [
+        |_| WatchCreateRequest {
+            key: FIRST,
+            ..WatchCreateRequest::default()
+        },
+        |_| everything(),
+        |number| WatchCreateRequest {
+            key: key(number),
+            ..everything()
+        },
+    ];
+    for create in shapes {
+        run(async {
+            let (_responses, refused) = try_watch(&scene, count, create).await;
+            assert!(
+                count - refused >= count.min(100_000),
+                "{refused} are refused"
+            );
+        });
+        scene.wait_for_metric(WATCHERS, |watchers| watchers == 0.0);
+    }
+    scene.finish();
+}
+
+/// Kubernetes' pattern: updates of 10 KB at full rate, watched with `prev_kv`.
+#[test]
+fn watchers_of_previous_values_get_every_update() {
+    const BYTES: usize = 10_000;
+    const WRITERS: u64 = 64;
+    let scene = Scene::new("prev_kv watchers at full rate");
+    let keys = scaled(200) * WRITERS;
+    run(async {
+        let mut client = scene.client().await;
+        load(&mut client, keys, BYTES).await;
+        let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
+        let begun = Instant::now();
+        for _ in 0..3 {
+            let mut responses = watch(&scene, 1, everything()).await;
+            readers.spawn(async move {
+                let (mut events, mut lag) = (0, Duration::ZERO);
+                while events < keys {
+                    for event in next::<WatchResponse>(&mut responses).await.events {
+                        let (pair, previous) = (
+                            event.kv.expect("a key-value"),
+                            event.prev_kv.expect("a previous value"),
+                        );
+                        assert_eq!(
+                            (pair.version, previous.version, previous.value.len()),
+                            (2, 1, BYTES)
+                        );
+                        let sent = u64::from_be_bytes(*pair.value.first_chunk().expect("a time"));
+                        lag = lag.max(begun.elapsed() - Duration::from_micros(sent));
+                        events += 1;
+                    }
+                }
+                lag
+            });
+        }
+        for writer in 0..WRITERS {
+            let mut client = client.clone();
+            writers.spawn(async move {
+                let mut value = value(0, BYTES).to_vec();
+                for number in (writer..keys).step_by(WRITERS as usize) {
+                    value[..8].copy_from_slice(&(begun.elapsed().as_micros() as u64).to_be_bytes());
+                    // In an order that scatters the previous values.
+                    client
+                        .put(&key(number * 7919 % keys), &value)
+                        .await
+                        .expect("a put");
+                }
+            });
+        }
+        writers.join_all().await;
+        let written = begun.elapsed();
+        let lags = readers.join_all().await;
+        notice(&format!(
+            "{keys} updates in {written:?}; greatest lag of each watcher {lags:?}"
+        ));
+    });
+    scene.finish();
+}
