@@ -6,6 +6,7 @@ mod budget;
 mod client;
 pub mod client_port;
 pub mod config;
+mod console;
 mod duration;
 pub mod endpoints;
 mod gateway;
@@ -25,6 +26,7 @@ mod thread_reply;
 pub mod tls;
 mod traces;
 pub mod transport;
+mod v2;
 
 #[cfg(test)]
 #[path = "../../engine/tests/fuzz/mod.rs"]

@@ -209,9 +209,17 @@ impl Sorted {
                 return Ok(Step::Yield);
             }
             let version = found_version(view, candidate.modified, compacted)?;
-            let pair = answer_pair(view, request, values, &candidate.key, &version)?;
-            budget.take_bytes((pair.key.len() + pair.value.len()) as u64);
-            sink(pair);
+            answer_pair(
+                view,
+                request,
+                values,
+                &candidate.key,
+                &version,
+                &mut |pair| {
+                    budget.take_bytes((pair.key.len() + pair.value.len()) as u64);
+                    sink(pair);
+                },
+            )?;
             run.pop_front();
         }
         Ok(Step::Done(Flow::Continue))
@@ -233,8 +241,8 @@ fn compare<V: View>(
     let second_value = found_version(view, second.modified, compacted)?.value(view)?;
     budget.take_bytes((first_value.len() + second_value.len()) as u64);
     let order = match first.rank {
-        Rank::ValueDown(_) => second_value.cmp(first_value),
-        _ => first_value.cmp(second_value),
+        Rank::ValueDown(_) => second_value.cmp(&first_value),
+        _ => first_value.cmp(&second_value),
     };
     Ok(order.then_with(|| first.key.cmp(&second.key)))
 }
@@ -250,7 +258,7 @@ fn rank<'v, V: View>(
         SortTarget::Mod => version.modified.main,
         SortTarget::Value => {
             let value = version.value(view)?;
-            let value = value.get(..PREFIX_BYTES).unwrap_or(value).into();
+            let value = value.get(..PREFIX_BYTES).unwrap_or(&value).into();
             return Ok(match request.sort_order {
                 SortOrder::Descend => Rank::ValueDown(Reverse(value)),
                 _ => Rank::ValueUp(value),

@@ -1,4 +1,4 @@
-//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles.
+//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles, the console.
 
 mod access;
 mod debug;
@@ -10,11 +10,13 @@ pub use access::BrowserAccess;
 pub(crate) use profiles::takes_long;
 
 use crate::config::Config;
+use crate::console::Console;
 use crate::grpc::compress;
 use crate::http::{Request, Response};
 use crate::log::Level;
 use crate::metrics::{self, Count};
 use crate::reactor;
+use crate::v2::V2Api;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -138,6 +140,10 @@ pub struct Endpoints {
     pub(super) source: Rc<dyn Source>,
     /// What flags say about them.
     pub options: HttpOptions,
+    /// The v2 API, with `--enable-v2`.
+    pub(crate) v2: Option<V2Api>,
+    /// The web console, unless it is disabled.
+    pub(crate) console: Option<Console>,
 }
 
 impl std::fmt::Debug for Endpoints {
@@ -152,6 +158,8 @@ impl Endpoints {
         Endpoints {
             source,
             options: HttpOptions::default(),
+            v2: None,
+            console: None,
         }
     }
 
@@ -159,6 +167,8 @@ impl Endpoints {
     pub(crate) fn for_metrics(&self) -> Self {
         Endpoints {
             source: Rc::clone(&self.source),
+            v2: None,
+            console: None,
             options: HttpOptions {
                 gateway: false,
                 only_observes: true,
@@ -168,7 +178,7 @@ impl Endpoints {
         }
     }
 
-    /// Answers a request, unless it is one for the JSON gateway: that answers with `None`.
+    /// Responds to a request, or returns `None` if it is for the JSON gateway or the v2 API.
     pub(crate) async fn answer(&self, request: &Request, asker: Asker<'_>) -> Option<Response> {
         let options = &self.options;
         if options.only_observes {
@@ -183,6 +193,9 @@ impl Endpoints {
         {
             return Some(refusal);
         }
+        if let Some(console) = self.console_for(request) {
+            return console.answer(request, asker.certificate_name);
+        }
         let is_for_gateway = options.gateway && request.is_for_gateway();
         if is_for_gateway
             && asker.certificate_name.is_some_and(|name| !name.is_empty())
@@ -194,12 +207,19 @@ impl Endpoints {
             Response::empty(200)
         } else if let Some(elsewhere) = redirect::find(request, options.gateway) {
             elsewhere
-        } else if is_for_gateway {
+        } else if is_for_gateway || (self.v2.is_some() && request.is_for_v2()) {
             return None;
         } else {
             self.look_up(request).await
         };
         Some(options.access.mark(request, response))
+    }
+
+    /// The console, if it is enabled and the request is for it.
+    pub(crate) fn console_for(&self, request: &Request) -> Option<&Console> {
+        self.console
+            .as_ref()
+            .filter(|_| Console::owns(&request.path))
     }
 
     async fn look_up(&self, request: &Request) -> Response {

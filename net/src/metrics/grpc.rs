@@ -156,11 +156,7 @@ fn labels(method: &'static Method) -> [(&'static str, &'static str); 3] {
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let rows = || METHODS.iter().zip(sums.grpc().chunks_exact(EACH));
     let name = "grpc_server_handled_total";
-    to.family(
-        Kind::Counter,
-        name,
-        "Calls that have ended, by their outcome.",
-    );
+    to.family(Kind::Counter, name, "RPCs completed, by status code.");
     for (method, cells) in rows() {
         for (code, count) in CODES.iter().zip(cells.iter().skip(HANDLED)) {
             let [method, service, kind] = labels(method);
@@ -175,11 +171,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
             RECEIVED,
         ),
         ("grpc_server_msg_sent_total", "Messages sent.", SENT),
-        (
-            "grpc_server_started_total",
-            "Calls that have begun.",
-            STARTED,
-        ),
+        ("grpc_server_started_total", "RPCs started.", STARTED),
     ] {
         to.family(Kind::Counter, name, help);
         for (method, cells) in rows() {
@@ -189,7 +181,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     }
     if IS_TIMED.load(Ordering::Relaxed) {
         let name = "grpc_server_handling_seconds";
-        to.family(Kind::Histogram, name, "How long calls took.");
+        to.family(Kind::Histogram, name, "RPC latency.");
         for (method, cells) in rows() {
             let buckets = cells.get(TOOK..TOOK_IN_ALL).unwrap_or_default();
             let sum = cells.get(TOOK_IN_ALL).copied().unwrap_or_default();

@@ -6,7 +6,7 @@ use futures_lite::future::poll_once;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::Interval;
 use reeve_engine::mvcc::{
-    Budget, Event, Observer, Revision, State, WatchScan, append_previous, previous_pair,
+    Budget, Event, Observer, Revision, State, WatchScan, append_previous_pair, with_previous_pair,
 };
 use reeve_engine::pages::Stop;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -23,10 +23,7 @@ pub(super) fn read_previous(
     into: &mut Vec<u8>,
 ) -> Result<(), Stop> {
     into.clear();
-    if let Some(pair) = previous_pair(view, &State::load(view)?, event)? {
-        append_previous(into, &pair);
-    }
-    Ok(())
+    append_previous_pair(view, &State::load(view)?, event, into)
 }
 
 /// Previous values are scattered over the page file. Reading them from disk one at a time would be slower than the writes that
@@ -96,8 +93,10 @@ impl Observer for LookAhead<'_, '_> {
     fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
         self.last = event.revision;
         self.bytes += event.message.len();
-        match previous_pair(self.view, &State::load(self.view)?, event) {
-            Ok(pair) => self.bytes += pair.map_or(0, |pair| pair.value.len()),
+        match with_previous_pair(self.view, &State::load(self.view)?, event, |pair| {
+            pair.value.len()
+        }) {
+            Ok(length) => self.bytes += length.unwrap_or(0),
             Err(stop) => {
                 let store = Rc::clone(self.store);
                 reactor::spawn(async move { store.resolve(stop).await }).detach();
