@@ -19,6 +19,7 @@ mod maintenance;
 mod nested_txn;
 mod operations;
 mod peer;
+mod pinned_read;
 mod queues;
 mod range;
 mod readings;
