@@ -2,18 +2,18 @@
 
 use crate::error_text::deepest;
 use crate::greeting::Dialled;
-use crate::{Address, AnyCertificate, ConnectError, Connection, plain};
+use crate::tls::Tls;
+use crate::{Address, ConnectError, Connection, plain};
 use hyper_util::rt::TokioIo;
 use std::cell::RefCell;
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::client::Grpc;
 use tonic::codegen::http::Uri;
-use tonic::transport::{self, Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::{self, Channel};
 
 /// What a server may send ahead, for one answer and for all. With less, each piece of a long answer waits for a word from here.
 const WINDOW: u32 = 4 << 20;
@@ -30,6 +30,7 @@ pub(crate) struct Endpoint {
     settings: transport::Endpoint,
     /// Where it is, if not at the host that requests name.
     socket: Option<PathBuf>,
+    tls: Option<Tls>,
     dial_timeout: Duration,
     channel: RefCell<Option<Channel>>,
 }
@@ -48,26 +49,22 @@ impl Endpoint {
         let refused = |why: String| ConnectError::Settings(format!("{text}: {why}"));
         let unusable = |error: transport::Error| refused(deepest(&error).to_string());
         let address = Address::read(text, connection.is_secure).map_err(refused)?;
-        let scheme = if address.is_secure { "https" } else { "http" };
-        let endpoint =
-            transport::Endpoint::from_shared(format!("{scheme}://{}", address.authority))
+        // The connector does the TLS handshake, so tonic sees `https` only as the scheme of requests.
+        let mut settings =
+            transport::Endpoint::from_shared(format!("http://{}", address.authority))
                 .map_err(unusable)?
                 .initial_stream_window_size(WINDOW)
                 .initial_connection_window_size(2 * WINDOW)
                 .http2_keep_alive_interval(connection.keepalive_time.max(LEAST_KEEPALIVE))
                 .keep_alive_timeout(connection.keepalive_timeout);
-        // Files that are not there are refused, whoever needs them.
-        let tls = tls(connection)?;
-        let endpoint = match address.is_secure {
-            true if connection.skips_verification => {
-                endpoint.tls_config_with_verifier(tls, Arc::new(AnyCertificate::default()))
-            }
-            true => endpoint.tls_config(tls),
-            false => Ok(endpoint),
-        };
+        if address.is_secure {
+            let origin = format!("https://{}", address.authority).parse::<Uri>();
+            settings = settings.origin(origin.map_err(|error| refused(error.to_string()))?);
+        }
         Ok(Endpoint {
             name: text.trim().to_owned(),
-            settings: endpoint.map_err(unusable)?,
+            settings,
+            tls: Tls::new(&address, connection)?,
             socket: address.socket,
             dial_timeout: connection.dial_timeout,
             channel: RefCell::new(None),
@@ -81,17 +78,19 @@ impl Endpoint {
         }
         let (heard, is_heard) = oneshot::channel();
         let (socket, limit, mut heard) = (self.socket.clone(), self.dial_timeout, Some(heard));
+        let tls = self.tls.clone();
         let connect = tower::service_fn(move |uri: Uri| {
-            let (socket, heard) = (socket.clone(), heard.take());
+            let (socket, tls, heard) = (socket.clone(), tls.clone(), heard.take());
             async move {
-                let dialled = Dialled::new(uri, socket.as_deref(), limit, heard);
+                let dialled = Dialled::new(uri, socket.as_deref(), tls, limit, heard);
                 dialled.await.map(TokioIo::new)
             }
         });
         let connected = self.settings.connect_with_connector(connect).await;
         let channel = connected.map_err(|error| self.trouble(&error))?;
         let hung_up = |_| self.trouble(&io::Error::from(ErrorKind::ConnectionReset));
-        is_heard.await.map_err(hung_up)?;
+        let greeting = is_heard.await.map_err(hung_up)?;
+        greeting.map_err(|error| self.trouble(&error))?;
         *self.channel.borrow_mut() = Some(channel.clone());
         Ok(channel)
     }
@@ -134,29 +133,4 @@ impl Endpoint {
             may_pass,
         }
     }
-}
-
-/// What is shown to a server, and who has to vouch for it.
-fn tls(connection: &Connection) -> Result<ClientTlsConfig, ConnectError> {
-    let mut config = ClientTlsConfig::new();
-    if let Some((certificate, key)) = &connection.identity {
-        config = config.identity(Identity::from_pem(read(certificate)?, read(key)?));
-    }
-    if let Some(name) = &connection.server_name {
-        config = config.domain_name(name);
-    }
-    let authorities = connection.cacert.as_deref().map(read).transpose()?;
-    Ok(match authorities {
-        _ if connection.skips_verification => config,
-        Some(authorities) => config.ca_certificate(Certificate::from_pem(authorities)),
-        None => config.with_native_roots(),
-    })
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, ConnectError> {
-    let file = std::fs::read(path);
-    file.map_err(|error| {
-        let (path, why) = (path.display(), plain(&error));
-        ConnectError::Settings(format!("open {path}: {why}"))
-    })
 }

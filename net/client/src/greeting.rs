@@ -1,11 +1,12 @@
 //! The greeting of a server. The kernel takes connections also for a process that hangs or is stopped; one that runs says something as soon
 //! as it has a client (RFC 9113, section 3.4). So a connection is one when the server has been heard.
 
+use crate::tls::Tls;
 use hyper_util::client::legacy::connect::HttpConnector;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
@@ -22,17 +23,18 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// A connection whose server may still have to be heard.
 pub(crate) struct Dialled {
     stream: Box<dyn Stream>,
-    /// Told of the first bytes; dropped if none come.
-    heard: Option<Sender<()>>,
+    /// Receives the outcome of the first read. In TLS 1.3, that is where the rejection of a client certificate arrives.
+    heard: Option<Sender<io::Result<()>>>,
 }
 
 impl Dialled {
-    /// Connects to this socket, or else to the host of `uri` within `limit`.
+    /// Connects to this socket, or else to the host of `uri` within `limit`. Then performs the TLS handshake, if any.
     pub(crate) async fn new(
         uri: Uri,
         socket: Option<&Path>,
+        tls: Option<Tls>,
         limit: Duration,
-        heard: Option<Sender<()>>,
+        heard: Option<Sender<io::Result<()>>>,
     ) -> Result<Self, StdError> {
         let stream: Box<dyn Stream> = match socket {
             Some(socket) => Box::new(UnixStream::connect(socket).await?),
@@ -43,6 +45,10 @@ impl Dialled {
                 connector.set_connect_timeout(Some(limit));
                 Box::new(connector.oneshot(uri).await?.into_inner())
             }
+        };
+        let stream = match tls {
+            Some(tls) => Box::new(tls.handshake(stream).await?),
+            None => stream,
         };
         Ok(Dialled { stream, heard })
     }
@@ -55,14 +61,20 @@ impl AsyncRead for Dialled {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if buffer.filled().len() > before
-            && let Some(heard) = self.heard.take()
-        {
-            // Who waited may have found another server.
-            let _ = heard.send(());
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let read = read.map_err(reeve_tls::with_description);
+        let outcome = match &read {
+            Ok(()) if buffer.filled().len() > before => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(io::Error::new(error.kind(), error.to_string()))
+            }
+            _ => return Poll::Ready(read),
+        };
+        if let Some(heard) = self.heard.take() {
+            // The caller may have moved on to another endpoint.
+            let _ = heard.send(outcome);
         }
-        read
+        Poll::Ready(read)
     }
 }
 

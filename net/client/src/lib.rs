@@ -2,19 +2,20 @@
 //! are bytes: what they say is the caller's business.
 
 mod address;
-mod any_certificate;
 mod connection;
 mod endpoint;
 mod error_text;
 mod greeting;
 mod race;
 mod raw;
+mod tls;
 
 pub use address::Address;
-pub use any_certificate::{AnyCertificate, anybody};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};
 pub use raw::Raw;
+pub use reeve_tls::AnyCertificate;
+pub use tls::anybody;
 
 use bytes::Bytes;
 use endpoint::Endpoint;

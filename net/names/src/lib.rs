@@ -1,11 +1,13 @@
-//! Where services are, by the SRV records of the domain name system: for a member that looks for others, for the proxies and for
-//! `reevectl`.
+//! The DNS lookups that the C library lacks: SRV records for discovery, and all host names of an address for checking peer
+//! certificates.
 
 mod client_endpoints;
 mod resolver;
+mod reverse;
 
 pub use client_endpoints::{ClientEndpoint, authority, client_endpoints};
 pub use resolver::Service;
+pub use reverse::host_names;
 
 use resolver::Resolver;
 

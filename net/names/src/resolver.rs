@@ -1,5 +1,4 @@
-//! Asking for SRV records (RFC 2782), as the system's resolver is configured (resolv.conf(5)). The system's own functions
-//! know addresses only.
+//! SRV (RFC 2782) and PTR queries to the name servers in resolv.conf(5).
 
 use resolv_conf::ScopedIp;
 use rustix::net::netdevice::name_to_index;
@@ -31,6 +30,44 @@ pub struct Service {
     pub priority: u16,
     /// Its share among those with the same priority.
     pub weight: u16,
+}
+
+/// A type of record that can be queried.
+trait Record: Sized {
+    const TYPE: TYPE;
+
+    /// `None` for a record of another type, or one without a target.
+    fn read(data: &RData<'_>) -> Option<Self>;
+}
+
+impl Record for Service {
+    const TYPE: TYPE = TYPE::SRV;
+
+    fn read(data: &RData<'_>) -> Option<Self> {
+        let RData::SRV(srv) = data else { return None };
+        let service = Service {
+            target: srv.target.to_string(),
+            port: srv.port,
+            priority: srv.priority,
+            weight: srv.weight,
+        };
+        // The target "." means that the service is not available.
+        (!service.target.is_empty()).then_some(service)
+    }
+}
+
+/// The host name in a PTR record.
+struct Pointer(String);
+
+impl Record for Pointer {
+    const TYPE: TYPE = TYPE::PTR;
+
+    fn read(data: &RData<'_>) -> Option<Self> {
+        let RData::PTR(pointer) = data else {
+            return None;
+        };
+        Some(Pointer(pointer.0.to_string()))
+    }
 }
 
 /// Why there are no records.
@@ -124,7 +161,7 @@ impl Resolver {
     pub(super) fn services(&self, name: &str) -> Result<Vec<Service>, LookupError> {
         let mut first = None;
         for name in self.forms(name) {
-            match self.ask_all(&name) {
+            match self.ask_all::<Service>(&name) {
                 Ok(mut services) => {
                     services.sort_by_key(|it| (it.priority, u16::MAX - it.weight));
                     return Ok(services);
@@ -138,6 +175,12 @@ impl Resolver {
             name: name.to_owned(),
             why: "no such host".to_owned(),
         }))
+    }
+
+    /// The host names in the PTR records of an absolute name.
+    pub(super) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
+        let records = self.ask_all::<Pointer>(name)?;
+        Ok(records.into_iter().map(|pointer| pointer.0).collect())
     }
 
     /// The name itself and the name with what is searched, in the order in which they are tried.
@@ -159,7 +202,7 @@ impl Resolver {
     }
 
     /// Asks one server after the other, and all of them again.
-    fn ask_all(&self, name: &str) -> Result<Vec<Service>, LookupError> {
+    fn ask_all<R: Record>(&self, name: &str) -> Result<Vec<R>, LookupError> {
         let unusable = |why: simple_dns::SimpleDnsError| LookupError::Name {
             name: name.to_owned(),
             why: why.to_string(),
@@ -169,7 +212,7 @@ impl Resolver {
         for _ in 0..self.attempts {
             for &server in &self.servers {
                 let why = match self.ask(server, &asked) {
-                    Ok(services) => return Ok(services),
+                    Ok(records) => return Ok(records),
                     Err(why) => why,
                 };
                 let is_final = why == Failure::NoSuchHost;
@@ -186,28 +229,28 @@ impl Resolver {
         }))
     }
 
-    fn ask(&self, server: SocketAddr, name: &Name<'_>) -> Result<Vec<Service>, Failure> {
+    fn ask<R: Record>(&self, server: SocketAddr, name: &Name<'_>) -> Result<Vec<R>, Failure> {
         let id = random_id();
         let other = |error: simple_dns::SimpleDnsError| Failure::Other(error.to_string());
         let mut query = Packet::new_query(id);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        let (kind, class) = (QTYPE::TYPE(TYPE::SRV), QCLASS::CLASS(CLASS::IN));
+        let (kind, class) = (QTYPE::TYPE(R::TYPE), QCLASS::CLASS(CLASS::IN));
         let question = Question::new(name.clone(), kind, class, false);
         query.questions.push(question);
         let query = query.build_bytes_vec().map_err(other)?;
         if !self.by_tcp {
-            let answer = self.exchange_by_udp(server, &query, id, name)?;
-            if let Some(services) = read_answer(&answer)? {
-                return Ok(services);
+            let answer = self.exchange_by_udp::<R>(server, &query, id, name)?;
+            if let Some(records) = read_answer(&answer)? {
+                return Ok(records);
             }
         }
         let answer = self.exchange_by_tcp(server, &query)?;
-        let is_answer = answers(&answer, id, name);
-        let services = is_answer.then(|| read_answer(&answer)).transpose()?;
-        services.flatten().ok_or(Failure::Misbehaving)
+        let is_answer = answers::<R>(&answer, id, name);
+        let records = is_answer.then(|| read_answer(&answer)).transpose()?;
+        records.flatten().ok_or(Failure::Misbehaving)
     }
 
-    fn exchange_by_udp(
+    fn exchange_by_udp<R: Record>(
         &self,
         server: SocketAddr,
         query: &[u8],
@@ -228,7 +271,10 @@ impl Resolver {
             socket.set_read_timeout(Some(left(deadline)?))?;
             let length = socket.recv(&mut buffer)?;
             // What does not answer this question was sent by somebody else, or for an earlier one.
-            if let Some(answer) = buffer.get(..length).filter(|it| answers(it, id, name)) {
+            if let Some(answer) = buffer
+                .get(..length)
+                .filter(|bytes| answers::<R>(bytes, id, name))
+            {
                 return Ok(answer.to_vec());
             }
         }
@@ -300,20 +346,19 @@ fn random_id() -> u16 {
 }
 
 /// Whether these bytes answer this very question.
-fn answers(bytes: &[u8], id: u16, name: &Name<'_>) -> bool {
+fn answers<R: Record>(bytes: &[u8], id: u16, name: &Name<'_>) -> bool {
     let Ok(packet) = Packet::parse(bytes) else {
         return false;
     };
-    let is_same = |question: &Question<'_>| {
-        question.qname == *name && question.qtype == QTYPE::TYPE(TYPE::SRV)
-    };
+    let is_same =
+        |question: &Question<'_>| question.qname == *name && question.qtype == QTYPE::TYPE(R::TYPE);
     packet.id() == id
         && packet.has_flags(PacketFlag::RESPONSE)
         && packet.questions.first().is_some_and(is_same)
 }
 
-/// The services in an answer; `None` if it was cut off, and has to be asked for by TCP.
-fn read_answer(bytes: &[u8]) -> Result<Option<Vec<Service>>, Failure> {
+/// The records in a response; `None` if it was truncated and the query must be repeated over TCP.
+fn read_answer<R: Record>(bytes: &[u8]) -> Result<Option<Vec<R>>, Failure> {
     let packet = Packet::parse(bytes).map_err(|_| Failure::Misbehaving)?;
     if packet.has_flags(PacketFlag::TRUNCATION) {
         return Ok(None);
@@ -323,25 +368,15 @@ fn read_answer(bytes: &[u8]) -> Result<Option<Vec<Service>>, Failure> {
         RCODE::NameError => return Err(Failure::NoSuchHost),
         _ => return Err(Failure::Misbehaving),
     }
-    let services: Vec<Service> = packet
+    let records: Vec<R> = packet
         .answers
         .iter()
-        .filter_map(|record| match &record.rdata {
-            RData::SRV(srv) => Some(Service {
-                target: srv.target.to_string(),
-                port: srv.port,
-                priority: srv.priority,
-                weight: srv.weight,
-            }),
-            _ => None,
-        })
-        // A single dot says that the service is not there.
-        .filter(|service| !service.target.is_empty())
+        .filter_map(|record| R::read(&record.rdata))
         .collect();
-    match services.is_empty() {
-        true => Err(Failure::NoSuchHost),
-        false => Ok(Some(services)),
+    if records.is_empty() {
+        return Err(Failure::NoSuchHost);
     }
+    Ok(Some(records))
 }
 
 #[cfg(test)]

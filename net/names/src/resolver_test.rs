@@ -312,8 +312,8 @@ fn fuzz_answers() {
     let seed = answer(&query, &RECORDS, Manners::default());
     fuzz::run("answer of a name server", &[seed], |bytes| {
         let name = Name::new(NAME).unwrap();
-        let is_answer = answers(bytes, 7, &name);
-        let read = match read_answer(bytes) {
+        let is_answer = answers::<Service>(bytes, 7, &name);
+        let read = match read_answer::<Service>(bytes) {
             Ok(None) => 1,
             Ok(Some(services)) => 2 + services.len() as u64,
             Err(_) => 0,

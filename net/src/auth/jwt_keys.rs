@@ -135,9 +135,7 @@ impl Watch {
                 Ok(signatures) => {
                     keys.replace(signatures);
                     self.complaint.clear();
-                    crate::info!(
-                        "the keys of JSON web tokens have changed; those who have logged in have to do it again"
-                    );
+                    crate::info!("reloaded the JWT keys; clients must authenticate again");
                 }
                 Err(error) => self.complain(&error),
             }
@@ -151,7 +149,7 @@ impl Watch {
         let text = error.to_string();
         if text != self.complaint {
             crate::warn!(
-                "changed keys of JSON web tokens cannot be used; going on with those from before",
+                "changed JWT keys cannot be used; keeping the previous ones",
                 "error" => text.clone(),
             );
             self.complaint = text;

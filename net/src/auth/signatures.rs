@@ -1,17 +1,17 @@
-//! The methods of JSON web signatures (RFC 7518): HS, RS, PS and ES with 256, 384 and 512, and EdDSA.
+//! The JSON web signature algorithms (RFC 7518): HS, RS, PS and ES with 256, 384 and 512, and EdDSA.
 
-use p256::ecdsa::signature::{Signer as _, Verifier as _};
-use p256::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
+    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, ParsedPublicKey,
+    RsaEncoding, RsaKeyPair, VerificationAlgorithm,
+};
 use reeve_engine::auth::Secret;
-use ring::rand::SystemRandom;
-use ring::signature::{self, KeyPair as _, RsaKeyPair, UnparsedPublicKey, VerificationAlgorithm};
-use ring::{hmac, signature::Ed25519KeyPair};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
-use x509_parser::x509::SubjectPublicKeyInfo;
+use reeve_tls::pem;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
+use x509_parser::public_key::RSAPublicKey;
 
-/// Why keys are of no use. The first texts are etcd's.
+/// Why keys cannot be used. All messages but the last are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
     /// No such method.
@@ -31,7 +31,7 @@ pub(crate) enum KeyError {
     Unusable(&'static str, String),
 }
 
-/// A key at work.
+/// An algorithm with its keys.
 trait Scheme: Send + Sync {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError>;
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
@@ -60,14 +60,7 @@ impl Signatures {
             "HS256" => shared(hmac::HMAC_SHA256, private)?,
             "HS384" => shared(hmac::HMAC_SHA384, private)?,
             "HS512" => shared(hmac::HMAC_SHA512, private)?,
-            "RS256" | "RS384" | "RS512" | "PS256" | "PS384" | "PS512" => {
-                Box::new(Rsa::new(method, public, private)?)
-            }
-            "ES256" => Box::new(Es256::new(public, private)?),
-            "ES384" => Box::new(Es384::new(public, private)?),
-            "ES512" => Box::new(Es512::new(public, private)?),
-            "EdDSA" => Box::new(EdDsa::new(public, private)?),
-            _ => return Err(KeyError::Method),
+            _ => Box::new(Asymmetric::new(Algorithm::named(method)?, public, private)?),
         };
         Ok(Signatures {
             method: method.to_owned(),
@@ -91,46 +84,14 @@ impl Signatures {
     }
 }
 
-fn unusable(which: &'static str) -> impl Fn(String) -> KeyError {
-    move |why| KeyError::Unusable(which, why)
-}
-
 const PRIVATE: &str = "private key";
 const PUBLIC: &str = "public key";
 
-fn private_der(pem: &Secret<Vec<u8>>) -> Result<PrivateKeyDer<'static>, KeyError> {
-    PrivateKeyDer::from_pem_slice(&pem.0).map_err(|error| unusable(PRIVATE)(error.to_string()))
+fn unusable(which: &'static str, why: &str) -> KeyError {
+    KeyError::Unusable(which, why.to_owned())
 }
 
-/// The public key of a file, which may be that of a certificate.
-fn public_der(pem: &Secret<Vec<u8>>) -> Result<Vec<u8>, KeyError> {
-    if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(&pem.0) {
-        return Ok(key.to_vec());
-    }
-    let fail = |why: String| unusable(PUBLIC)(why);
-    let certificate = CertificateDer::from_pem_slice(&pem.0).map_err(|it| fail(it.to_string()))?;
-    let (_, certificate) =
-        X509Certificate::from_der(&certificate).map_err(|error| fail(error.to_string()))?;
-    Ok(certificate.public_key().raw.to_vec())
-}
-
-/// The kinds of keys, by their numbers: 1.2.840.113549.1.1.1 and 1.3.101.112.
-const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
-const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
-
-/// The key itself, without what says of which kind it is. With one of another kind no token would ever be good.
-fn public_bits(pem: &Secret<Vec<u8>>, kind: &[u8]) -> Result<Vec<u8>, KeyError> {
-    let der = public_der(pem)?;
-    let (_, info) = SubjectPublicKeyInfo::from_der(&der)
-        .map_err(|error| unusable(PUBLIC)(error.to_string()))?;
-    if info.algorithm.algorithm.as_bytes() != kind {
-        let why = "it is of another kind than the method needs";
-        return Err(unusable(PUBLIC)(why.to_owned()));
-    }
-    Ok(info.subject_public_key.data.to_vec())
-}
-
-/// The public key to check with: the given one must be that of the private key.
+/// The verification key. If both keys are given, they must belong together.
 fn matching<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyError> {
     match (given, own) {
         (None, None) => Err(KeyError::Missing),
@@ -159,173 +120,166 @@ impl Scheme for Shared {
     }
 }
 
-struct Rsa {
-    pair: Option<RsaKeyPair>,
-    padding: &'static dyn signature::RsaEncoding,
-    public: UnparsedPublicKey<Vec<u8>>,
-    random: SystemRandom,
+/// How a public-key algorithm signs.
+#[derive(Clone, Copy)]
+enum Signing {
+    Rsa(&'static dyn RsaEncoding),
+    Ecdsa(&'static EcdsaSigningAlgorithm),
+    Ed25519,
 }
 
-impl Rsa {
-    fn new(method: &str, public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
-        let (padding, checks): (
-            &'static dyn signature::RsaEncoding,
-            &'static dyn VerificationAlgorithm,
-        ) = match method {
-            "RS256" => (
-                &signature::RSA_PKCS1_SHA256,
-                &signature::RSA_PKCS1_2048_8192_SHA256,
+#[derive(Clone, Copy)]
+struct Algorithm(Signing, &'static dyn VerificationAlgorithm);
+
+impl Algorithm {
+    fn named(method: &str) -> Result<Self, KeyError> {
+        use Signing::{Ecdsa, Ed25519, Rsa};
+        use signature::*;
+        Ok(match method {
+            "RS256" => Algorithm(Rsa(&RSA_PKCS1_SHA256), &RSA_PKCS1_2048_8192_SHA256),
+            "RS384" => Algorithm(Rsa(&RSA_PKCS1_SHA384), &RSA_PKCS1_2048_8192_SHA384),
+            "RS512" => Algorithm(Rsa(&RSA_PKCS1_SHA512), &RSA_PKCS1_2048_8192_SHA512),
+            "PS256" => Algorithm(Rsa(&RSA_PSS_SHA256), &RSA_PSS_2048_8192_SHA256),
+            "PS384" => Algorithm(Rsa(&RSA_PSS_SHA384), &RSA_PSS_2048_8192_SHA384),
+            "PS512" => Algorithm(Rsa(&RSA_PSS_SHA512), &RSA_PSS_2048_8192_SHA512),
+            "ES256" => Algorithm(
+                Ecdsa(&ECDSA_P256_SHA256_FIXED_SIGNING),
+                &ECDSA_P256_SHA256_FIXED,
             ),
-            "RS384" => (
-                &signature::RSA_PKCS1_SHA384,
-                &signature::RSA_PKCS1_2048_8192_SHA384,
+            "ES384" => Algorithm(
+                Ecdsa(&ECDSA_P384_SHA384_FIXED_SIGNING),
+                &ECDSA_P384_SHA384_FIXED,
             ),
-            "RS512" => (
-                &signature::RSA_PKCS1_SHA512,
-                &signature::RSA_PKCS1_2048_8192_SHA512,
+            "ES512" => Algorithm(
+                Ecdsa(&ECDSA_P521_SHA512_FIXED_SIGNING),
+                &ECDSA_P521_SHA512_FIXED,
             ),
-            "PS256" => (
-                &signature::RSA_PSS_SHA256,
-                &signature::RSA_PSS_2048_8192_SHA256,
-            ),
-            "PS384" => (
-                &signature::RSA_PSS_SHA384,
-                &signature::RSA_PSS_2048_8192_SHA384,
-            ),
-            _ => (
-                &signature::RSA_PSS_SHA512,
-                &signature::RSA_PSS_2048_8192_SHA512,
-            ),
+            "EdDSA" => Algorithm(Ed25519, &ED25519),
+            _ => return Err(KeyError::Method),
+        })
+    }
+
+    fn wrong_key(self, which: &'static str) -> KeyError {
+        let expected = match self.0 {
+            Signing::Rsa(_) => "an RSA key of 2048 to 8192 bits",
+            Signing::Ecdsa(_) => "an ECDSA key on the curve of the signing method",
+            Signing::Ed25519 => "an Ed25519 key",
         };
-        let pair = private.map(|pem| {
-            let pair = match private_der(pem)? {
-                PrivateKeyDer::Pkcs1(der) => RsaKeyPair::from_der(der.secret_pkcs1_der()),
-                PrivateKeyDer::Pkcs8(der) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()),
-                _ => return Err(unusable(PRIVATE)("it is not one of RSA".to_owned())),
+        unusable(which, &format!("it is not {expected}"))
+    }
+
+    /// As in etcd, the contents decide between PKCS#1, SEC1 and PKCS#8, not the PEM label.
+    fn private_key(self, file: &[u8]) -> Result<PrivateKey, KeyError> {
+        let block = pem::private_key(file)
+            .ok_or_else(|| unusable(PRIVATE, "failed to find any PEM private key"))?;
+        if block.is_encrypted {
+            return Err(unusable(PRIVATE, "it is encrypted"));
+        }
+        let der = block.der.unwrap_or_default();
+        let key = match self.0 {
+            Signing::Rsa(padding) => RsaKeyPair::from_pkcs8(&der)
+                .or_else(|_| RsaKeyPair::from_der(&der))
+                .map(|pair| PrivateKey::Rsa(pair, padding)),
+            Signing::Ecdsa(curve) => {
+                EcdsaKeyPair::from_private_key_der(curve, &der).map(PrivateKey::Ecdsa)
+            }
+            Signing::Ed25519 => {
+                Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(PrivateKey::Ed25519)
+            }
+        };
+        key.map_err(|_| self.wrong_key(PRIVATE))
+    }
+
+    /// The raw key from the first block that is a SubjectPublicKeyInfo, a certificate or a PKCS#1 public key.
+    fn public_key(self, file: &[u8]) -> Result<Vec<u8>, KeyError> {
+        let raw_key = |der: Vec<u8>| {
+            let info = SubjectPublicKeyInfo::from_der(&der).map(|(_, info)| info);
+            let certified = || {
+                X509Certificate::from_der(&der)
+                    .map(|(_, parsed)| parsed.tbs_certificate.subject_pki)
             };
-            pair.map_err(|error| unusable(PRIVATE)(error.to_string()))
-        });
-        let pair = pair.transpose()?;
-        let own = pair
-            .as_ref()
-            .map(|pair| pair.public_key().as_ref().to_vec());
-        let given = public.map(|pem| public_bits(pem, RSA)).transpose()?;
-        let key = matching(given, own)?;
-        Ok(Rsa {
-            pair,
-            padding,
-            public: UnparsedPublicKey::new(checks, key),
-            random: SystemRandom::new(),
-        })
+            match info.or_else(|_| certified()) {
+                Ok(info) => Some((info.raw.to_vec(), info.subject_public_key.data.to_vec())),
+                Err(_) => RSAPublicKey::from_der(&der)
+                    .is_ok()
+                    .then(|| (der.clone(), der.clone())),
+            }
+        };
+        let mut blocks = pem::blocks(file)
+            .into_iter()
+            .filter(|block| !block.label.ends_with("PRIVATE KEY"));
+        let (encoded, raw) = blocks
+            .find_map(|block| raw_key(block.der?))
+            .ok_or_else(|| unusable(PUBLIC, "failed to find any PEM public key or certificate"))?;
+        // With a key of the wrong type or size, every token would be rejected.
+        let has_valid_size = match (self.0, RSAPublicKey::from_der(&raw)) {
+            (Signing::Rsa(_), Ok((_, key))) => (2048..=8192).contains(&key.key_size()),
+            _ => true,
+        };
+        if !has_valid_size || ParsedPublicKey::new(self.1, encoded).is_err() {
+            return Err(self.wrong_key(PUBLIC));
+        }
+        Ok(raw)
     }
 }
 
-impl Scheme for Rsa {
+enum PrivateKey {
+    Rsa(RsaKeyPair, &'static dyn RsaEncoding),
+    Ecdsa(EcdsaKeyPair),
+    Ed25519(Ed25519KeyPair),
+}
+
+impl PrivateKey {
+    fn public_key(&self) -> Vec<u8> {
+        match self {
+            PrivateKey::Rsa(pair, _) => pair.public_key().as_ref().to_vec(),
+            PrivateKey::Ecdsa(pair) => pair.public_key().as_ref().to_vec(),
+            PrivateKey::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
+        }
+    }
+}
+
+struct Asymmetric {
+    private: Option<PrivateKey>,
+    public: ParsedPublicKey,
+}
+
+impl Asymmetric {
+    fn new(algorithm: Algorithm, public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
+        let private = private
+            .map(|file| algorithm.private_key(&file.0))
+            .transpose()?;
+        let given = public
+            .map(|file| algorithm.public_key(&file.0))
+            .transpose()?;
+        let raw = matching(given, private.as_ref().map(PrivateKey::public_key))?;
+        let public =
+            ParsedPublicKey::new(algorithm.1, raw).map_err(|_| algorithm.wrong_key(PUBLIC))?;
+        Ok(Asymmetric { private, public })
+    }
+}
+
+impl Scheme for Asymmetric {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
-        let pair = self.pair.as_ref().ok_or(KeyError::VerifyOnly)?;
-        let mut signature = vec![0; pair.public().modulus_len()];
-        pair.sign(self.padding, &self.random, message, &mut signature)
-            .map_err(|error| unusable(PRIVATE)(error.to_string()))?;
-        Ok(signature)
+        let random = SystemRandom::new();
+        let signed = match self.private.as_ref().ok_or(KeyError::VerifyOnly)? {
+            PrivateKey::Rsa(pair, padding) => {
+                let mut signature = vec![0; pair.public_modulus_len()];
+                pair.sign(*padding, &random, message, &mut signature)
+                    .map(|()| signature)
+            }
+            PrivateKey::Ecdsa(pair) => pair
+                .sign(&random, message)
+                .map(|signature| signature.as_ref().to_vec()),
+            PrivateKey::Ed25519(pair) => Ok(pair.sign(message).as_ref().to_vec()),
+        };
+        signed.map_err(|_| unusable(PRIVATE, "signing failed"))
     }
 
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        self.public.verify(message, signature).is_ok()
+        self.public.verify_sig(message, signature).is_ok()
     }
 }
-
-struct EdDsa {
-    pair: Option<Ed25519KeyPair>,
-    public: UnparsedPublicKey<Vec<u8>>,
-}
-
-impl EdDsa {
-    fn new(public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
-        let pair = private.map(|pem| match private_der(pem)? {
-            PrivateKeyDer::Pkcs8(der) => {
-                Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_pkcs8_der())
-                    .map_err(|error| unusable(PRIVATE)(error.to_string()))
-            }
-            _ => Err(unusable(PRIVATE)("it is not one of Ed25519".to_owned())),
-        });
-        let pair = pair.transpose()?;
-        let own = pair
-            .as_ref()
-            .map(|pair| pair.public_key().as_ref().to_vec());
-        let given = public.map(|pem| public_bits(pem, ED25519)).transpose()?;
-        let key = matching(given, own)?;
-        Ok(EdDsa {
-            pair,
-            public: UnparsedPublicKey::new(&signature::ED25519, key),
-        })
-    }
-}
-
-impl Scheme for EdDsa {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
-        let pair = self.pair.as_ref().ok_or(KeyError::VerifyOnly)?;
-        Ok(pair.sign(message).as_ref().to_vec())
-    }
-
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        self.public.verify(message, signature).is_ok()
-    }
-}
-
-/// The methods of elliptic curves differ in nothing but the curve.
-macro_rules! elliptic {
-    ($name:ident, $curve:ident) => {
-        struct $name {
-            pair: Option<$curve::ecdsa::SigningKey>,
-            public: $curve::ecdsa::VerifyingKey,
-        }
-
-        impl $name {
-            fn new(public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
-                let pair = private.map(|pem| {
-                    let key = match private_der(pem)? {
-                        PrivateKeyDer::Sec1(der) => {
-                            $curve::SecretKey::from_sec1_der(der.secret_sec1_der())
-                                .map_err(|error| error.to_string())
-                        }
-                        PrivateKeyDer::Pkcs8(der) => {
-                            $curve::SecretKey::from_pkcs8_der(der.secret_pkcs8_der())
-                                .map_err(|error| error.to_string())
-                        }
-                        _ => Err("it is not one of an elliptic curve".to_owned()),
-                    };
-                    let key = key.map_err(unusable(PRIVATE))?;
-                    Ok($curve::ecdsa::SigningKey::from(key))
-                });
-                let pair = pair.transpose()?;
-                let given = public.map(|pem| {
-                    $curve::ecdsa::VerifyingKey::from_public_key_der(&public_der(pem)?)
-                        .map_err(|error| unusable(PUBLIC)(error.to_string()))
-                });
-                let own = pair.as_ref().map(|pair| *pair.verifying_key());
-                let public = matching(given.transpose()?, own)?;
-                Ok($name { pair, public })
-            }
-        }
-
-        impl Scheme for $name {
-            fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
-                let pair = self.pair.as_ref().ok_or(KeyError::VerifyOnly)?;
-                let signature: $curve::ecdsa::Signature = pair.sign(message);
-                Ok(signature.to_bytes().to_vec())
-            }
-
-            fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-                let signature = $curve::ecdsa::Signature::from_slice(signature);
-                signature.is_ok_and(|signature| self.public.verify(message, &signature).is_ok())
-            }
-        }
-    };
-}
-
-elliptic!(Es256, p256);
-elliptic!(Es384, p384);
-elliptic!(Es512, p521);
 
 #[cfg(test)]
 mod tests {
@@ -362,6 +316,41 @@ mod tests {
             assert!(!one.verify(MESSAGE, b""), "{method}");
         }
         assert_eq!(reader.sign(MESSAGE), Err(KeyError::VerifyOnly));
+    }
+
+    #[test]
+    fn rsa_keys_work_in_every_format_and_size_that_etcd_reads() {
+        let private = openssl("genrsa -traditional 2560", b"");
+        let edited = |key: &Secret<Vec<u8>>, from: &str, to: &str| {
+            Secret(
+                String::from_utf8_lossy(&key.0)
+                    .replace(from, to)
+                    .into_bytes(),
+            )
+        };
+        let pkcs1 = openssl("rsa -RSAPublicKey_out", &private.0);
+        let pkix = openssl("rsa -pubout", &private.0);
+        for public in [
+            &pkcs1,
+            &edited(&pkcs1, "RSA PUBLIC", "PUBLIC"),
+            &edited(&pkix, " PUBLIC", " RSA PUBLIC"),
+        ] {
+            check("RS256", &private, public);
+        }
+        check(
+            "PS256",
+            &edited(&private, "RSA PRIVATE", "PRIVATE"),
+            &edited(&pkix, "\n", "\r\n"),
+        );
+
+        let weak = openssl("genrsa 1024", b"");
+        let weak_public = openssl("rsa -pubout", &weak.0);
+        for (public, private) in [(Some(&weak_public), None), (None, Some(&weak))] {
+            let error = Signatures::new("RS256", public, private)
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("2048 to 8192 bits"), "{error}");
+        }
     }
 
     #[test]

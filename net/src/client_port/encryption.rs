@@ -121,7 +121,7 @@ impl Encryption {
             (Err(error), Some(known)) => {
                 if let Some(repeated) = self.rejections.tell(error.clone()) {
                     crate::warn!(
-                        "changed TLS files cannot be used; going on with those from before",
+                        "changed TLS files cannot be used; keeping the previous ones",
                         "error" => error,
                         "repeated" => repeated,
                     );

@@ -1,43 +1,47 @@
-//! Looking up the names of hosts. That may take long while a resolver does not answer, and cannot be given up; so each name
-//! has a thread of its own meanwhile, and nothing else waits behind it.
+//! Forward and reverse host name lookups. They can block for long and cannot be cancelled, so each runs on its own thread.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
-/// With so many names being looked up, no more are looked up for strangers.
+/// With this many lookups of one direction in flight, those for unknown peers are refused.
 const FOR_STRANGERS: usize = 16;
 
-/// Finds the addresses of a name, with port 0. It may block.
-type Resolver = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
-
-/// Who wants to know an address.
+/// On whose behalf a lookup runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// Somebody of whom this member has known before: there are few of them.
+    /// A known member. There are few of them.
     Member,
-    /// Anybody else.
+    /// An unknown peer.
     Stranger,
 }
 
-/// Clones share what is under way: a name is looked up once at a time, however many ask for it.
+/// The resolver. Clones share the lookups in flight, so concurrent requests for the same name cause one lookup.
 #[derive(Clone)]
 pub(crate) struct Names {
-    resolver: Arc<Resolver>,
-    under_way: Arc<Mutex<BTreeMap<String, Arc<Lookup>>>>,
+    forward: Lookups<String, SocketAddr>,
+    reverse: Lookups<IpAddr, String>,
 }
 
-/// A name that is being looked up.
-#[derive(Default)]
-struct Lookup(Mutex<State>);
+/// A blocking lookup function.
+type Resolver<K, V> = dyn Fn(&K) -> io::Result<Vec<V>> + Send + Sync;
 
-#[derive(Default)]
-struct State {
-    /// What came of it. Errors cannot be copied.
-    found: Option<Result<Vec<SocketAddr>, (io::ErrorKind, String)>>,
+/// The lookups in one direction.
+#[derive(Clone)]
+struct Lookups<K, V> {
+    resolver: Arc<Resolver<K, V>>,
+    under_way: Arc<Mutex<BTreeMap<K, Arc<Lookup<V>>>>>,
+}
+
+/// A lookup in flight.
+struct Lookup<V>(Mutex<State<V>>);
+
+struct State<V> {
+    /// The result. `io::Error` cannot be cloned.
+    found: Option<Result<Vec<V>, (io::ErrorKind, String)>>,
     waiting: Vec<Waker>,
 }
 
@@ -50,20 +54,32 @@ impl Default for Names {
 
 impl fmt::Debug for Names {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<String> = guard(&self.under_way).keys().cloned().collect();
+        let names: Vec<String> = guard(&self.forward.under_way).keys().cloned().collect();
         to.debug_struct("Names").field("under_way", &names).finish()
     }
 }
 
 impl Names {
-    /// Asks `resolver`.
+    /// Uses `resolver` for forward lookups.
     pub(crate) fn with(
         resolver: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static,
     ) -> Self {
         Names {
-            resolver: Arc::new(resolver),
-            under_way: Arc::default(),
+            forward: Lookups::new(move |host: &String| resolver(host)),
+            reverse: Lookups::new(|address: &IpAddr| {
+                reeve_names::host_names(*address).map_err(io::Error::other)
+            }),
         }
+    }
+
+    /// Uses `resolver` for reverse lookups.
+    #[cfg(test)]
+    pub(crate) fn with_reverse(
+        mut self,
+        resolver: impl Fn(&IpAddr) -> io::Result<Vec<String>> + Send + Sync + 'static,
+    ) -> Self {
+        self.reverse = Lookups::new(resolver);
+        self
     }
 
     /// The addresses of a host, with port 0. Who does not want to wait any longer drops this; who asks again then waits for
@@ -76,35 +92,56 @@ impl Names {
         host: &str,
         requester: Requester,
     ) -> io::Result<Vec<SocketAddr>> {
-        let lookup = self.join(host, requester)?;
+        let lookup = self.forward.join(host.to_owned(), requester)?;
         poll_fn(|context| lookup.poll(context)).await
     }
 
-    fn join(&self, host: &str, requester: Requester) -> io::Result<Arc<Lookup>> {
+    /// All host names of an unknown peer's address.
+    ///
+    /// # Errors
+    /// As for [`look_up`](Self::look_up).
+    pub(crate) async fn look_up_address(&self, address: IpAddr) -> io::Result<Vec<String>> {
+        let lookup = self.reverse.join(address, Requester::Stranger)?;
+        poll_fn(|context| lookup.poll(context)).await
+    }
+}
+
+impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
+    fn new(resolver: impl Fn(&K) -> io::Result<Vec<V>> + Send + Sync + 'static) -> Self {
+        Lookups {
+            resolver: Arc::new(resolver),
+            under_way: Arc::default(),
+        }
+    }
+
+    fn join(&self, key: K, requester: Requester) -> io::Result<Arc<Lookup<V>>> {
         let mut under_way = guard(&self.under_way);
-        if let Some(lookup) = under_way.get(host) {
+        if let Some(lookup) = under_way.get(&key) {
             return Ok(Arc::clone(lookup));
         }
         if requester == Requester::Stranger && under_way.len() >= FOR_STRANGERS {
             return Err(io::Error::other("too many names are being looked up"));
         }
-        let lookup = Arc::new(Lookup::default());
-        let (names, name, finished) = (self.clone(), host.to_owned(), Arc::clone(&lookup));
+        let lookup = Arc::new(Lookup(Mutex::new(State {
+            found: None,
+            waiting: Vec::new(),
+        })));
+        let (names, name, finished) = (self.clone(), key.clone(), Arc::clone(&lookup));
         std::thread::Builder::new()
             .name("names".to_owned())
             .spawn(move || {
                 let found = (names.resolver)(&name);
-                // From here on whoever asks begins anew. The entry is there: it was made under this lock.
+                // Later requests start a new lookup. The entry exists, since it was inserted under this lock.
                 guard(&names.under_way).remove(&name);
                 finished.finish(found);
             })?;
-        under_way.insert(host.to_owned(), Arc::clone(&lookup));
+        under_way.insert(key, Arc::clone(&lookup));
         Ok(lookup)
     }
 }
 
-impl Lookup {
-    fn poll(&self, context: &Context<'_>) -> Poll<io::Result<Vec<SocketAddr>>> {
+impl<V: Clone> Lookup<V> {
+    fn poll(&self, context: &Context<'_>) -> Poll<io::Result<Vec<V>>> {
         let mut state = guard(&self.0);
         if let Some(found) = &state.found {
             let found = found.clone();
@@ -117,7 +154,7 @@ impl Lookup {
         Poll::Pending
     }
 
-    fn finish(&self, found: io::Result<Vec<SocketAddr>>) {
+    fn finish(&self, found: io::Result<Vec<V>>) {
         let waiting = {
             let mut state = guard(&self.0);
             state.found = Some(found.map_err(|error| (error.kind(), error.to_string())));
@@ -184,7 +221,7 @@ mod tests {
             assert_eq!((one.unwrap(), other.unwrap()), (found(), found()));
         });
         assert_eq!(asked.load(Ordering::SeqCst), 2);
-        assert!(guard(&names.under_way).is_empty());
+        assert!(guard(&names.forward.under_way).is_empty());
     }
 
     #[test]

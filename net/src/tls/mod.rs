@@ -1,33 +1,26 @@
-//! TLS: what this member shows and whom it believes. The streams that are encrypted with it stand in [`transport`](crate::transport).
+//! The member's TLS credentials: etcd's flags mapped onto [`reeve_tls`]. The encrypted streams are in
+//! [`transport`](crate::transport).
 //!
-//! [`Credentials`] hold what the flags say. The files of certificates, keys, authorities and lists of revoked certificates are
-//! looked at before each handshake, and read again when they have changed, so that new ones need no restart (etcd reads them
-//! each time). The rules are etcd's:
+//! The rules are etcd's:
 //!
-//! * whoever connects has to show a certificate if authorities are named, one that they vouch for, that is not revoked, and
-//!   whose addresses and names, if it has any, lead back to where the connection comes from;
-//! * whoever is dialled has to show a certificate that is valid for the host that was dialled;
-//! * with a list of allowed names, both have to have one of them;
-//! * certificates that members have made for themselves are not checked.
-//!
-//! Only TLS 1.2 and 1.3 are spoken, and no session is resumed: each connection is checked anew.
+//! * a client or connecting peer must present a valid, unrevoked certificate if a CA file or client authentication is set;
+//! * a connecting peer's SANs, if it has any, must match the address that it connects from;
+//! * a dialed peer's certificate must be valid for the dialed host;
+//! * allowed common names or host names apply in both directions;
+//! * with auto TLS, no certificate is verified.
 
-mod chain;
 mod credentials;
-mod direct;
-mod error_text;
-mod file_cache;
-mod files;
-mod generated;
 mod origin;
-mod suites;
-mod verify;
 
 pub use credentials::Credentials;
 pub(crate) use credentials::{ClientSession, ServerSession, ServerSettings};
-pub(crate) use error_text::{Reason, describe, describe_io};
 pub(crate) use origin::check_origin;
-pub(crate) use verify::common_name;
+
+/// The certificate's common name, which is empty if it has none.
+pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
+    let parsed = reeve_tls::Certificate::parse(certificate).ok()?;
+    Some(parsed.common_name().to_owned())
+}
 
 #[cfg(test)]
 #[allow(

@@ -1,86 +1,79 @@
-//! Whether a connection comes from where its certificate says.
+//! Checks a connecting peer's address against the subject alternative names (SANs) of its certificate.
 
 use crate::reactor::{Names, Requester};
-use rustls::pki_types::CertificateDer;
+use futures_lite::future::try_zip;
+use reeve_tls::Certificate;
+use std::cell::RefCell;
 use std::net::IpAddr;
-use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certificate};
 
-/// Compares the addresses and names of a certificate with the address that its holder connects from (etcd's rule): one
-/// without any is good from everywhere.
-///
-/// etcd also compares names with wildcards with the name that the address is registered under; that is not done here, so a
-/// certificate that has nothing else is refused, with a text that says so.
+/// Applies etcd's rule. A certificate without IP or DNS SANs is valid from anywhere. Otherwise the address must be an IP SAN,
+/// a DNS SAN must resolve to it, or its reverse lookup must match a DNS SAN. A wildcard can only match in the last way.
 ///
 /// # Errors
-/// What does not fit, for the log.
+/// The message for the log.
 pub(crate) async fn check_origin(
-    certificate: &CertificateDer<'_>,
+    certificate: &[u8],
     from: IpAddr,
-    lookups: &Names,
+    resolver: &Names,
 ) -> Result<(), String> {
-    let (addresses, names) = alternatives(certificate)?;
-    if addresses.is_empty() && names.is_empty() {
-        return Ok(());
-    }
+    let certificate = Certificate::parse(certificate).map_err(|error| error.to_string())?;
+    let names = certificate.dns_names();
     let from = from.to_canonical();
-    if addresses.contains(&from) {
+    match certificate.verify_hostname(&from.to_string()) {
+        Ok(()) => return Ok(()),
+        Err(_) if !names.is_empty() => {}
+        Err(_) if certificate.ip_addresses().is_empty() => return Ok(()),
+        Err(mismatch) => return Err(mismatch.to_string()),
+    }
+    // Both directions run at once, so that a name server that is slow in one does not delay a match in the other. A match is
+    // an `Err`, because that ends `try_zip`.
+    let details = RefCell::new(Vec::new());
+    let forward = async {
+        for name in names.iter().filter(|name| !name.starts_with("*.")) {
+            match resolver.look_up(name, Requester::Stranger).await {
+                Ok(found)
+                    if found
+                        .iter()
+                        .any(|address| address.ip().to_canonical() == from) =>
+                {
+                    return Err(());
+                }
+                Ok(_) => {}
+                Err(error) => details
+                    .borrow_mut()
+                    .push(format!("lookup {name:?}: {error}")),
+            }
+        }
+        Ok(())
+    };
+    let reverse = async {
+        let detail = match resolver.look_up_address(from).await {
+            Ok(hosts)
+                if hosts
+                    .iter()
+                    .any(|host| names.iter().any(|name| covers(name, host))) =>
+            {
+                return Err(());
+            }
+            Ok(hosts) => format!("reverse lookup found {hosts:?}"),
+            Err(error) => error.to_string(),
+        };
+        details.borrow_mut().push(detail);
+        Ok(())
+    };
+    if try_zip(forward, reverse).await.is_err() {
         return Ok(());
     }
-    if names.is_empty() {
-        let valid: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        return Err(format!(
-            "x509: certificate is valid for {}, not {from}",
-            valid.join(", ")
-        ));
-    }
-    let (wildcards, whole): (Vec<&String>, Vec<&String>) =
-        names.iter().partition(|name| name.starts_with("*."));
-    let mut trouble = String::new();
-    for name in whole {
-        match lookups.look_up(name, Requester::Stranger).await {
-            Ok(found) => {
-                if found.into_iter().any(|it| it.ip().to_canonical() == from) {
-                    return Ok(());
-                }
-            }
-            Err(error) => trouble = format!(" ({error})"),
-        }
-    }
-    if !wildcards.is_empty() {
-        trouble.push_str(
-            "; reeve does not look up the name of an address: add the address to the certificate, or give \
-             --peer-skip-client-san-verification",
-        );
-    }
+    let details = details.into_inner().join("; ");
     Err(format!(
-        "tls: \"{from}\" does not match any of DNSNames {names:?}{trouble}"
+        "tls: \"{from}\" does not match any of DNSNames {names:?} ({details})"
     ))
 }
 
-/// The addresses and names that a certificate is valid for.
-fn alternatives(certificate: &CertificateDer<'_>) -> Result<(Vec<IpAddr>, Vec<String>), String> {
-    let (_, parsed) = X509Certificate::from_der(certificate)
-        .map_err(|error| format!("x509: malformed certificate: {error}"))?;
-    let (mut addresses, mut names) = (Vec::new(), Vec::new());
-    for extension in parsed.extensions() {
-        let ParsedExtension::SubjectAlternativeName(alternatives) = extension.parsed_extension()
-        else {
-            continue;
-        };
-        for name in &alternatives.general_names {
-            match name {
-                GeneralName::DNSName(name) => names.push((*name).to_owned()),
-                GeneralName::IPAddress(bytes) => addresses.extend(address(bytes)),
-                _ => {}
-            }
-        }
+/// Unlike in host name verification, etcd's wildcard here spans any number of labels, and case matters.
+fn covers(name: &str, host: &str) -> bool {
+    match name.strip_prefix('*') {
+        Some(suffix) if suffix.starts_with('.') => host.ends_with(suffix),
+        _ => name == host,
     }
-    Ok((addresses, names))
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four: Result<[u8; 4], _> = bytes.try_into();
-    let sixteen: Result<[u8; 16], _> = bytes.try_into();
-    let address = four.map(IpAddr::from).or(sixteen.map(IpAddr::from));
-    address.ok().map(|address| address.to_canonical())
 }

@@ -5,6 +5,8 @@ use super::{Credentials, check_origin};
 use crate::config::{Config, TransportSecurity, Url};
 use crate::reactor::{self, Names};
 use crate::transport::{Socket, Stream, TlsStream, TransportStream};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use std::io::IoSlice;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -311,16 +313,12 @@ fn revoked_certificates_are_refused() {
 }
 
 #[test]
-fn with_a_list_of_revoked_certificates_all_have_to_be_readable() {
-    let mut scene = Scene::new();
+fn a_malformed_certificate_is_rejected_even_if_the_chain_does_not_need_it() {
+    let scene = Scene::new();
     let other = scene.with(LOCAL);
-    let mut shown = std::fs::read_to_string(&other.cert_file).unwrap();
-    shown += "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    std::fs::write(&other.cert_file, shown).unwrap();
-    // Nobody needs the second one.
-    assert_eq!(scene.dialled_by(other.clone()), (Ok(()), Ok(())));
-    let list = scene.authority.revoke(scene.folder.path(), &[99]);
-    scene.member.revocation_list_file = list;
+    let mut chain = std::fs::read_to_string(&other.cert_file).unwrap();
+    chain += "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    std::fs::write(&other.cert_file, chain).unwrap();
     let (said, _) = scene.dialled_by(other);
     assert_says(&said, "x509: malformed certificate");
 }
@@ -387,7 +385,7 @@ fn new_files_take_effect_without_a_restart() {
     assert_says(&said, "has expired");
     std::fs::write(&scene.member.cert_file, "nothing").unwrap();
     let (said, _) = meet(&member, &other, "127.0.0.1");
-    assert_says(&said, "holds no certificate in PEM");
+    assert_says(&said, "failed to find any PEM certificate");
 }
 
 #[test]
@@ -529,11 +527,11 @@ fn what_cannot_work_is_refused_at_the_start() {
         ),
         (
             &|it| it.revocation_list_file = it.key_file.clone(),
-            "no list of revoked certificates",
+            "not a valid certificate revocation list",
         ),
         (
             &|it| it.key_file = it.cert_file.clone(),
-            "holds no private key in PEM",
+            "failed to find any PEM private key",
         ),
         (
             &|it| {
@@ -550,39 +548,64 @@ fn what_cannot_work_is_refused_at_the_start() {
     // The key of another certificate.
     let other = scene.with(LOCAL);
     let said = refused(&|it| it.key_file = other.key_file.clone());
-    assert!(said.contains("cannot be used"), "{said}");
+    assert!(
+        said.contains("private key does not match public key"),
+        "{said}"
+    );
+}
+
+/// Checks a certificate with these SANs against a connection from `from`.
+fn origin(scene: &Scene, hosts: &[&str], from: &str, names: &Names) -> Result<(), String> {
+    let files = scene
+        .authority
+        .certify(scene.folder.path(), "peer", Subject { hosts, ..LOCAL });
+    let certificate = CertificateDer::from_pem_file(files.certificate).unwrap();
+    futures_lite::future::block_on(check_origin(&certificate, from.parse().unwrap(), names))
 }
 
 #[test]
-fn a_certificate_is_good_where_its_addresses_lead() {
+fn a_peer_must_connect_from_an_address_that_its_sans_cover() {
     let scene = Scene::new();
-    let judge = |hosts: &[&str], from: &str| {
-        let files =
-            scene
-                .authority
-                .certify(scene.folder.path(), "judged", Subject { hosts, ..LOCAL });
-        let certificate = super::files::chain(&files.certificate).unwrap().remove(0);
-        let names = Names::default();
-        let judged = check_origin(&certificate, from.parse().unwrap(), &names);
-        futures_lite::future::block_on(judged)
-    };
-    assert_eq!(judge(&[], "10.0.0.9"), Ok(()));
-    assert_eq!(judge(&["10.0.0.9", "::1"], "10.0.0.9"), Ok(()));
-    assert_eq!(judge(&["10.0.0.9", "::1"], "::ffff:10.0.0.9"), Ok(()));
-    assert_eq!(judge(&["10.0.0.9", "::1"], "::1"), Ok(()));
-    assert_eq!(judge(&["10.0.0.9", "localhost"], "127.0.0.1"), Ok(()));
-    assert_eq!(
-        judge(&["10.0.0.9"], "127.0.0.1").unwrap_err(),
-        "x509: certificate is valid for 10.0.0.9, not 127.0.0.1"
+    let names = Names::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()]))
+        .with_reverse(|_| Ok(vec!["a.client.svc".to_owned(), "a.peers.svc".to_owned()]));
+    let check = |hosts: &[&str], from| origin(&scene, hosts, from, &names);
+    assert_eq!(check(&[], "10.0.0.9"), Ok(()));
+    for from in ["10.0.0.9", "::ffff:10.0.0.9", "::1"] {
+        assert_eq!(check(&["10.0.0.9", "::1"], from), Ok(()));
+    }
+    assert_eq!(check(&["10.0.0.9", "b.example"], "10.0.0.1"), Ok(()));
+    for name in ["*.peers.svc", "*.svc", "a.peers.svc"] {
+        assert_eq!(check(&[name], "10.0.0.9"), Ok(()));
+    }
+    assert_says(
+        &check(&["10.0.0.9"], "10.0.0.1"),
+        "x509: certificate is valid for 10.0.0.9, not 10.0.0.1",
     );
-    let names = judge(&["localhost"], "10.0.0.9").unwrap_err();
-    assert_eq!(
-        names,
-        "tls: \"10.0.0.9\" does not match any of DNSNames [\"localhost\"]"
-    );
-    let wildcard = judge(&["*.example"], "10.0.0.9").unwrap_err();
-    assert!(
-        wildcard.contains("--peer-skip-client-san-verification"),
-        "{wildcard}"
-    );
+    for name in ["*.eers.svc", "*.a.peers.svc", "peers.svc"] {
+        assert_eq!(
+            check(&[name], "10.0.0.9").unwrap_err(),
+            format!(
+                "tls: \"10.0.0.9\" does not match any of DNSNames [{name:?}] \
+                 (reverse lookup found [\"a.client.svc\", \"a.peers.svc\"])"
+            )
+        );
+    }
+}
+
+#[test]
+fn a_hanging_lookup_does_not_delay_a_match_in_the_other_direction() {
+    fn hang<T>() -> T {
+        loop {
+            std::thread::park();
+        }
+    }
+    let scene = Scene::new();
+    let forward = Names::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()])).with_reverse(|_| hang());
+    let reverse = Names::with(|_| hang()).with_reverse(|_| Ok(vec!["a.etcd".to_owned()]));
+    for names in [forward, reverse] {
+        assert_eq!(
+            origin(&scene, &["etcd", "*.etcd"], "10.0.0.1", &names),
+            Ok(())
+        );
+    }
 }

@@ -1,7 +1,8 @@
 //! A TLS session over a socket of this reactor.
 
 use super::Socket;
-use crate::tls::{ClientSession, Reason, ServerSession, describe};
+use crate::tls::{ClientSession, ServerSession};
+use reeve_tls::Reason;
 use rustls::Connection;
 use rustls::pki_types::CertificateDer;
 use std::cell::RefCell;
@@ -228,7 +229,7 @@ impl State {
                 _ => Ok(()),
             },
             Err(error) => {
-                let text = describe(&error, &self.reason);
+                let text = self.reason.describe(&error);
                 self.failure = Some(text.clone());
                 // The other side is told, as far as it can be.
                 let _ = self.send(socket);

@@ -213,7 +213,7 @@ impl Client {
                 if tls.read_tls(&mut self.socket)? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                tls.process_new_packets().map_err(io::Error::other)?;
+                crate::tls::process_packets(tls, &mut self.socket)?;
                 match tls.reader().read_to_end(&mut self.input) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     other => drop(other?),
@@ -270,6 +270,6 @@ pub fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the server closed the connection".into(),
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer in time".into(),
-        _ => error.to_string(),
+        _ => reeve_tls::describe_io(error),
     }
 }

@@ -200,7 +200,7 @@ fn read_tls(
         if tls.read_tls(socket)? == 0 {
             return Ok(0);
         }
-        tls.process_new_packets().map_err(io::Error::other)?;
+        crate::tls::process_packets(tls, socket)?;
         while tls.wants_write() {
             match tls.write_tls(socket) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,

@@ -1,15 +1,14 @@
 //! Whom the generator talks to: endpoints, TLS and credentials.
 
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use reeve_tls::ClientOptions;
+use rustls::pki_types::ServerName;
 
 use super::error::{BenchError, BenchResult};
-use super::insecure::AcceptAnyCertificate;
 use super::login::Login;
 
 /// One server.
@@ -145,54 +144,15 @@ impl Target {
 }
 
 fn client_config(files: &TlsFiles) -> BenchResult<rustls::ClientConfig> {
-    let bad = |path: &Path, error: String| {
-        BenchError::Options(format!("TLS file {}: {error}", path.display()))
-    };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| BenchError::Options(format!("TLS: {error}")))?;
-    let builder = if files.skip_verify {
-        let verifier = Arc::new(AcceptAnyCertificate::new(provider));
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(verifier)
-    } else {
-        let mut roots = rustls::RootCertStore::empty();
-        match &files.cacert {
-            Some(path) => {
-                for certificate in read_certificates(path)? {
-                    roots
-                        .add(certificate)
-                        .map_err(|error| bad(path, error.to_string()))?;
-                }
-            }
-            None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-        }
-        builder.with_root_certificates(roots)
-    };
-    let mut config = match (&files.cert, &files.key) {
-        (Some(cert), Some(key)) => {
-            let key_der =
-                PrivateKeyDer::from_pem_file(key).map_err(|error| bad(key, error.to_string()))?;
-            builder
-                .with_client_auth_cert(read_certificates(cert)?, key_der)
-                .map_err(|error| bad(cert, error.to_string()))?
-        }
-        (None, None) => builder.with_no_client_auth(),
-        _ => return Err(BenchError::Options("--cert and --key go together".into())),
-    };
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
-}
-
-fn read_certificates(path: &Path) -> BenchResult<Vec<CertificateDer<'static>>> {
-    let certificates: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|error| BenchError::Options(format!("TLS file {}: {error}", path.display())))?;
-    if certificates.is_empty() {
-        let message = format!("TLS file {}: no certificate in it", path.display());
-        return Err(BenchError::Options(message));
+    if files.cert.is_some() != files.key.is_some() {
+        return Err(BenchError::Options("--cert and --key go together".into()));
     }
-    Ok(certificates)
+    let options = ClientOptions {
+        ca_file: files.cacert.clone(),
+        identity: files.cert.clone().zip(files.key.clone()),
+        skip_verification: files.skip_verify,
+    };
+    options
+        .config(&["h2"])
+        .map_err(|error| BenchError::Options(format!("TLS: {error}")))
 }

@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 
 /// Time for a client's greeting, and for the head of a request by HTTP/1.1.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -109,16 +108,13 @@ impl Server {
                             server.serve(stream).await;
                         }
                     }
-                    Some(greeting) => {
-                        let acceptor = TlsAcceptor::from(greeting.config());
-                        match server.greeted(acceptor.accept(stream)).await {
-                            Some(Ok(stream)) => server.serve(stream).await,
-                            Some(Err(error)) => {
-                                log::warn!("rejected connection on client endpoint", "error" => error.to_string());
-                            }
-                            None => {}
+                    Some(greeting) => match server.greeted(greeting.accept(stream)).await {
+                        Some(Ok(stream)) => server.serve(stream).await,
+                        Some(Err(error)) => {
+                            log::warn!("rejected connection on client endpoint", "error" => error);
                         }
-                    }
+                        None => {}
+                    },
                 }
                 drop(is_open);
             });

@@ -1,9 +1,11 @@
-//! TLS with the members of the cluster, and with clients.
+//! The proxy's TLS flags mapped onto [`reeve_tls`].
 
 mod accepting;
 mod dialling;
-mod files;
-mod generated;
 
 pub(crate) use accepting::Accepting;
 pub(crate) use dialling::Dialled;
+
+fn if_set(flag: &str) -> Option<std::path::PathBuf> {
+    (!flag.is_empty()).then(|| flag.into())
+}

@@ -139,7 +139,11 @@ impl Address {
         let dialled = timeout(PATIENCE, dialled).await;
         let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         dialled.map_err(|error: io::Error| {
-            let text = format!("dial tcp {}: {error}", authority(&self.host, self.port));
+            let text = format!(
+                "dial tcp {}: {}",
+                authority(&self.host, self.port),
+                reeve_tls::describe_io(&error)
+            );
             io::Error::new(error.kind(), text)
         })
     }

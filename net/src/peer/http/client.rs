@@ -1,7 +1,7 @@
 //! Asking a peer over HTTP. It blocks: for a start, and for helper threads.
 
 use crate::config::Url;
-use crate::tls::{ClientSession, Credentials, describe_io};
+use crate::tls::{ClientSession, Credentials};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
@@ -256,7 +256,7 @@ fn exchange_encrypted(
     } = session;
     let encrypted = rustls::Stream::new(&mut connection, &mut stream);
     exchange(encrypted, request)
-        .map_err(|error| io::Error::new(error.kind(), describe_io(&error, &reason)))
+        .map_err(|error| io::Error::new(error.kind(), reason.describe_io(&error)))
 }
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>> {

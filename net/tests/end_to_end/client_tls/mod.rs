@@ -362,7 +362,7 @@ fn files_that_cannot_be_used_are_refused_at_the_start() {
                 flag("cert-file", &scene.server.certificate),
                 flag("key-file", &broken),
             ],
-            "holds no private key in PEM",
+            "failed to find any PEM private key",
         ),
         (
             &[

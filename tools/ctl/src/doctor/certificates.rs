@@ -1,67 +1,52 @@
-//! Certificates, and when they end.
+//! Certificates and their expiry.
 
 use crate::options::Globals;
-use reeve_utl::client::anybody;
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use reeve_tls::{ClientOptions, read_certificates};
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// What counts of a certificate.
+/// The fields of a certificate that `doctor` reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Certificate {
-    /// Whose it is.
     pub(super) subject: String,
-    /// Seconds since 1970.
+    /// The end of the validity period, in Unix time.
     pub(super) ends: i64,
 }
 
+impl From<reeve_tls::Certificate> for Certificate {
+    fn from(parsed: reeve_tls::Certificate) -> Self {
+        Certificate {
+            subject: parsed.subject().to_owned(),
+            ends: parsed.not_after(),
+        }
+    }
+}
+
 pub(super) fn read(certificates: &[CertificateDer<'_>]) -> Vec<Certificate> {
-    let certificate = |der: &CertificateDer<'_>| {
-        let (_, found) = X509Certificate::from_der(der).ok()?;
-        Some(Certificate {
-            subject: found.subject().to_string(),
-            ends: found.validity().not_after.timestamp(),
-        })
-    };
-    certificates.iter().filter_map(certificate).collect()
+    let parsed = certificates
+        .iter()
+        .filter_map(|der| reeve_tls::Certificate::parse(der).ok());
+    parsed.map(Certificate::from).collect()
 }
 
-fn read_file(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let named = |error| format!("{path}: {error}");
-    let found = CertificateDer::pem_file_iter(path).map_err(named)?;
-    found.collect::<Result<_, _>>().map_err(named)
-}
-
-/// Those that the flags name.
+/// The certificates in `--cert` and `--cacert`.
 pub(super) fn own(globals: &Globals) -> Vec<Certificate> {
     let files = globals.cert.iter().chain(&globals.cacert);
-    let found = files.filter_map(|path| read_file(path).ok());
-    found.flat_map(|it| read(&it)).collect()
+    let parsed = files.filter_map(|path| read_certificates(Path::new(path)).ok());
+    parsed.flatten().map(Certificate::from).collect()
 }
 
-/// How members are reached over TLS, as by gRPC.
+/// The TLS configuration for HTTP requests, from the same flags as for gRPC.
 pub(super) fn config(globals: &Globals) -> Result<Arc<ClientConfig>, String> {
-    if globals.insecure_skip_tls_verify {
-        return anybody(globals.identity().as_ref()).map(Arc::new);
-    }
-    let mut roots = RootCertStore::empty();
-    let trusted = match &globals.cacert {
-        Some(path) => read_file(path)?,
-        None => rustls_native_certs::load_native_certs().certs,
+    let options = ClientOptions {
+        ca_file: globals.cacert.as_ref().map(PathBuf::from),
+        identity: globals.identity(),
+        skip_verification: globals.insecure_skip_tls_verify,
     };
-    roots.add_parsable_certificates(trusted);
-    let provider = Arc::new(ring::default_provider());
-    let config =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.map_err(|error| error.to_string())?;
-    let config = config.with_root_certificates(roots);
-    let (Some(certificate), Some(key)) = (&globals.cert, &globals.key) else {
-        return Ok(Arc::new(config.with_no_client_auth()));
-    };
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key}: {error}"))?;
-    let config = config.with_client_auth_cert(read_file(certificate)?, secret);
-    config.map(Arc::new).map_err(|error| error.to_string())
+    options
+        .config(&[])
+        .map(Arc::new)
+        .map_err(|error| error.to_string())
 }

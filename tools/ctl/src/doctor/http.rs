@@ -107,14 +107,14 @@ impl Http {
 fn exchange(mut stream: impl Read + Write, host: &str, path: &str) -> Result<Page, String> {
     let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
     let sent = stream.write_all(request.as_bytes());
-    sent.map_err(|error| error.to_string())?;
+    sent.map_err(|error| reeve_tls::describe_io(&error))?;
     let mut answer = Vec::new();
     let read = stream.take(LONGEST).read_to_end(&mut answer);
     // Some end a connection over TLS without a word.
     if let Err(error) = read
         && (answer.is_empty() || error.kind() != std::io::ErrorKind::UnexpectedEof)
     {
-        return Err(error.to_string());
+        return Err(reeve_tls::describe_io(&error));
     }
     page(&answer)
 }

@@ -1,18 +1,15 @@
-//! What was made of files, for as long as they stay as they are.
+//! Caches the parsed contents of files until they change.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
 
-/// A file that was changed this lately may be changed again without a trace: clocks of file systems move in steps. (git
-/// meets the same with files that are as new as its index.)
+/// File timestamps are coarse, so a file that changed this recently can change again with the same ctime. It is not cached.
 const SETTLED: Duration = Duration::from_secs(2);
 
-/// By what a file is known again. Whoever writes to it, or puts another in its place, changes one of these: the time of
-/// the last change cannot be set by anybody.
+/// Identifies one version of a file. Unlike mtime, ctime cannot be set by the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     device: u64,
@@ -21,10 +18,8 @@ struct Stamp {
     changed: (i64, i64),
 }
 
-/// What stands in files, read anew when they have changed. Their number is bounded by whoever asks.
-pub(super) struct FileCache<T>(Mutex<Known<T>>);
-
-type Known<T> = BTreeMap<Vec<PathBuf>, (Vec<Stamp>, Arc<T>)>;
+/// One value that was parsed from a fixed set of files.
+pub(crate) struct FileCache<T>(Mutex<Option<(Vec<Stamp>, Arc<T>)>>);
 
 impl<T> Default for FileCache<T> {
     fn default() -> Self {
@@ -34,50 +29,43 @@ impl<T> Default for FileCache<T> {
 
 impl<T> fmt::Debug for FileCache<T> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // What it holds may be secret.
+        // The value may be a private key.
         to.write_str("FileCache")
     }
 }
 
 impl<T> FileCache<T> {
-    /// What `read` makes of these files, now or before. Blocks.
-    ///
-    /// # Errors
-    /// Those of `read`; nothing is kept then.
-    pub(super) fn get(
+    /// The cached value, or the result of `read` if a file has changed. Errors are not cached. Blocks.
+    pub(crate) fn get<E>(
         &self,
         paths: &[&Path],
-        read: impl FnOnce() -> Result<T, String>,
-    ) -> Result<Arc<T>, String> {
+        read: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Arc<T>, E> {
         self.get_at(paths, SystemTime::now(), read)
     }
 
-    fn get_at(
+    fn get_at<E>(
         &self,
         paths: &[&Path],
         now: SystemTime,
-        read: impl FnOnce() -> Result<T, String>,
-    ) -> Result<Arc<T>, String> {
-        // Before they are read: a file that is changed meanwhile has another stamp the next time.
+        read: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Arc<T>, E> {
+        // Taken before reading, so that a concurrent change is noticed by the next call.
         let stamps: Option<Vec<Stamp>> = paths.iter().map(|path| Stamp::of(path, now)).collect();
-        let key: Vec<PathBuf> = paths.iter().map(|path| path.to_path_buf()).collect();
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Some(stamps), Some((last, value))) = (&stamps, known().get(&key))
+        if let (Some(stamps), Some((last, value))) = (&stamps, &*known())
             && last == stamps
         {
             return Ok(Arc::clone(value));
         }
         let value = read().map(Arc::new);
-        match (stamps, &value) {
-            (Some(stamps), Ok(value)) => known().insert(key, (stamps, Arc::clone(value))),
-            _ => known().remove(&key),
-        };
+        *known() = stamps.zip(value.as_ref().ok().cloned());
         value
     }
 }
 
 impl Stamp {
-    /// That of a file which is there, and has been as it is for some time.
+    /// `None` if the file is missing or has not settled.
     fn of(path: &Path, now: SystemTime) -> Option<Stamp> {
         let known = fs::metadata(path).ok()?;
         let now = now.duration_since(UNIX_EPOCH).ok()?;
@@ -115,7 +103,7 @@ mod tests {
                 reads.set(reads.get() + 1);
                 let both = [&one, &other].map(fs::read_to_string);
                 let [one, other] = both.map(|text| text.map_err(|error| error.to_string()));
-                Ok(one? + &other?)
+                Ok::<_, String>(one? + &other?)
             })
         };
         let later = || SystemTime::now() + Duration::from_secs(60);
@@ -123,16 +111,16 @@ mod tests {
             assert_eq!(*get(now).unwrap(), text);
             assert_eq!(reads.get(), count);
         };
-        // They are new, and what is kept might be outdated at once.
+        // New files are not cached.
         read(SystemTime::now(), "ab", 1);
         read(SystemTime::now(), "ab", 2);
         read(later(), "ab", 3);
         read(later(), "ab", 3);
-        // As long as before.
+        // A change that keeps the size.
         write(&other, "c");
         read(later(), "ac", 4);
         read(later(), "ac", 4);
-        // Another file in its place, which looks older.
+        // A replacement with an older mtime.
         let third = folder.path().join("third");
         write(&third, "d");
         let long_ago = UNIX_EPOCH + Duration::from_secs(1000);

@@ -1,0 +1,134 @@
+//! Distinguished names and subject alternative names.
+
+use super::Rejection::{self, Malformed};
+use std::net::IpAddr;
+use x509_parser::asn1_rs::{Any, Tag};
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
+use x509_parser::prelude::{GeneralName, X509Name};
+
+/// The last common name, or an empty string. Fails if any attribute is not a well-formed string.
+pub(super) fn common_name(name: &X509Name<'_>) -> Result<String, Rejection> {
+    let mut last = String::new();
+    for attribute in name.iter_attributes() {
+        let text = decode(attribute.attr_value());
+        let text = text.ok_or(Malformed("invalid string in a distinguished name"))?;
+        if *attribute.attr_type() == OID_X509_COMMON_NAME {
+            last = text;
+        }
+    }
+    Ok(last)
+}
+
+/// The common name becomes a user name, so each string type must decode exactly as it does in Go.
+fn decode(value: &Any<'_>) -> Option<String> {
+    let bytes = value.data;
+    let latin1 = || bytes.iter().copied().map(char::from).collect::<String>();
+    let is_printable = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(byte);
+    let is_numeric = |byte: &u8| byte.is_ascii_digit() || *byte == b' ';
+    match value.tag() {
+        Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
+        Tag::PrintableString => bytes.iter().all(is_printable).then(latin1),
+        Tag::NumericString => bytes.iter().all(is_numeric).then(latin1),
+        Tag::Ia5String => bytes.is_ascii().then(latin1),
+        Tag::T61String => Some(latin1()),
+        Tag::BmpString => {
+            let (units, []) = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).as_chunks() else {
+                return None;
+            };
+            let character = |unit: &[u8; 2]| match u16::from_be_bytes(*unit) {
+                0xfdd0..=0xfdef | 0xfffe.. => None,
+                unit => char::from_u32(unit.into()),
+            };
+            units.iter().map(character).collect()
+        }
+        _ => None,
+    }
+}
+
+/// The subject alternative names of the four types that Go interprets.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct AltNames {
+    pub(super) dns: Vec<String>,
+    pub(super) ips: Vec<IpAddr>,
+    pub(super) emails: Vec<String>,
+    /// The host of each URI; empty for a URI without one.
+    pub(super) uri_hosts: Vec<String>,
+}
+
+impl AltNames {
+    pub(super) fn parse(all: &[GeneralName<'_>]) -> Result<Self, Rejection> {
+        const INVALID: Rejection = Malformed("invalid subject alternative name");
+        let ascii = |text: &str| text.is_ascii().then(|| text.to_owned()).ok_or(INVALID);
+        let mut names = AltNames::default();
+        for name in all {
+            match name {
+                GeneralName::DNSName(name) => names.dns.push(ascii(name)?),
+                GeneralName::RFC822Name(address) => names.emails.push(ascii(address)?),
+                GeneralName::URI(uri) => {
+                    names.uri_hosts.push(ascii(uri_host(uri).ok_or(INVALID)?)?)
+                }
+                GeneralName::IPAddress(bytes) => names.ips.push(ip_address(bytes).ok_or(INVALID)?),
+                // An email address, DNS name or URI that is not text.
+                GeneralName::Invalid(Tag(1 | 2 | 6), _) => return Err(INVALID),
+                _ => {}
+            }
+        }
+        Ok(names)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.dns.is_empty()
+            && self.ips.is_empty()
+            && self.emails.is_empty()
+            && self.uri_hosts.is_empty()
+    }
+}
+
+fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
+/// Whether a name has only non-empty labels of visible ASCII. The empty name is valid.
+pub(super) fn is_domain(name: &str) -> bool {
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic());
+    name.is_empty() || name.split('.').all(is_label)
+}
+
+/// The host of a URI, empty if it has none; `None` if the URI is invalid.
+fn uri_host(uri: &str) -> Option<&str> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if uri.bytes().any(|byte| !matches!(byte, b' '..=b'~'))
+        || !uri.split('%').skip(1).all(is_escape)
+    {
+        return None;
+    }
+    let consists_of = |text: &str, punctuation: &str| {
+        text.chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
+    };
+    let rest = match uri.split_once(':') {
+        Some((scheme, rest)) if !scheme.contains(['/', '?', '#']) => {
+            let is_scheme = scheme.starts_with(char::is_alphabetic) && consists_of(scheme, "+-.");
+            is_scheme.then_some(rest)?
+        }
+        _ => uri,
+    };
+    let authority = rest.strip_prefix("//").unwrap_or_default();
+    let authority = authority.split(['/', '?', '#']).next()?;
+    let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => authority,
+    };
+    let is_host = match host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+    {
+        Some(literal) => literal.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => is_domain(host) && consists_of(host, "-._~!$&'()*+,;="),
+    };
+    (is_host && consists_of(user, "-._~!$&'()*+,;=:%@")).then_some(host)
+}

@@ -1,0 +1,105 @@
+//! The cases that `tests/certificates` cannot produce with `openssl`.
+
+use super::{Certificate, Purpose, Rejection, TrustStore};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, GeneralSubtree, IsCa,
+    Issuer, KeyPair, NameConstraints, SanType,
+};
+
+/// Within the validity period of rcgen's defaults.
+const NOW: i64 = 2_000_000_000;
+
+fn ca() -> (Certificate, Issuer<'static, KeyPair>) {
+    let mut parameters = CertificateParams::default();
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let certificate = Certificate::parse(parameters.self_signed(&key).unwrap().der());
+    (certificate.unwrap(), Issuer::new(parameters, key))
+}
+
+fn issue(parameters: &CertificateParams, issuer: &Issuer<'_, KeyPair>) -> Certificate {
+    let issued = parameters.signed_by(&KeyPair::generate().unwrap(), issuer);
+    Certificate::parse(issued.unwrap().der()).unwrap()
+}
+
+#[test]
+fn the_validity_period_includes_both_ends() {
+    let (root, issuer) = ca();
+    let mut parameters = CertificateParams::default();
+    parameters.not_before = rcgen::date_time_ymd(2030, 1, 1);
+    parameters.not_after = rcgen::date_time_ymd(2031, 1, 1);
+    let (start, end) = (
+        parameters.not_before.unix_timestamp(),
+        parameters.not_after.unix_timestamp(),
+    );
+    let (store, leaf) = (TrustStore(vec![root]), issue(&parameters, &issuer));
+    let verify = |now| store.verify(&leaf, &[], Purpose::Client, now);
+    assert_eq!((verify(start), verify(end)), (Ok(()), Ok(())));
+    assert_eq!(verify(end + 1), Err(Rejection::Expired(end)));
+    let early = verify(start - 1).unwrap_err().to_string();
+    assert!(
+        early.ends_with("it is valid from 2030-01-01T00:00:00Z"),
+        "{early}"
+    );
+}
+
+#[test]
+fn many_cas_of_the_same_name_are_bounded_but_the_right_one_is_found() {
+    let mut namesakes: Vec<Certificate> = (0..40).map(|_| ca().0).collect();
+    let (root, issuer) = ca();
+    let mut parameters = CertificateParams::default();
+    parameters.use_authority_key_identifier_extension = true;
+    let leaf = issue(&parameters, &issuer);
+    assert_eq!(
+        TrustStore(Vec::new()).verify(&leaf, &namesakes, Purpose::Client, NOW),
+        Err(Rejection::SignatureLimit)
+    );
+    namesakes.push(root);
+    assert_eq!(
+        TrustStore(namesakes).verify(&leaf, &[], Purpose::Client, NOW),
+        Ok(())
+    );
+}
+
+#[test]
+fn the_last_common_name_counts_in_any_string_type() {
+    let issuer = ca().1;
+    let bmp = DnValue::BmpString("änn".try_into().unwrap());
+    for (last, expected) in [("ann".into(), "ann"), (bmp, "änn"), ("".into(), "")] {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name = DistinguishedName::new();
+        parameters
+            .distinguished_name
+            .push(DnType::CommonName, "root");
+        // rcgen keeps one value per type, so the second common name goes by its OID.
+        parameters
+            .distinguished_name
+            .push(DnType::CustomDnType(vec![2, 5, 4, 3]), last);
+        assert_eq!(issue(&parameters, &issuer).common_name(), expected);
+    }
+}
+
+#[test]
+fn no_corrupted_certificate_is_accepted_or_causes_a_panic() {
+    let (root, issuer) = ca();
+    let mut parameters = CertificateParams::new(["*.etcd".to_owned(), "::1".to_owned()]).unwrap();
+    parameters
+        .subject_alt_names
+        .push(SanType::URI("spiffe://a@b:1/%41".try_into().unwrap()));
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    parameters.name_constraints = Some(NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap())],
+        excluded_subtrees: vec![GeneralSubtree::Rfc822Name("a@b".to_owned())],
+    });
+    let (store, leaf) = (TrustStore(vec![root]), issue(&parameters, &issuer));
+    let verify = |der: &[u8]| store.verify(&Certificate::parse(der)?, &[], Purpose::Client, NOW);
+    assert_eq!(verify(&leaf.der), Ok(()));
+    for position in 0..leaf.der.len() {
+        assert!(verify(&leaf.der[..position]).is_err(), "cut at {position}");
+        for mask in [0x01, 0x20, 0x80, leaf.der[position].max(2)] {
+            let mut der = leaf.der.to_vec();
+            der[position] ^= mask;
+            assert!(verify(&der).is_err(), "byte {position} ^ {mask:#x}");
+        }
+    }
+}

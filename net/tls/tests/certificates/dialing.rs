@@ -1,0 +1,147 @@
+//! The roles that verify a server: the command-line client, the load generator, the gRPC proxy and a member that dials peers.
+
+use crate::matrix::{Case, Matrix};
+use crate::programs::{Process, Program, TIMEOUT, Vendor, free_port, member_flags, programs};
+use crate::wire::present;
+use std::io::Write as _;
+use std::net::{TcpListener, TcpStream};
+
+/// A member backs off from each peer separately, so more peers bring more handshakes per second.
+const PEERS: usize = 30;
+
+/// A listener that does not block, and its URL.
+fn listen() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    (listener, url)
+}
+
+/// The verdict on a case of the client that is waiting at `listener`, if there is one.
+fn verdict(listener: &TcpListener, case: &Case) -> Option<bool> {
+    let (stream, _) = listener.accept().ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_nodelay(true).unwrap();
+    present(stream, &case.identity)
+}
+
+fn compare(role: &str, program: &Program, case: &Case, accepted: bool) -> Option<String> {
+    let is_wrong = accepted != case.as_server.is_accepted_by(program.vendor);
+    is_wrong.then(|| {
+        format!(
+            "{:?} {role}: {}: accepted = {accepted}",
+            program.vendor, case.name
+        )
+    })
+}
+
+/// The cases for a role that starts a process for each: all with `REEVE_THOROUGH`, otherwise every fourth.
+fn sample(matrix: &Matrix) -> impl Iterator<Item = &Case> {
+    let is_thorough = std::env::var_os("REEVE_THOROUGH").is_some();
+    matrix.cases.iter().step_by(if is_thorough { 1 } else { 4 })
+}
+
+/// Runs a client once per case. Reeve's must exit with the cause when they reject a certificate.
+fn check_client<'a>(
+    program: &Program,
+    command: &str,
+    cases: impl Iterator<Item = &'a Case>,
+) -> Vec<String> {
+    let mut failures = Vec::new();
+    for case in cases {
+        let (listener, url) = listen();
+        let mut client = program.spawn(&format!("{command} --endpoints={url}"));
+        let accepted = client.wait_for(|_| verdict(&listener, case));
+        drop(listener);
+        failures.extend(compare(command, program, case, accepted));
+        if let (Vendor::Reeve, false, Some(cause)) =
+            (program.vendor, accepted, case.as_server.cause())
+        {
+            client.wait_for(Process::exit);
+            if !client.output().contains(cause) {
+                failures.push(format!(
+                    "{}: no {cause:?} in: {}",
+                    case.name,
+                    client.output().trim()
+                ));
+            }
+            client.check_wording(&mut failures);
+        }
+    }
+    failures
+}
+
+pub(crate) fn check_clients(matrix: &Matrix) -> Vec<String> {
+    let ca = matrix.pki.ca_file();
+    let mut failures = Vec::new();
+    for program in programs(&["etcdctl", "reevectl"]) {
+        let command = format!("get key --cacert={ca} --dial-timeout=60s --command-timeout=60s");
+        failures.extend(check_client(&program, &command, matrix.cases.iter()));
+    }
+    for program in programs(&["reeve-bench"]) {
+        let command = format!("put --total=1 --cacert={ca} --dial-timeout=60s");
+        failures.extend(check_client(&program, &command, sample(matrix)));
+    }
+    failures
+}
+
+pub(crate) fn check_proxies(matrix: &Matrix) -> Vec<String> {
+    let identity = matrix.anonymous.client_flags();
+    let ca = matrix.pki.ca_file();
+    let mut failures = Vec::new();
+    for program in programs(&["etcd", "reeve"]) {
+        for case in sample(matrix) {
+            let ((listener, url), port) = (listen(), free_port());
+            let mut proxy = program.spawn(&format!(
+                "grpc-proxy start --endpoints={url} --cacert={ca} {identity} --listen-addr=127.0.0.1:{port}"
+            ));
+            // A proxy may dial only when it has a request.
+            let mut request = None;
+            let accepted = proxy.wait_for(|_| {
+                request = request.take().or_else(|| {
+                    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+                    stream
+                        .write_all(b"GET /health HTTP/1.1\r\nHost: proxy\r\n\r\n")
+                        .ok()?;
+                    Some(stream)
+                });
+                verdict(&listener, case)
+            });
+            failures.extend(compare("proxy", &program, case, accepted));
+            proxy.check_wording(&mut failures);
+        }
+    }
+    failures
+}
+
+/// A member keeps redialing its peers, and each connection is shown the next case.
+pub(crate) fn check_members(matrix: &Matrix) -> Vec<String> {
+    let mut failures = Vec::new();
+    for program in programs(&["etcd", "reeve"]) {
+        let peers = [(); PEERS].map(|()| listen());
+        let others = peers
+            .iter()
+            .enumerate()
+            .map(|(index, (_, url))| format!(",peer{index}={url}"));
+        let flags = member_flags(
+            &format!("http://127.0.0.1:{}", free_port()),
+            &format!("https://127.0.0.1:{}", free_port()),
+        );
+        let mut member = program.spawn(&format!(
+            "{flags}{} {} --peer-trusted-ca-file={}",
+            others.collect::<String>(),
+            matrix.own.flags("--peer-"),
+            matrix.pki.ca_file()
+        ));
+        for case in &matrix.cases {
+            let accepted = member.wait_for(|_| {
+                peers
+                    .iter()
+                    .find_map(|(listener, _)| verdict(listener, case))
+            });
+            failures.extend(compare("member", &program, case, accepted));
+        }
+        member.check_wording(&mut failures);
+    }
+    failures
+}

@@ -1,0 +1,185 @@
+//! Runs Reeve's and etcd's programs.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// The limit for anything that is expected to happen.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Vendor {
+    Etcd,
+    Reeve,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    pub(crate) vendor: Vendor,
+    pub(crate) path: PathBuf,
+}
+
+/// Skips part of a test, unless `REEVE_REQUIRE_ORACLE` forbids that.
+pub(crate) fn skip(why: &str) {
+    assert!(std::env::var_os("REEVE_REQUIRE_ORACLE").is_none(), "{why}");
+    println!("skipped: {why}");
+}
+
+/// Those of the named programs that have been built. Reeve's are next to `REEVE_BIN` if that is set.
+pub(crate) fn programs(names: &[&str]) -> Vec<Program> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+    let oracle = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
+    let oracle = variable("REEVE_ORACLE").unwrap_or(oracle);
+    let dependencies = std::env::current_exe()
+        .unwrap()
+        .parent()
+        .unwrap()
+        .to_owned();
+    let sibling = variable("REEVE_BIN").unwrap_or(dependencies);
+    let find = |name: &&str| {
+        let (vendor, path) = if name.starts_with("reeve") {
+            (Vendor::Reeve, sibling.with_file_name(name))
+        } else {
+            (Vendor::Etcd, oracle.join(name))
+        };
+        if !path.is_file() {
+            skip(&format!("{} has not been built", path.display()));
+            return None;
+        }
+        Some(Program { vendor, path })
+    };
+    names.iter().filter_map(find).collect()
+}
+
+/// A free port below the ephemeral range, so that no outgoing connection takes it before the server does.
+pub(crate) fn free_port() -> u16 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    loop {
+        let step = std::process::id()
+            .wrapping_mul(97)
+            .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let port = u16::try_from(30_000 + step % 2_700).unwrap();
+        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            return port;
+        }
+    }
+}
+
+/// The flags of a member named `m0`, alone unless `--initial-cluster` follows.
+pub(crate) fn member_flags(client_urls: &str, peer_url: &str) -> String {
+    format!(
+        "--name=m0 --data-dir=data --heartbeat-interval=50 --election-timeout=500 --listen-client-urls={client_urls} \
+         --advertise-client-urls={client_urls} --listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url} \
+         --initial-cluster=m0={peer_url}"
+    )
+}
+
+/// A running program in a directory of its own. It is killed when dropped.
+pub(crate) struct Process {
+    child: Child,
+    pub(crate) directory: TempDir,
+}
+
+impl Program {
+    pub(crate) fn spawn(&self, arguments: &str) -> Process {
+        Process::spawn(Command::new(&self.path).args(arguments.split_whitespace()))
+    }
+
+    /// Runs the program to its end; returns whether it succeeded, and its output.
+    pub(crate) fn run(&self, arguments: &str) -> (bool, String) {
+        let mut process = self.spawn(arguments);
+        (process.wait_for(Process::exit), process.output())
+    }
+}
+
+impl Process {
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let output = File::create(directory.path().join("output")).unwrap();
+        command.current_dir(&directory).stdin(Stdio::null());
+        let child = command
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .spawn()
+            .unwrap();
+        Process { child, directory }
+    }
+
+    pub(crate) fn output(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.directory.path().join("output")).unwrap())
+            .into_owned()
+    }
+
+    /// Whether it succeeded, once it has exited.
+    pub(crate) fn exit(&mut self) -> Option<bool> {
+        self.child
+            .try_wait()
+            .unwrap()
+            .map(|status| status.success())
+    }
+
+    /// Polls until `condition` returns a value. Fails if the program exits before.
+    pub(crate) fn wait_for<T>(&mut self, mut condition: impl FnMut(&mut Self) -> Option<T>) -> T {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let has_exited = self.exit().is_some();
+            if let Some(value) = condition(self) {
+                return value;
+            }
+            assert!(!has_exited, "exited; output:\n{}", self.output());
+            assert!(
+                Instant::now() < deadline,
+                "timed out; output:\n{}",
+                self.output()
+            );
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Waits until `is_ready`, which is false if the program exits first.
+    pub(crate) fn starts(&mut self, is_ready: impl Fn() -> bool) -> bool {
+        self.wait_for(|process| {
+            process
+                .exit()
+                .map(|_| false)
+                .or_else(|| is_ready().then_some(true))
+        })
+    }
+
+    /// Records any error text of rustls that has reached the output.
+    pub(crate) fn check_wording(&self, failures: &mut Vec<String>) {
+        const RAW: [&str; 5] = [
+            "invalid peer certificate",
+            "received fatal alert",
+            "Other(",
+            "OtherError",
+            "Context {",
+        ];
+        let output = self.output();
+        let raw = output
+            .lines()
+            .filter(|line| RAW.iter().any(|text| line.contains(text)));
+        failures.extend(raw.take(1).map(|line| format!("raw error text: {line}")));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_none(failures: &[String]) {
+    assert!(
+        failures.is_empty(),
+        "{} failures:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
+}
