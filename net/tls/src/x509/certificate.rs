@@ -94,7 +94,7 @@ impl Certificate {
             raw_subject: parsed.subject().as_raw().to_vec(),
             key: PublicKey::parse(parsed.public_key())?,
             raw_issuer: parsed.issuer().as_raw().to_vec(),
-            signature: Signature::parse(&parsed)?,
+            signature: Signature::parse(&parsed, der)?,
             is_v3,
             extensions: Extensions::parse(parsed.extensions())?,
             subject: parsed.subject().to_string(),

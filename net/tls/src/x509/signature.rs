@@ -3,7 +3,7 @@
 use super::Rejection::{self, Malformed};
 use crate::protocol::provider;
 use rustls::pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id};
-use x509_parser::asn1_rs::{Oid, Tag};
+use x509_parser::asn1_rs::{Any, Class, Header, Length, Oid, Sequence, Tag, ToDer as _};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{self as parser, FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::RSAPublicKey;
@@ -97,14 +97,12 @@ pub(super) struct Signature {
 }
 
 impl Signature {
-    pub(super) fn parse(certificate: &X509Certificate<'_>) -> Result<Self, Rejection> {
-        if certificate.tbs_certificate.signature != certificate.signature_algorithm {
+    pub(super) fn parse(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Self, Rejection> {
+        // The parser tolerates encodings that Go rejects, and the signature does not cover the envelope.
+        if envelope(certificate).as_deref() != Some(der) {
             return Err(Malformed(
-                "inner and outer signature algorithm identifiers don't match",
+                "invalid encoding of the signature or its algorithm",
             ));
-        }
-        if certificate.signature_value.unused_bits != 0 {
-            return Err(Malformed("invalid signature encoding"));
         }
         Ok(Signature {
             algorithm: canonical(&certificate.signature_algorithm),
@@ -125,6 +123,30 @@ impl Signature {
             Err(Rejection::BadSignature)
         }
     }
+}
+
+/// The only valid encoding of a certificate: the signed part, the algorithm that it names, and the signature.
+fn envelope(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
+    let signed = certificate.tbs_certificate.as_ref();
+    let mut fields = Any::from_der(signed).ok()?.1.data;
+    // The algorithm is the first sequence, after the version and the serial number.
+    let algorithm = loop {
+        let (rest, field) = Any::from_der(fields).ok()?;
+        if field.tag() == Tag::Sequence {
+            break fields.strip_suffix(rest)?;
+        }
+        fields = rest;
+    };
+    let bits = [&[0], &*certificate.signature_value.data].concat();
+    let header = Header::new(
+        Class::Universal,
+        false,
+        Tag::BitString,
+        Length::Definite(bits.len()),
+    );
+    let header = header.to_der_vec().ok()?;
+    let contents = [signed, algorithm, &header, &bits].concat();
+    Sequence::new(contents.into()).to_der_vec().ok()
 }
 
 /// Issuers encode the same algorithm in several ways; rustls compares identifiers byte by byte.
