@@ -2,7 +2,6 @@
 //! are bytes: what they say is the caller's business.
 
 mod address;
-mod any_certificate;
 mod connection;
 mod endpoint;
 mod error_text;
@@ -10,13 +9,15 @@ mod greeting;
 mod race;
 mod raw;
 mod size;
+mod tls;
 
 pub use address::Address;
-pub use any_certificate::{AnyCertificate, anybody};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};
 pub use raw::Raw;
 pub use size::human_bytes;
+pub use reeve_tls::AnyCertificate;
+pub use tls::anybody;
 
 use bytes::Bytes;
 use endpoint::Endpoint;
