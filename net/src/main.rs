@@ -1,12 +1,11 @@
 //! The server binary.
 
-use reeve_net::bootstrap::rebuild;
+use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_DAMAGED, STOP_FAILED, STOP_REMOVED, bind_peers, launch,
     lock_memory, open, reactor_count,
 };
-use reeve_net::storage::asks_for_repair;
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -23,7 +22,7 @@ const USAGE_ERROR: u8 = 2;
 const DAMAGED: u8 = 65;
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().collect();
+    let mut arguments: Vec<String> = std::env::args().collect();
     if reeve_proxy::is_meant(&arguments) {
         return reeve_proxy::run(&arguments, reeve_names::services);
     }
@@ -32,12 +31,17 @@ fn main() -> ExitCode {
         .map(|(name, value)| (text(name), text(value)))
         .collect();
     let rebuilds = arguments.get(1).is_some_and(|first| first == "rebuild");
+    let client = rebuilds.then(|| ClientOptions::extract(&mut arguments, &environment));
+    let rebuild = match client.transpose() {
+        Ok(client) => client,
+        Err(reason) => return refuse(&ConfigError::Usage(reason), &[]),
+    };
     let flags = arguments.get(1 + usize::from(rebuilds)..);
     let flags = flags.unwrap_or_default();
     let loaded = config::load(flags, &environment);
     let arguments = config::without_secrets(&arguments);
     match loaded {
-        Ok(Outcome::Run(loaded)) => run(&loaded, &arguments, rebuilds),
+        Ok(Outcome::Run(loaded)) => run(&loaded, &arguments, rebuild.as_ref()),
         Ok(Outcome::Print { stderr, stdout }) => {
             // A closed pipe is the reader's choice.
             let _ = std::io::stderr().write_all(stderr.as_bytes());
@@ -67,7 +71,7 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
 }
 
 /// Runs a server until it is told to stop, or rebuilds its member.
-fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCode {
+fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOptions>) -> ExitCode {
     let options = loaded.config.log_options();
     // Before any other thread exists, so that all of them leave the signals to the one that waits.
     let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));
@@ -89,8 +93,8 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCod
         io,
         ..loaded.config.clone()
     };
-    let outcome = match chosen {
-        Ok(io) if rebuilds => match rebuild(&config(io)) {
+    let outcome = match (chosen, rebuild) {
+        (Ok(io), Some(client)) => match rebuild_with(&config(io), client) {
             Ok(done) => {
                 reeve_net::info!("rebuilt", "done" => done);
                 log::flush();
@@ -98,10 +102,10 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCod
                 let _ = std::io::stdout().write_all(format!("{done}\n").as_bytes());
                 return ExitCode::SUCCESS;
             }
-            Err(reason) => Err(format!("cannot rebuild this member: {reason}")),
+            Err(reason) => Err(format!("cannot rebuild this member: {reason}").into()),
         },
-        Ok(io) => serve(&config(io)),
-        Err(error) => Err(error),
+        (Ok(io), None) => serve(&config(io)),
+        (Err(error), _) => Err(error.into()),
     };
     match outcome {
         Ok(STOP_REMOVED) => {
@@ -117,38 +121,32 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuilds: bool) -> ExitCod
             log::flush();
             ExitCode::from(DAMAGED)
         }
-        Ok(signal) => {
+        Ok(signal) | Err(OpenError::Stopped(signal)) => {
             log::flush();
             reactor::end_by_signal(signal)
         }
-        Err(reason) => {
-            let end = match !rebuilds && asks_for_repair(&reason) {
-                true => ExitCode::from(DAMAGED),
-                false => ExitCode::FAILURE,
-            };
-            reeve_net::fatal!("cannot serve", "error" => reason);
-            log::flush();
-            end
-        }
+        Err(OpenError::NeedsRepair(reason)) => fail(&reason, ExitCode::from(DAMAGED)),
+        Err(OpenError::Refused(reason)) => fail(&reason, ExitCode::FAILURE),
     }
 }
 
+fn fail(reason: &str, code: ExitCode) -> ExitCode {
+    reeve_net::fatal!("cannot serve", "error" => reason);
+    log::flush();
+    code
+}
+
 /// Locks the data directory and serves. Answers the signal that ended it.
-fn serve(config: &Config) -> Result<i32, String> {
+fn serve(config: &Config) -> Result<i32, OpenError> {
     if config.memory_mlock {
         lock_memory()?;
     }
-    let opened = match open(config) {
-        Ok(opened) => opened,
-        Err(OpenError::Stopped(signal)) => return Ok(signal),
-        Err(error) => return Err(error.to_string()),
-    };
     let Opened {
         config,
         directory,
         bootstrap,
         credentials,
-    } = opened;
+    } = open(config)?;
     let described = config.described();
     let fields = described.iter().map(|(name, value)| (*name, &**value));
     let fields: Vec<(&str, &dyn log::LogValue)> = fields.collect();
@@ -165,6 +163,12 @@ fn serve(config: &Config) -> Result<i32, String> {
         peers,
         credentials,
     )?;
-    launch(&config, move |setup| Arc::clone(&member).set_up(setup))
-        .map_err(|error| error.to_string())
+    let shared = Arc::clone(&member);
+    launch(&config, move |setup| Arc::clone(&shared).set_up(setup)).map_err(|error| {
+        if member.needs_repair() {
+            OpenError::NeedsRepair(error.to_string())
+        } else {
+            OpenError::Refused(error.to_string())
+        }
+    })
 }

@@ -30,6 +30,7 @@ mod file_disk;
 #[cfg(test)]
 mod file_disk_test;
 mod open_file;
+mod optional_fsync;
 mod reservation;
 pub mod simulated;
 mod threads;
@@ -41,6 +42,7 @@ use std::path::PathBuf;
 pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
+pub use optional_fsync::OptionalFsync;
 pub use simulated::{SimulatedDisk, SimulatedMedium};
 pub use threads::ThreadDisk;
 pub use uring::{LEAST_LINUX, UringDisk, UringUnavailable};

@@ -5,7 +5,7 @@
 //! mod fuzz;
 //! ```
 //!
-//! It runs for `REEVE_FUZZ_SECONDS` (one second if unset), from a seed that is `REEVE_FUZZ_SEED` or
+//! It runs for `REEVE_FUZZ_SECONDS` (one second if unset), from a seed that is `REEVE_FUZZ_SEED`, `REEVE_SEED` or
 //! the time; when the target panics, the seed and the input are printed, and the input runs again with
 //! `REEVE_FUZZ_INPUT=<hexadecimal>`.
 
@@ -34,7 +34,9 @@ pub fn run(name: &str, seeds: &[Vec<u8>], mut target: impl FnMut(&[u8]) -> u64) 
     };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let time = now.map_or(1, |time| time.as_nanos() as u64);
-    let seed = number("REEVE_FUZZ_SEED").unwrap_or(time);
+    let seed = number("REEVE_FUZZ_SEED")
+        .or_else(|| number("REEVE_SEED"))
+        .unwrap_or(time);
     let end = Instant::now() + Duration::from_secs(number("REEVE_FUZZ_SECONDS").unwrap_or(1));
     let mut mutator = Mutator::new(seed);
     let mut corpus = seeds.to_vec();

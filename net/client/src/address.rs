@@ -35,7 +35,7 @@ impl Address {
         };
         let authority = rest.split('/').next().unwrap_or_default();
         Ok(Address {
-            authority: authority.to_owned(),
+            authority: with_default_host(authority),
             socket: None,
             is_secure,
         })
@@ -70,6 +70,16 @@ impl Address {
     }
 }
 
+/// Completes `:2379` to `localhost:2379`: in Go an address without a host is the local machine.
+#[must_use]
+pub fn with_default_host(authority: &str) -> String {
+    let has_no_host = authority
+        .strip_prefix(':')
+        .is_some_and(|port| !port.contains(':'));
+    let host = if has_no_host { "localhost" } else { "" };
+    format!("{host}{authority}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,6 +89,8 @@ mod tests {
     fn endpoints_are_read_as_by_etcds_client() {
         for (text, authority, socket, is_secure) in [
             ("127.0.0.1:8080", "127.0.0.1:8080", None, None),
+            (":2379", "localhost:2379", None, None),
+            ("https://:2379", "localhost:2379", None, Some(true)),
             ("unix:127.0.0.1", "127.0.0.1", Some("127.0.0.1"), None),
             (
                 "unix:localhost:8080",

@@ -10,7 +10,7 @@ mod greeting;
 mod race;
 mod raw;
 
-pub use address::Address;
+pub use address::{Address, with_default_host};
 pub use any_certificate::{AnyCertificate, anybody};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};

@@ -20,6 +20,7 @@ mod measured;
 mod membership;
 mod node;
 mod parcel;
+pub mod phrases;
 mod planted;
 mod reads;
 mod recent_digests;

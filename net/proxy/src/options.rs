@@ -241,8 +241,28 @@ fn as_in_go(command: clap::Command) -> clap::Command {
 
 /// Reads a command line, the name of the program first.
 pub(crate) fn read(words: &[String]) -> Result<Options, clap::Error> {
-    let matches = as_in_go(Options::command()).try_get_matches_from(words)?;
-    Options::from_arg_matches(&matches)
+    let program = as_in_go(Options::command());
+    let mut words = words.to_vec();
+    // Go's cobra also accepts the flags of `start` in front of it.
+    if let Some(index) = find_start(&program, &words) {
+        words[2..=index].rotate_right(1);
+    }
+    Options::from_arg_matches(&program.try_get_matches_from(words)?)
+}
+
+/// The index of the subcommand `start`, if only flags and their values precede it.
+fn find_start(program: &clap::Command, words: &[String]) -> Option<usize> {
+    let start = program
+        .find_subcommand(words.get(1)?)?
+        .find_subcommand("start")?;
+    let mut index = 2;
+    while let Some(name) = words.get(index)?.strip_prefix("--") {
+        let mut flags = start.get_arguments();
+        let takes_next =
+            flags.any(|flag| flag.get_long() == Some(name) && !flag.is_require_equals_set());
+        index += 1 + usize::from(takes_next);
+    }
+    (words[index] == "start").then_some(index)
 }
 
 /// What is wrong with a command line, in a line of etcd's words; `None` if the answer is a text for help.
@@ -312,6 +332,23 @@ mod tests {
         );
         assert!(options.debug && options.namespace == "-b" && options.words == ["extra"]);
         assert_eq!(options.members.endpoints, ["a:1", "b:2"]);
+    }
+
+    #[test]
+    fn flags_may_precede_start() {
+        for (before, after) in [
+            (
+                "gateway --endpoints=a:1 --retry-delay 5s start",
+                "gateway start --endpoints=a:1 --retry-delay 5s",
+            ),
+            (
+                "grpc-proxy --namespace start --debug start --endpoints a:1",
+                "grpc-proxy start --namespace start --debug --endpoints a:1",
+            ),
+        ] {
+            let read = |words| format!("{:?}", read_words(&format!("reeve {words}")).unwrap());
+            assert_eq!(read(before), read(after));
+        }
     }
 
     #[test]

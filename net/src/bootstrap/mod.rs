@@ -6,6 +6,7 @@
 //! `force_new_cluster`; and when it does, it tells them about itself: `publication`.
 
 mod command_format;
+mod deprecated;
 mod difference;
 mod discovery;
 pub(crate) mod force_new_cluster;
@@ -16,7 +17,7 @@ mod publication;
 mod rebuild;
 
 pub use note::NoteError;
-pub use rebuild::rebuild;
+pub use rebuild::{ClientOptions, rebuild, rebuild_with};
 
 pub(crate) use command_format::command_format;
 pub(crate) use discovery::find_by_srv;
@@ -24,7 +25,7 @@ pub(crate) use publication::{publish, regain_vote};
 pub(crate) use rebuild::{check_unprepared, finish_interrupted};
 
 use crate::config::{ClusterState, Config, Url, lead_to_the_same};
-use crate::storage::{REBUILD, describe_log, holds_log};
+use crate::storage::{FatalError, REBUILD, holds_log};
 use crate::tls::Credentials;
 use difference::difference;
 use joining::{RemoteCluster, texts};
@@ -68,14 +69,18 @@ impl Bootstrap {
     ///
     /// # Errors
     /// Why this member cannot start, for the operator.
-    pub fn find(config: &Config, member: &Path, log_directory: &Path) -> Result<Self, String> {
+    pub(crate) fn from_wal(
+        config: &Config,
+        member: &Path,
+        log_directory: &Path,
+    ) -> Result<Self, FatalError> {
         let Some(Identity {
             cluster_id,
             member_id,
         }) = recorded(log_directory)?
         else {
             let path = log_directory.display();
-            return Err(format!("{path}: the write-ahead log has just gone"));
+            return Err(format!("{path}: the write-ahead log has just gone").into());
         };
         let noted = Self::noted(member).unwrap_or_else(|error| {
             // It is needed only as long as the log is empty.
@@ -91,22 +96,22 @@ impl Bootstrap {
     ///
     /// # Errors
     /// That there was a log; or that the note cannot be read.
-    pub fn waiting(config: &Config, member: &Path) -> Result<Option<Self>, String> {
+    pub(crate) fn from_record(config: &Config, member: &Path) -> Result<Option<Self>, FatalError> {
         let noted = Self::noted(member).map_err(|error| {
-            format!(
+            FatalError::NeedsRepair(format!(
                 "{error}. If this member has served before, its log is lost. {REBUILD}. If it has not, remove the file"
-            )
+            ))
         })?;
         let Some(noted) = noted else {
             return Ok(None);
         };
         if noted.begun {
-            return Err(format!(
+            return Err(FatalError::NeedsRepair(format!(
                 "member {:x} of cluster {:x} has had a write-ahead log, and there is none any more: --wal-dir may name another \
                  place than before. If it is lost, so is what the member has promised to the others. {REBUILD}. Nothing was \
                  changed",
                 noted.member, noted.cluster
-            ));
+            )));
         }
         let decides = noted.rebuilt.is_some() || noted.was_searched_for(config);
         Ok(Some(noted).filter(|_| decides))
@@ -129,7 +134,10 @@ impl Bootstrap {
     ///
     /// # Errors
     /// What the operator should do.
-    pub fn check_unmet(&self, credentials: &Arc<Credentials>) -> Result<(), String> {
+    pub(crate) fn check_never_started(
+        &self,
+        credentials: &Arc<Credentials>,
+    ) -> Result<(), FatalError> {
         let others = self.peers.iter().filter(|it| it.id != self.member);
         let urls = others.flat_map(|it| &it.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
@@ -141,11 +149,11 @@ impl Bootstrap {
             let is_met =
                 own.is_some_and(|own| serves(own) || (self.rebuilt.is_some() && !own.learner));
             if is_met {
-                return Err(format!(
+                return Err(FatalError::NeedsRepair(format!(
                     "member {:x} has already been bootstrapped, and its data is not here. It has promised to the others what it \
                      does not know any more. {REBUILD}. Nothing was changed",
                     self.member
-                ));
+                )));
             }
             // Somebody serves, so the founders have been agreed on, and this one was among them.
             let has_left = own.is_none()
@@ -153,11 +161,11 @@ impl Bootstrap {
                 && !self.founders.is_empty()
                 && remote.members.iter().any(serves);
             if has_left {
-                return Err(format!(
+                return Err(FatalError::NeedsRepair(format!(
                     "member {:x} was removed from cluster {:x}, to which it does not return. If it was rebuilt since, its data is \
                      lost once more. {REBUILD}. Nothing was changed",
                     self.member, self.cluster
-                ));
+                )));
             }
         }
         Ok(())
@@ -193,7 +201,10 @@ impl Bootstrap {
     ///
     /// # Errors
     /// Why this member cannot start, for the operator.
-    pub fn beginning(config: &Config, credentials: &Arc<Credentials>) -> Result<Self, String> {
+    pub(crate) fn from_flags(
+        config: &Config,
+        credentials: &Arc<Credentials>,
+    ) -> Result<Self, FatalError> {
         let bootstrap = match config.initial_cluster_state {
             ClusterState::Existing => Self::joining(config, credentials)?,
             ClusterState::New => {
@@ -204,7 +215,7 @@ impl Bootstrap {
                 }
             }
         };
-        bootstrap.check_unmet(credentials)?;
+        bootstrap.check_never_started(credentials)?;
         Ok(bootstrap)
     }
 
@@ -311,14 +322,14 @@ fn founders(members: &BTreeMap<String, Vec<Url>>, token: &str) -> Vec<MemberReco
 }
 
 /// Whose log lies in the directory, if there is one.
-fn recorded(log_directory: &Path) -> Result<Option<Identity>, String> {
+fn recorded(log_directory: &Path) -> Result<Option<Identity>, FatalError> {
     if !holds_log(log_directory) {
         return Ok(None);
     }
     // One look at the first block needs no ring.
     let disk = FileDisk::new(Access::Threads);
     let mut disk = disk.map_err(|error| error.to_string())?;
-    Wal::peek(&mut disk, log_directory).map_err(|error| describe_log(&error))
+    Wal::peek(&mut disk, log_directory).map_err(|error| FatalError::from(&error))
 }
 
 #[cfg(test)]
@@ -393,10 +404,10 @@ mod tests {
         assert!(joined.founders.is_empty());
     }
     /// What is noted in a directory without a log.
-    fn waiting(config: &Config, noted: &Bootstrap) -> Result<Option<Bootstrap>, String> {
+    fn waiting(config: &Config, noted: &Bootstrap) -> Result<Option<Bootstrap>, FatalError> {
         let directory = tempfile::tempdir().unwrap();
         noted.note(directory.path()).unwrap();
-        Bootstrap::waiting(config, directory.path())
+        Bootstrap::from_record(config, directory.path())
     }
 
     #[test]
@@ -431,6 +442,6 @@ mod tests {
             ..Bootstrap::founding(&listed).unwrap()
         };
         let refused = waiting(&listed, &begun).unwrap_err();
-        assert!(refused.contains("reeve rebuild"), "{refused}");
+        assert!(refused.needs_repair(), "{refused}");
     }
 }

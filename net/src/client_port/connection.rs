@@ -15,7 +15,8 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     let Arrival {
         stream,
         remote,
-        is_secure,
+        mut is_secure,
+        detects_tls,
         traffic,
         slot,
     } = arrival;
@@ -23,6 +24,9 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     if !server.limits.ping_after_idle.is_zero() {
         // Refused only for a connection that has ended already, which shows at the first read.
         let _ = socket.give_up_after(server.limits.ping_timeout);
+    }
+    if detects_tls {
+        is_secure = starts_with_tls(&server, &socket).await;
     }
     let stream = match is_secure {
         false => TransportStream::plain(socket),
@@ -70,6 +74,16 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         Ok(_) | Err(_) => {}
     }
     drop(slot);
+}
+
+/// Whether the client begins with a TLS handshake record. A silent client is disconnected after the handshake timeout.
+async fn starts_with_tls(server: &Server, socket: &Rc<Socket>) -> bool {
+    const HANDSHAKE_RECORD: u8 = 22;
+    let waiting = Handshake::new(socket, server.limits.handshake_timeout);
+    server
+        .connections
+        .supervise(Handshake::supervised(&waiting));
+    matches!(socket.peek().await, Ok(Some(HANDSHAKE_RECORD)))
 }
 
 async fn encrypt(

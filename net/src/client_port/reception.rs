@@ -89,8 +89,20 @@ impl ReceptionPart {
     /// Begins to accept and to serve, on the executor of this thread.
     pub fn start(self, server: &Rc<Server>) -> Receiving {
         let mut tasks = Vec::new();
+        let addresses = self
+            .listeners
+            .iter()
+            .flat_map(|(bound, _)| bound.listener.address());
+        let addresses: Vec<_> = addresses.collect();
         for (listener, placement) in self.listeners {
-            let acceptor = Acceptor::new(listener, placement);
+            // An address that is served both with and without TLS has two listeners on one socket.
+            let own = listener.listener.address().ok();
+            let is_shared = addresses
+                .iter()
+                .filter(|address| Some(*address) == own.as_ref())
+                .count()
+                > 1;
+            let acceptor = Acceptor::new(listener, placement).detecting_tls(is_shared);
             tasks.push(reactor::spawn(acceptor.run()));
         }
         if let Some(arrivals) = self.arrivals {

@@ -7,6 +7,22 @@ use reeve_node::AutoCompaction;
 use std::time::Duration;
 
 impl Config {
+    /// The number of entries after which the Raft log is truncated even under load; `u64::MAX` for none.
+    ///
+    /// A checkpoint costs more than a snapshot does in etcd, and kubeadm passes the default `--snapshot-count` explicitly. So the
+    /// count is strict only if the flags ask for a shorter log than the defaults do.
+    pub(crate) fn strict_snapshot_count(&self) -> u64 {
+        let default = Config::default();
+        let keeps_fewer = self.given.contains("snapshot-count")
+            && self.snapshot_catchup_entries < default.snapshot_catchup_entries;
+        let is_strict = self.snapshot_count < default.snapshot_count || keeps_fewer;
+        if is_strict && self.snapshot_count > 0 {
+            self.snapshot_count
+        } else {
+            u64::MAX
+        }
+    }
+
     /// What `--auto-compaction-mode` and `--auto-compaction-retention` ask for; `None` for nothing. The errors are etcd's texts.
     pub fn auto_compaction(&self) -> Result<Option<AutoCompaction>, String> {
         let text = match &*self.auto_compaction_retention {

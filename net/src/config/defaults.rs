@@ -141,6 +141,7 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     pub pre_vote: bool,
     pub force_new_cluster: bool,
+    pub unsafe_no_fsync: bool,
     pub max_learners: u64,
     /// `periodic` or `revision`; see [`Config::auto_compaction`].
     pub auto_compaction_mode: String,
@@ -261,6 +262,7 @@ impl Default for Config {
             strict_reconfig_check: true,
             pre_vote: true,
             force_new_cluster: false,
+            unsafe_no_fsync: false,
             max_learners: 1,
             auto_compaction_mode: "periodic".to_owned(),
             auto_compaction_retention: "0".to_owned(),

@@ -89,7 +89,7 @@ impl Flag {
 }
 
 /// Go's `strconv.ParseBool`.
-pub(super) fn parse_switch(value: &str) -> Result<bool, String> {
+pub(crate) fn parse_switch(value: &str) -> Result<bool, String> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

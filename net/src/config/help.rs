@@ -11,6 +11,8 @@ pub(super) const USAGE: &str = "Usage:
 
   reeve rebuild [flags]
     Give a member whose data is damaged a new place in its cluster, with the flags of its start: see docs/operations.md.
+    TLS and login for the other members' client ports are set as for etcdctl: --cacert, --cert, --key, --insecure-skip-tls-verify,
+    --user and --password, or their ETCDCTL_ variables. By default the member's own certificates are used.
 
   reeve gateway start [flags], reeve grpc-proxy start [flags]
     Stand between clients and a cluster. With --help they show their flags.

@@ -21,8 +21,8 @@ impl FromStr for Io {
         match text {
             "auto" => Ok(Io::Auto),
             "uring" => Ok(Io::Only(Access::Ring)),
-            "epoll" => Ok(Io::Only(Access::Threads)),
-            _ => Err("it must be auto, uring or epoll".to_owned()),
+            "threads" | "epoll" => Ok(Io::Only(Access::Threads)),
+            _ => Err("it must be auto, uring or threads (also called epoll)".to_owned()),
         }
     }
 }
@@ -81,6 +81,7 @@ mod tests {
             assert_eq!(io.to_string(), text);
             assert!(text == "auto" || io.chosen().unwrap() == io);
         }
+        assert_eq!("threads".parse(), Ok(Io::Only(Access::Threads)));
         assert!("aio".parse::<Io>().is_err());
     }
 }

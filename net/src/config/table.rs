@@ -248,6 +248,7 @@ const AUTHORIZATION: &[Flag] = &[
 
 #[rustfmt::skip]
 const UNSAFE: &[Flag] = &[
+    Flag::new("unsafe-no-fsync", "false", switch!(unsafe_no_fsync), "Acknowledge writes without fsync. A power failure or kernel crash can lose or corrupt data. For tests only."),
     Flag::new("force-new-cluster", "false", switch!(force_new_cluster), "Take all other members out of the cluster, whose quorum is lost for ever: this one goes on alone with its data."),
 ];
 
@@ -310,7 +311,6 @@ const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("max-wals", "5", Kind::Number(unused_count), "Files of the log that are kept."),
     Flag::new("raft-read-timeout", "5s", Kind::Time(|_, _| {}), "Silence after which a connection between members is closed."),
     Flag::new("raft-write-timeout", "5s", Kind::Time(|_, _| {}), "The same for writing."),
-    Flag::new("unsafe-no-fsync", "false", Kind::Switch(|_, _| {}), "Do not flush what is written."),
     Flag::new("v2-deprecation", "write-only", Kind::Text(stage), "What is left of the API v2."),
 ];
 

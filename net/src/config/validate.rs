@@ -169,6 +169,10 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
             vec![("name", config.name.clone())],
         ));
     }
+    if config.unsafe_no_fsync {
+        let message = "UNSAFE: --unsafe-no-fsync is set; a power failure or kernel crash can lose acknowledged writes and corrupt the data directory";
+        notices.push(notice(Level::Warn, message, vec![]));
+    }
     without_effect::name(config, notices);
     Ok(())
 }

@@ -30,10 +30,6 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("raft-read-timeout", LINKS),
     ("raft-write-timeout", LINKS),
-    (
-        "unsafe-no-fsync",
-        "everything is flushed before it is acknowledged",
-    ),
     ("v2-deprecation", "there never was an API v2"),
 ];
 

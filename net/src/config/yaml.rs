@@ -9,6 +9,9 @@ use yaml_rust2::scanner::TScalarStyle;
 const MAX_DEPTH: usize = 32;
 const MAX_VALUES: usize = 100_000;
 
+/// Bytes of text that anchors and aliases may copy in total.
+const MAX_COPIED_BYTES: usize = 4 << 20;
+
 /// A value of a document.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
@@ -50,6 +53,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Document, String> {
         parser: Parser::new_from_str(&text),
         anchors: BTreeMap::new(),
         values: 0,
+        copied_bytes: 0,
     };
     composer.next()?;
     if composer.next()? == Event::StreamEnd {
@@ -108,6 +112,7 @@ struct Composer<'a> {
     /// Values by the numbers of their anchors.
     anchors: BTreeMap<usize, Value>,
     values: usize,
+    copied_bytes: usize,
 }
 
 impl Composer<'_> {
@@ -126,6 +131,17 @@ impl Composer<'_> {
         Ok(())
     }
 
+    /// Counts a copy of a value against the limits.
+    fn count_copy(&mut self, value: &Value) -> Result<(), String> {
+        self.copied_bytes += text_bytes(value);
+        if self.copied_bytes > MAX_COPIED_BYTES {
+            return Err(format!(
+                "anchors and aliases expand to more than {MAX_COPIED_BYTES} bytes"
+            ));
+        }
+        self.count(size(value))
+    }
+
     /// The value that begins with an event.
     fn value(&mut self, first: Event, depth: usize) -> Result<Value, String> {
         if depth > MAX_DEPTH {
@@ -136,7 +152,7 @@ impl Composer<'_> {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor).cloned();
                 let known = known.ok_or("an alias stands within what it names")?;
-                self.count(size(&known))?;
+                self.count_copy(&known)?;
                 if depth + height(&known) > MAX_DEPTH {
                     return Err(format!("nested deeper than {MAX_DEPTH}"));
                 }
@@ -158,7 +174,7 @@ impl Composer<'_> {
         };
         // 0 stands for none.
         if anchor > 0 {
-            self.count(size(&value))?;
+            self.count_copy(&value)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(value)
@@ -204,6 +220,17 @@ fn size(value: &Value) -> usize {
         Value::Scalar(..) => 1,
         Value::List(values) => 1 + values.iter().map(size).sum::<usize>(),
         Value::Entries(entries) => 1 + entries.iter().map(|(_, value)| size(value)).sum::<usize>(),
+    }
+}
+
+fn text_bytes(value: &Value) -> usize {
+    match value {
+        Value::Scalar(text, _) => text.len(),
+        Value::List(values) => values.iter().map(text_bytes).sum(),
+        Value::Entries(entries) => entries
+            .iter()
+            .map(|(key, value)| key.len() + text_bytes(value))
+            .sum(),
     }
 }
 
@@ -288,6 +315,21 @@ mod tests {
         assert_eq!(integer("8.589934592e+09"), Some(8_589_934_592));
         assert_eq!(integer("089"), Some(89));
         assert_eq!(integer("1.5"), None);
+    }
+
+    #[test]
+    fn aliases_are_counted_by_bytes() {
+        let long = "x".repeat(500_000);
+        for anchored in [long.clone(), format!("{{? {long} : 1}}")] {
+            let with = |aliases| {
+                read(format!("a: &a {anchored}\nb: [{}]", "*a,".repeat(aliases)).as_bytes())
+            };
+            assert!(with(3).is_ok());
+            assert_eq!(
+                with(100).err().unwrap(),
+                "anchors and aliases expand to more than 4194304 bytes"
+            );
+        }
     }
 
     #[test]

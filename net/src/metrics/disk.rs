@@ -1,7 +1,7 @@
 //! A disk whose flushes are timed: the engine itself reads no clock.
 
 use super::{Level, Mark, Time, mark, observe, shift};
-use reeve_engine::disk::{Completion, Disk, FileDisk, Operation};
+use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
 use std::{
     os::fd::{AsFd, BorrowedFd},
     time::Instant,
@@ -10,14 +10,14 @@ use std::{
 /// The server's disk.
 #[derive(Debug)]
 pub(crate) struct TimedDisk {
-    disk: FileDisk,
+    disk: OptionalFsync<FileDisk>,
     /// Flushes that are under way: a few at most.
     flushes: Vec<(u64, Time, Instant)>,
 }
 
 impl TimedDisk {
     /// The same disk, timed.
-    pub(crate) fn new(disk: FileDisk) -> Self {
+    pub(crate) fn new(disk: OptionalFsync<FileDisk>) -> Self {
         TimedDisk {
             disk,
             flushes: Vec::new(),

@@ -106,6 +106,7 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
         stream,
         remote,
         is_secure,
+        detects_tls: _,
         slot,
         // The address that members use takes whatever they send.
         traffic: _,

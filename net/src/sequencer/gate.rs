@@ -235,7 +235,7 @@ impl Gate {
             Body::Txn(txn) => check::txn(txn, self.settings.txn_operations)?,
             _ => {}
         }
-        if size::quota_cost(body) > 0 && !self.published.has_space() {
+        if size::quota_cost(body) > 0 && !self.published.has_space_for(body) {
             return Err(Failure::NoSpace);
         }
         let caller = self.access.proposer(proposer, &self.published.auth());

@@ -21,6 +21,7 @@ mod peers;
 mod proposals;
 mod published;
 mod quota;
+mod quota_exemption;
 mod read_rounds;
 mod scrubber;
 mod slots;

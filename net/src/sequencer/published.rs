@@ -1,11 +1,13 @@
 //! What the sequencer tells all reactors, in single numbers that are read without a lock.
 
 use super::Failure;
+use super::quota_exemption::QuotaExemption;
 use super::space_alarm::SpaceAlarm;
 use super::told_hashes::ToldHashes;
 use crate::metrics::{Count, count};
 use crate::peer::Activity;
 use reeve_engine::auth::AuthState;
+use reeve_engine::command::Body;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -37,6 +39,7 @@ pub(crate) struct Published {
     /// Nothing is applied, because the disk has no room for it.
     waits_for_room: AtomicBool,
     space_alarm: SpaceAlarm,
+    quota_exemption: QuotaExemption,
     /// The page file is being defragmented.
     defragmenting: AtomicBool,
     /// This member has no vote.
@@ -99,6 +102,7 @@ impl Published {
             no_space: AtomicBool::default(),
             waits_for_room: AtomicBool::default(),
             space_alarm: SpaceAlarm::default(),
+            quota_exemption: QuotaExemption::default(),
             defragmenting: AtomicBool::default(),
             learner: AtomicBool::default(),
             version_settled: AtomicBool::default(),
@@ -214,9 +218,13 @@ impl Published {
         self.no_space.load(Ordering::Relaxed) || (quota != 0 && self.counted_bytes() >= quota)
     }
 
-    /// The same for a request that grows the store: if it is refused, there is an alarm.
-    pub(crate) fn has_space(&self) -> bool {
-        if self.is_out_of_space() {
+    /// Whether a request that grows the store is accepted. A refusal raises the alarm.
+    pub(crate) fn has_space_for(&self, body: &Body<'_>) -> bool {
+        if self.is_out_of_space()
+            && !self
+                .quota_exemption
+                .admits(body, self.compaction_finished())
+        {
             self.space_alarm.raise();
             return false;
         }

@@ -10,18 +10,28 @@ pub(super) fn bind_clients(config: &Config) -> Result<Vec<UrlListener>, BindErro
     let (calls, http) = match config.listen_client_http_urls.is_empty() {
         true => (Traffic::Any, Vec::new()),
         false => {
-            let http = bind(&config.listen_client_http_urls, Traffic::Http, config)?;
+            let http = bind(
+                &config.listen_client_http_urls,
+                Traffic::Http,
+                Port::Client,
+                config,
+            )?;
             (Traffic::Grpc, http)
         }
     };
-    let mut listeners = bind(&config.listen_client_urls, calls, config)?;
+    let mut listeners = bind(&config.listen_client_urls, calls, Port::Client, config)?;
     listeners.extend(http);
     Ok(listeners)
 }
 
 /// Binds every URL for metrics and health alone.
 pub(super) fn bind_metrics(config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    bind(&config.listen_metrics_urls, Traffic::Http, config)
+    bind(
+        &config.listen_metrics_urls,
+        Traffic::Http,
+        Port::Metrics,
+        config,
+    )
 }
 
 /// Binds every peer URL.
@@ -29,31 +39,57 @@ pub(super) fn bind_metrics(config: &Config) -> Result<Vec<UrlListener>, BindErro
 /// # Errors
 /// An address cannot be bound.
 pub fn bind_peers(config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    bind(&config.listen_peer_urls, Traffic::Any, config)
+    bind(&config.listen_peer_urls, Traffic::Any, Port::Peer, config)
 }
 
-/// Binds a list of URLs. One with a port twice, as `localhost` and as its address, is bound once.
-fn bind(urls: &[Url], traffic: Traffic, config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    let mut listeners = Vec::new();
+/// Binds a list of URLs. An address that occurs twice, as `localhost` and as its IP address, is bound once.
+///
+/// On the client ports, a TCP address may occur both with and without TLS. The two listeners then share one socket.
+fn bind(
+    urls: &[Url],
+    traffic: Traffic,
+    port: Port,
+    config: &Config,
+) -> Result<Vec<UrlListener>, BindError> {
+    let mut bound: Vec<(ListenAddress, UrlListener)> = Vec::new();
     for is_secure in [false, true] {
-        let mut addresses: Vec<ListenAddress> = Vec::new();
         let urls = urls.iter().filter(|url| url.is_secure() == is_secure);
         for address in urls.filter_map(listen_address) {
-            if !addresses.contains(&address) {
-                addresses.push(address);
-            }
-        }
-        for address in addresses {
-            let pause = || std::thread::sleep(BIND_PAUSE);
-            let listener = bind_patiently(&address, config.socket_reuse_port, pause)?;
-            listeners.push(UrlListener {
-                listener,
-                is_secure,
-                traffic,
-            });
+            let earlier = bound.iter().rfind(|(known, _)| *known == address);
+            let listener = match earlier.map(|(_, earlier)| (earlier.is_secure, &earlier.listener))
+            {
+                Some((was_secure, _)) if was_secure == is_secure => continue,
+                Some((_, Listener::Tcp(socket))) if port == Port::Client => {
+                    let address = address.clone();
+                    Listener::Tcp(
+                        socket
+                            .try_clone()
+                            .map_err(|source| BindError::Other { address, source })?,
+                    )
+                }
+                _ => bind_patiently(&address, config.socket_reuse_port, || {
+                    std::thread::sleep(BIND_PAUSE)
+                })?,
+            };
+            bound.push((
+                address,
+                UrlListener {
+                    listener,
+                    is_secure,
+                    traffic,
+                },
+            ));
         }
     }
-    Ok(listeners)
+    Ok(bound.into_iter().map(|(_, listener)| listener).collect())
+}
+
+/// What a list of URLs is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Port {
+    Client,
+    Metrics,
+    Peer,
 }
 
 /// How often, and how long apart, an address in use is tried: for a second in all.

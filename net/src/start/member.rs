@@ -22,7 +22,7 @@ use crate::sequencer::{
 use crate::services::{
     Cluster, ClusterOptions, Hub, LeaseIds, PeerService, hand_out_answers, run_watches, serve,
 };
-use crate::storage::{DataDirectory, Locks};
+use crate::storage::{DataDirectory, FatalError, Locks};
 use crate::tls::Credentials;
 use crate::transport::UrlListener;
 use reeve_engine::btree::Reader;
@@ -71,6 +71,8 @@ pub struct Member {
     serving: AtomicUsize,
     /// This start makes the member a cluster of its own.
     stands_alone: AtomicBool,
+    /// The member has failed because its data is corrupt or lost.
+    needs_repair: AtomicBool,
 }
 
 /// What the sequencer's reactor gives to the others once the node is there.
@@ -154,8 +156,22 @@ impl Member {
             started: Mutex::new(None),
             serving: AtomicUsize::new(reactors),
             stands_alone: AtomicBool::new(false),
+            needs_repair: AtomicBool::new(false),
             config,
         }))
+    }
+
+    /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
+    #[must_use]
+    pub fn needs_repair(&self) -> bool {
+        self.needs_repair.load(Ordering::Acquire)
+    }
+
+    /// Remembers the kind of a failure, and returns its text.
+    fn record_failure(&self, error: &FatalError) -> String {
+        self.needs_repair
+            .fetch_or(error.needs_repair(), Ordering::AcqRel);
+        error.to_string()
     }
 
     /// What one reactor serves. On the sequencer's reactor this starts the node; the others wait for it.
@@ -177,7 +193,7 @@ impl Member {
                     sequencing = Some(started.node);
                     Ok(shared)
                 }
-                Err(reason) => Err(reason),
+                Err(error) => Err(self.record_failure(&error)),
             };
             *self.lock_started() = Some(outcome);
         }

@@ -3,7 +3,7 @@
 use crate::bootstrap::{Bootstrap, check_unprepared, find_by_srv, finish_interrupted};
 use crate::config::{ClusterState, Config};
 use crate::reactor;
-use crate::storage::{DataDirectory, fence};
+use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
 use std::sync::Arc;
 
@@ -26,6 +26,9 @@ pub enum OpenError {
     /// For the operator.
     #[error("{0}")]
     Refused(String),
+    /// The member's data is corrupt or lost: a restart cannot help.
+    #[error("{0}")]
+    NeedsRepair(String),
     /// A stop signal with this number came while other members were waited for.
     #[error("stopped by signal {0}")]
     Stopped(i32),
@@ -34,6 +37,15 @@ pub enum OpenError {
 impl From<String> for OpenError {
     fn from(why: String) -> Self {
         OpenError::Refused(why)
+    }
+}
+
+impl From<FatalError> for OpenError {
+    fn from(error: FatalError) -> Self {
+        match error {
+            FatalError::NeedsRepair(reason) => OpenError::NeedsRepair(reason),
+            FatalError::Other(reason) => OpenError::Refused(reason),
+        }
     }
 }
 
@@ -52,7 +64,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     }
     let mut config = config.clone();
     let noted = match fresh {
-        true => Bootstrap::waiting(&config, &data.join("member"))?,
+        true => Bootstrap::from_record(&config, &data.join("member"))?,
         false => None,
     };
     if noted.is_none() {
@@ -65,7 +77,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     // The peer port is bound later: another member that asks there meanwhile is refused at once, and need not wait.
     let beginning = match noted {
         Some(noted) => {
-            noted.check_unmet(&credentials)?;
+            noted.check_never_started(&credentials)?;
             Some(noted)
         }
         None if fresh => Some(begin(&config, &credentials)?),
@@ -79,7 +91,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
             noted.map_err(|error| error.to_string())?;
             bootstrap
         }
-        None => Bootstrap::find(&config, directory.member(), directory.write_ahead_log())?,
+        None => Bootstrap::from_wal(&config, directory.member(), directory.write_ahead_log())?,
     };
     Ok(Opened {
         config,
@@ -93,10 +105,10 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
 fn begin(config: &Config, credentials: &Arc<Credentials>) -> Result<Bootstrap, OpenError> {
     let waits = config.discovery.is_wanted() && config.initial_cluster_state == ClusterState::New;
     if !waits {
-        return Ok(Bootstrap::beginning(config, credentials)?);
+        return Ok(Bootstrap::from_flags(config, credentials)?);
     }
     let (searching, credentials) = (config.clone(), Arc::clone(credentials));
-    let beginning = move || Bootstrap::beginning(&searching, &credentials);
+    let beginning = move || Bootstrap::from_flags(&searching, &credentials);
     match reactor::run_interruptible(beginning)? {
         Ok(bootstrap) => Ok(bootstrap?),
         Err(signal) => Err(OpenError::Stopped(signal)),

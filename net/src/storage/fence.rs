@@ -1,6 +1,7 @@
 //! The mark on the data directory of a member that was found to differ from the others: it must not serve again.
 
 use super::durable::write_durably;
+use super::remedy::FatalError;
 use std::io;
 use std::path::Path;
 
@@ -19,17 +20,17 @@ pub(crate) fn mark(member: &Path, reason: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// The reason, and what to do.
-pub(crate) fn check(member: &Path) -> Result<(), String> {
+pub(crate) fn check(member: &Path) -> Result<(), FatalError> {
     let path = member.join(NAME);
     match std::fs::read_to_string(&path) {
-        Ok(reason) => Err(format!(
+        Ok(reason) => Err(FatalError::NeedsRepair(format!(
             "{}: {}. This member does not serve again with this data: build it anew from the others with `reeve rebuild` \
              and the flags of this start",
             path.display(),
             reason.trim_end()
-        )),
+        ))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(format!("{}: {error}", path.display())),
+        Err(error) => Err(format!("{}: {error}", path.display()).into()),
     }
 }
 
@@ -43,7 +44,10 @@ mod tests {
         assert_eq!(check(directory.path()), Ok(()));
         mark(directory.path(), "it differs at entry 7").unwrap();
         let refused = check(directory.path()).unwrap_err();
-        assert!(refused.contains("it differs at entry 7"), "{refused}");
-        assert!(refused.contains("reeve rebuild"), "{refused}");
+        assert!(
+            refused.to_string().contains("it differs at entry 7"),
+            "{refused}"
+        );
+        assert!(refused.needs_repair(), "{refused}");
     }
 }

@@ -28,12 +28,14 @@ pub(super) fn stock(log_directory: &Path) -> usize {
     }
 }
 
-/// Of the file system on which this directory is, or will be; none if that does not tell.
+/// The statistics of the file system on which this path is, or will be.
+pub(super) fn volume(path: &Path) -> Option<rustix::fs::StatVfs> {
+    let path = Path::new(".").join(path);
+    path.ancestors().flat_map(rustix::fs::statvfs).next()
+}
+
 fn free_bytes(directory: &Path) -> u64 {
-    let directory = Path::new(".").join(directory);
-    let mut found = directory.ancestors().flat_map(rustix::fs::statvfs);
-    let free = |it: rustix::fs::StatVfs| it.f_bavail.saturating_mul(it.f_frsize);
-    found.next().map_or(0, free)
+    volume(directory).map_or(0, |volume| volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
 #[cfg(test)]

@@ -9,9 +9,11 @@ mod lock;
 mod log_size;
 mod open;
 mod remedy;
+mod small_volume;
 
 pub use data_directory::{DataDirectory, DataDirectoryError};
 pub use open::StorageError;
+#[allow(deprecated, reason = "kept for programs that use it")]
 pub use remedy::asks_for_repair;
 
 pub(crate) use cache_size::{changed_page_bytes, recovered_bytes};
@@ -22,4 +24,5 @@ pub(crate) use log_size::padding_bytes;
 pub(crate) use open::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, REBUILD, Storage, open_storage,
 };
-pub(crate) use remedy::{describe_log, describe_node};
+pub(crate) use remedy::FatalError;
+pub(crate) use small_volume::fit_checkpoints;

@@ -3,15 +3,17 @@
 use super::cache_size::{page_cache_bytes, recovered_bytes};
 use super::data_directory::holds_log;
 use super::lock::Locks;
+use super::small_volume::{reserve_bytes, segment_bytes};
+use crate::config::Config;
 use crate::metrics::TimedDisk;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
-use reeve_engine::disk::{Access, Disk, DiskError, DiskUnavailable, FileDisk};
+use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, FileDisk, OptionalFsync};
 use reeve_engine::pages::{
-    CheckpointSummary, Damage, MappedSource, OpenError, PageSource, create_page_file,
+    CheckpointSummary, Damage, MappedSource, OpenError, PAGE_BYTES, PageSource, create_page_file,
     newest_applied,
 };
-use reeve_engine::wal::{Identity, Recovered, Wal, WalError, WalOptions};
-use reeve_node::{NodeError, PageFiles, recover_page_files};
+use reeve_engine::wal::{Identity, Notice, Recovered, Wal, WalError, WalOptions};
+use reeve_node::{PageFiles, recover_page_files};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -21,11 +23,8 @@ pub(crate) const LOG_CACHE_BYTES: usize = 4 << 20;
 /// The same for a member with peers, some of which may lag a little.
 pub(crate) const CLUSTER_LOG_CACHE_BYTES: usize = 32 << 20;
 
-/// Address space for the page file (1 TiB): it is mapped once, and never moves.
+/// Address space for the page file (1 TiB), if that much is available: it is mapped once, and never moves.
 const RANGE_BYTES: u64 = 1 << 40;
-
-/// Room that only what frees space may use.
-const RESERVE_BYTES: u64 = 32 << 20;
 
 /// A page file of up to this many bytes is read and checked as a whole before the server serves: it takes some ten
 /// milliseconds. In a larger one a page is checked when it is first needed.
@@ -56,7 +55,7 @@ pub enum StorageError {
     Disk(#[from] DiskError),
     /// The page file cannot be mapped.
     #[error(
-        "cannot map {}: {source}. The server maps 1 TiB of address space: look for a limit on it (ulimit -v)",
+        "cannot map {}: {source}. The whole page file must fit into the address space: raise its limit (ulimit -v, LimitAS=)",
         path.display()
     )]
     Unmappable {
@@ -93,16 +92,6 @@ pub enum StorageError {
 pub(crate) const REBUILD: &str = "Build this member anew from the others with `reeve rebuild` and the flags of this start; if there are no \
                        others, put a copy in its place that was made while the server was stopped";
 
-/// Why a member that served cannot go on, for the operator: with the file and what to do, where that is its own damage.
-pub(crate) fn describe_failure(error: &NodeError, pages: &Path) -> String {
-    match error {
-        NodeError::Damage(_) | NodeError::BadRecord(_) => {
-            format!("{}: {error}. {REBUILD}", pages.display())
-        }
-        error => error.to_string(),
-    }
-}
-
 /// What a node is put together from.
 pub(crate) struct Storage {
     pub(crate) disk: TimedDisk,
@@ -112,7 +101,7 @@ pub(crate) struct Storage {
 
 /// Opens log and page file, or makes them if there are none yet. Blocks.
 pub(crate) fn open_storage(
-    access: Access,
+    config: &Config,
     pages: &Path,
     log_directory: &Path,
     locks: &Locks,
@@ -126,8 +115,12 @@ pub(crate) fn open_storage(
             there: pages.to_path_buf(),
         });
     }
-    let mut disk = FileDisk::new(access)?;
+    let mut disk = FileDisk::new(config.io.access())?;
     disk.hold(&locks.files())?;
+    let mut disk = OptionalFsync::new(disk);
+    if config.unsafe_no_fsync {
+        disk.disable();
+    }
     let mut disk = TimedDisk::new(disk);
     // What a checkpoint contains is not applied again. A page file that cannot be read is reported when it is opened.
     let applied = match pages_exist {
@@ -135,13 +128,17 @@ pub(crate) fn open_storage(
         false => 0,
     };
     let options = WalOptions {
+        segment_bytes: segment_bytes(log_directory, config.max_request_bytes),
         stock: super::log_size::stock(log_directory),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
         recovered_bytes: usize::try_from(recovered_bytes()).unwrap_or(usize::MAX),
         ..WalOptions::new(identity)
     };
-    let log = Wal::open(&mut disk, log_directory, options)?;
+    let mut log = Wal::open(&mut disk, log_directory, options)?;
+    // Without fsync, buffered I/O is intended and says nothing about the file system.
+    log.notices
+        .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
     for notice in recover_page_files(&mut disk, &log.wal, pages)? {
         crate::info!(notice);
     }
@@ -165,9 +162,18 @@ pub(crate) fn open_storage(
     Ok(Storage { disk, log, store })
 }
 
-fn sizes() -> StoreOptions {
+fn map(path: &Path) -> io::Result<MappedSource> {
+    let source = MappedSource::open_up_to(path, RANGE_BYTES)?;
+    let bytes = u64::from(source.pages()) * PAGE_BYTES as u64;
+    if bytes < RANGE_BYTES {
+        crate::warn!("address space is limited; the page file cannot grow beyond max-bytes", "max-bytes" => bytes);
+    }
+    Ok(source)
+}
+
+fn sizes(pages: &Path) -> StoreOptions {
     StoreOptions {
-        reserve_bytes: RESERVE_BYTES,
+        reserve_bytes: reserve_bytes(pages),
         // What falls out is still in the page cache of the system.
         cache_bytes: page_cache_bytes(),
     }
@@ -185,11 +191,11 @@ impl PageFiles for MappedPageFiles {
     }
 
     fn sizes(&self) -> StoreOptions {
-        sizes()
+        sizes(&self.pages)
     }
 
     fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>> {
-        Ok(Box::new(MappedSource::open(path, RANGE_BYTES)?))
+        Ok(Box::new(map(path)?))
     }
 }
 
@@ -199,12 +205,11 @@ fn open_pages(
     wal: &Wal,
     identity: Identity,
 ) -> Result<OpenedStore, StorageError> {
-    let source =
-        MappedSource::open(path, RANGE_BYTES).map_err(|source| StorageError::Unmappable {
-            path: path.to_path_buf(),
-            source,
-        })?;
-    let options = sizes();
+    let source = map(path).map_err(|source| StorageError::Unmappable {
+        path: path.to_path_buf(),
+        source,
+    })?;
+    let options = sizes(path);
     let mut other = None;
     let usable = |summary: &CheckpointSummary| {
         if summary.identity != [identity.cluster_id, identity.member_id] {

@@ -1,44 +1,76 @@
-//! What an operator can do about a member that cannot go on with its data.
+//! Why a member cannot start or continue, and whether a restart can help.
 
-use super::open::{REBUILD, describe_failure};
+use super::open::{REBUILD, StorageError};
 use reeve_engine::wal::{ReadError, WalError};
 use reeve_node::NodeError;
 use std::path::Path;
 
-/// The command that builds a member anew. Every text about damage names it, and no other text does.
-const COMMAND: &str = "reeve rebuild";
+/// A failure that ends the process. The variant decides the exit code; the text is only for the operator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum FatalError {
+    /// The member's data is corrupt or lost: every restart fails until an operator repairs it.
+    #[error("{0}")]
+    NeedsRepair(String),
+    /// Any other failure.
+    #[error("{0}")]
+    Other(String),
+}
 
-/// Whether a member has ended, or does not start, for a reason that stays until somebody does something about its data: to
-/// start it again as it is would be in vain.
+impl FatalError {
+    pub(crate) fn needs_repair(&self) -> bool {
+        matches!(self, FatalError::NeedsRepair(_))
+    }
+
+    /// The failure of a node whose page file is `pages`.
+    pub(crate) fn of_node(error: &NodeError, pages: &Path) -> Self {
+        match error {
+            NodeError::Log(error) => error.into(),
+            NodeError::ReadBack(ReadError::Damaged(_)) => {
+                FatalError::NeedsRepair(format!("{error}. {REBUILD}"))
+            }
+            NodeError::Damage(_) | NodeError::BadRecord(_) => {
+                FatalError::NeedsRepair(format!("{}: {error}. {REBUILD}", pages.display()))
+            }
+            error => FatalError::Other(error.to_string()),
+        }
+    }
+}
+
+impl From<String> for FatalError {
+    fn from(reason: String) -> Self {
+        FatalError::Other(reason)
+    }
+}
+
+impl From<&WalError> for FatalError {
+    fn from(error: &WalError) -> Self {
+        match error {
+            WalError::Damaged(_) => {
+                FatalError::NeedsRepair(format!("write-ahead log: {error}. {REBUILD}"))
+            }
+            error => FatalError::Other(format!("write-ahead log: {error}")),
+        }
+    }
+}
+
+impl From<StorageError> for FatalError {
+    fn from(error: StorageError) -> Self {
+        match &error {
+            StorageError::Log(error) => error.into(),
+            StorageError::Open(_) | StorageError::Damaged { .. } | StorageError::Missing { .. } => {
+                FatalError::NeedsRepair(error.to_string())
+            }
+            StorageError::Unreachable(_)
+            | StorageError::Disk(_)
+            | StorageError::Unmappable { .. }
+            | StorageError::OtherMember { .. } => FatalError::Other(error.to_string()),
+        }
+    }
+}
+
+/// Guesses from an error message whether a member's data needs repair. The server does not use this.
 #[must_use]
+#[deprecated(note = "use `OpenError::NeedsRepair` and `Member::needs_repair`")]
 pub fn asks_for_repair(reason: &str) -> bool {
-    reason.contains(COMMAND)
-}
-
-/// What is wrong with a log, and what can be done.
-pub(crate) fn describe_log(error: &WalError) -> String {
-    match error {
-        WalError::Damaged(_) => format!("write-ahead log: {error}. {REBUILD}"),
-        error => format!("write-ahead log: {error}"),
-    }
-}
-
-/// Why a node cannot start or go on; `pages` is its page file.
-pub(crate) fn describe_node(error: &NodeError, pages: &Path) -> String {
-    match error {
-        NodeError::Log(error) => describe_log(error),
-        NodeError::ReadBack(ReadError::Damaged(_)) => format!("{error}. {REBUILD}"),
-        error => describe_failure(error, pages),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_says_how_to_mend_it_is_not_tried_again() {
-        assert!(asks_for_repair(REBUILD));
-        assert!(!asks_for_repair("listen tcp: address already in use"));
-    }
+    reason.contains("reeve rebuild")
 }

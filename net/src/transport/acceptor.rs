@@ -20,6 +20,8 @@ pub struct Arrival {
     pub(crate) remote: RemoteAddress,
     /// Whether it begins with the handshake of TLS.
     pub(crate) is_secure: bool,
+    /// Whether its first byte decides that instead.
+    pub(crate) detects_tls: bool,
     /// What may be spoken on it.
     pub(crate) traffic: Traffic,
     /// Held as long as the connection lives.
@@ -76,7 +78,7 @@ impl Placement {
     }
 
     /// Sends a connection to the reactor with the fewest. A reactor that cannot take it drops it, which closes it.
-    fn place(&self, stream: Stream, remote: RemoteAddress, is_secure: bool, traffic: Traffic) {
+    fn place(&self, stream: Stream, remote: RemoteAddress, acceptor: &Acceptor) {
         let target = self
             .targets
             .iter()
@@ -85,8 +87,9 @@ impl Placement {
             let arrival = Arrival {
                 stream,
                 remote,
-                is_secure,
-                traffic,
+                is_secure: acceptor.is_secure,
+                detects_tls: acceptor.detects_tls,
+                traffic: acceptor.traffic,
                 slot: ConnectionSlot::take(load),
             };
             // Full only if that reactor has stalled for thousands of connections.
@@ -124,6 +127,7 @@ fn tell_of_shortage(lines: &RepeatedLines<()>, why: &str) {
 pub struct Acceptor {
     listener: Watched<Listener>,
     is_secure: bool,
+    detects_tls: bool,
     traffic: Traffic,
     placement: Placement,
 }
@@ -139,8 +143,17 @@ impl Acceptor {
         Acceptor {
             listener: Watched::new(listener),
             is_secure,
+            detects_tls: false,
             traffic,
             placement,
+        }
+    }
+
+    /// Whether the port serves connections both with and without TLS.
+    pub(crate) fn detecting_tls(self, detects_tls: bool) -> Acceptor {
+        Acceptor {
+            detects_tls,
+            ..self
         }
     }
 
@@ -158,8 +171,7 @@ impl Acceptor {
             }
             match self.accept() {
                 Ok((stream, remote)) => {
-                    self.placement
-                        .place(stream, remote, self.is_secure, self.traffic);
+                    self.placement.place(stream, remote, &self);
                     // A storm of connections holds up nobody who is connected.
                     reactor::yield_if_needed().await;
                 }

@@ -2,6 +2,7 @@
 
 use crate::reactor::Watched;
 use rustix::net::sockopt::set_tcp_user_timeout;
+use rustix::net::{RecvFlags, recv};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -88,6 +89,17 @@ impl Socket {
             match self.try_read(into) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable().await?,
                 other => return other,
+            }
+        }
+    }
+
+    /// Waits for the next byte and returns it without consuming it; `None` at the end of the stream.
+    pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
+        let mut byte = [0];
+        loop {
+            match retry(|| Ok(recv(self.stream.get_ref(), &mut byte[..], RecvFlags::PEEK)?.0)) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable().await?,
+                result => return Ok((result? > 0).then_some(byte[0])),
             }
         }
     }

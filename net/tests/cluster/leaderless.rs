@@ -127,7 +127,7 @@ async fn lose_leader(client: &mut Client) {
         }
         sleep(Duration::from_millis(50)).await;
     }
-    panic!("the member still knows a leader");
+    panic!("timed out: the member still knows a leader");
 }
 
 /// What those ask who want no leader: only what needs none.

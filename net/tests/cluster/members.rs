@@ -162,7 +162,7 @@ impl Cluster {
         let ready = self.members[member].becomes_ready();
         assert!(
             ready,
-            "{} does not serve:\n{}",
+            "timed out: {} does not serve:\n{}",
             name(member),
             self.printed()
         );

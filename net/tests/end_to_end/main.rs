@@ -33,6 +33,8 @@ mod gateway;
 #[cfg(test)]
 mod health;
 #[cfg(test)]
+mod hosts;
+#[cfg(test)]
 mod listeners;
 #[cfg(test)]
 mod nested_txns;

@@ -271,3 +271,57 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
         }
     });
 }
+
+/// The transaction with which Kubernetes' API server announces a compaction.
+#[test]
+fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
+    use reeve_api::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+
+    let _turn = turn::shared();
+    if !only_for_reeve("kubernetes_can_compact_a_store_that_is_over_its_quota") {
+        return;
+    }
+    let server = Launch::under_test()
+        .argument("--quota-backend-bytes=2000000")
+        .start();
+    let announce = |key: &'static str| {
+        let put = pb::PutRequest {
+            key: key.into(),
+            value: "0".into(),
+            ..Default::default()
+        };
+        let get = pb::RangeRequest {
+            key: key.into(),
+            ..Default::default()
+        };
+        let only = |request| {
+            vec![pb::RequestOp {
+                request: Some(request),
+            }]
+        };
+        pb::TxnRequest {
+            compare: vec![pb::Compare {
+                key: key.into(),
+                target_union: Some(TargetUnion::Version(0)),
+                ..Default::default()
+            }],
+            success: only(Request::RequestPut(put)),
+            failure: only(Request::RequestRange(get)),
+        }
+    };
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        fill(&mut client).await;
+        let other = client
+            .call::<pb::TxnResponse>(kv_methods::TXN, &announce("other"))
+            .await;
+        assert_eq!(
+            other.expect_err("over the quota").code(),
+            tonic::Code::ResourceExhausted
+        );
+        let announced = client
+            .call::<pb::TxnResponse>(kv_methods::TXN, &announce("compact_rev_key"))
+            .await;
+        assert!(announced.expect("an exempt write").succeeded);
+    });
+}

@@ -18,8 +18,9 @@ use check::check;
 use folder::Folder;
 use name::Name;
 use place::Place;
-use s3::Bucket;
+use s3::{Bucket, Settings};
 use schedule::{next_attempt, until_due};
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -47,11 +48,11 @@ pub struct Options {
     /// How many of the newest backups are kept; without it all are
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
-    /// URL of the S3 service, if it is not Amazon's; its keys stand in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// URL of an S3-compatible service; defaults to AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, then Amazon S3
     #[arg(long)]
     pub s3_endpoint: Option<String>,
-    /// Region of the bucket
-    #[arg(long, default_value = "us-east-1")]
+    /// Region of the bucket; defaults to AWS_REGION, then AWS_DEFAULT_REGION, then us-east-1
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub s3_region: String,
     /// Directory for the snapshot on its way to S3, with room for all of it; without it one of your own below the system's for
     /// temporary files
@@ -67,7 +68,7 @@ pub async fn run(
     options: Options,
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<(), BackupError> {
-    let (place, work) = open(&options)?;
+    let (place, work) = open(&options).await?;
     let _lock = lock(&work)?;
     let unfinished = work.join(UNFINISHED);
     let backup = async || {
@@ -125,15 +126,23 @@ fn latest(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
 }
 
 /// Where backups go, and a directory for what is on its way there.
-fn open(options: &Options) -> Result<(Place, PathBuf), BackupError> {
+async fn open(options: &Options) -> Result<(Place, PathBuf), BackupError> {
     let made = |folder: PathBuf| match fs::create_dir_all(&folder) {
         Ok(()) => Ok(folder),
         Err(error) => Err(BackupError::file(&folder, error)),
     };
     let place = &*options.place;
     if let Some(bucket) = place.strip_prefix("s3://") {
-        let endpoint = options.s3_endpoint.as_deref();
-        let bucket = Bucket::new(bucket, endpoint, &options.s3_region)?;
+        let text = |(name, value): (OsString, OsString)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        };
+        let environment = std::env::vars_os().filter_map(text);
+        let settings = Settings::new(
+            environment,
+            options.s3_endpoint.as_deref(),
+            &options.s3_region,
+        );
+        let bucket = Bucket::open(bucket, &settings).await?;
         let work = match &options.work_dir {
             Some(folder) => made(folder.clone())?,
             None => own_folder()?,

@@ -13,7 +13,7 @@ pub(crate) struct Name {
 }
 
 /// A time as `20261220T020000Z`.
-pub(crate) fn stamp(time: OffsetDateTime) -> String {
+fn stamp(time: OffsetDateTime) -> String {
     let (date, time) = (time.date(), time.time());
     format!(
         "{:04}{:02}{:02}T{:02}{:02}{:02}Z",

@@ -40,7 +40,13 @@ impl Endpoint {
                 return Err(BenchError::Options(message));
             }
         };
-        let authority = rest.trim_end_matches('/');
+        // In Go an address without a host is the local machine.
+        let local = if rest.starts_with(':') {
+            "localhost"
+        } else {
+            ""
+        };
+        let authority = &format!("{local}{}", rest.trim_end_matches('/'))[..];
         let (host, port) = authority.rsplit_once(':').unwrap_or((authority, "2379"));
         let port: u16 = port.parse().map_err(|_| {
             BenchError::Options(format!("endpoint {text:?}: {port:?} is not a port"))

@@ -17,6 +17,7 @@ mod member;
 mod mirror;
 mod pages;
 mod rates;
+mod records;
 mod removal;
 mod replace;
 mod session;

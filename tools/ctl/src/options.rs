@@ -4,6 +4,7 @@ mod added;
 mod arguments;
 mod arrangement;
 mod examples;
+mod integer;
 mod wrong;
 
 pub(crate) use wrong::described;
@@ -260,7 +261,9 @@ fn as_in_go(command: clap::Command) -> clap::Command {
                 .value_name("true|false")
                 .value_parser(as_bool)
         }
-        ArgAction::Set | ArgAction::Append if !arg.is_positional() => arg.allow_hyphen_values(true),
+        ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
+            integer::as_in_go(arg.allow_hyphen_values(true))
+        }
         _ => arg,
     });
     command.args_override_self(true).mut_subcommands(as_in_go)

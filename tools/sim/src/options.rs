@@ -197,6 +197,7 @@ impl Options {
                 padding_bytes: 0,
                 settled_bytes: 32 << 10,
                 entries: r.pick(&[1, 20, 1000]),
+                entries_limit: u64::MAX,
                 quiet_ms: r.pick(&[20, 500]),
                 dirty_limit: 4 << 20,
                 slice_bytes: 16 << 10,

@@ -3,7 +3,7 @@
 use super::options::{MICROSECOND, MILLISECOND};
 use super::world::{Event, Fetch, World};
 use super::{Checked, finding};
-use reeve_node::Turn;
+use reeve_node::{Turn, phrases};
 use reeve_raft::MemberId;
 use std::sync::Arc;
 
@@ -81,23 +81,23 @@ impl World {
     /// Takes what a member has to say to its operator.
     fn hear(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
         for report in turn.reports.drain(..) {
-            if report.starts_with("installed") {
+            if report.contains(phrases::SNAPSHOT_INSTALLED) {
                 self.summary.count("snapshots installed");
             }
         }
         let trouble = &self.members[&id].trouble;
         let is_unwell = trouble.is_full(self.now) || trouble.has_failed.get();
         for notice in turn.notices.drain(..) {
-            if notice.starts_with("this member's disk is slow") {
+            if notice.contains(phrases::SLOW_DISK) {
                 self.summary.count("leaders that gave way");
-            } else if notice.starts_with("the disk is full") && is_unwell {
+            } else if notice.contains(phrases::DISK_FULL) && is_unwell {
                 self.summary
                     .count("members that say that their disk is full");
-            } else if notice.starts_with("the disk has no room") && is_unwell {
+            } else if notice.contains(phrases::APPLY_STALLED) && is_unwell {
                 self.summary.count("members that wait for room");
-            } else if notice.contains("cannot be stored") && is_unwell {
+            } else if notice.contains(phrases::SNAPSHOT_NOT_STORED) && is_unwell {
                 self.summary.count("snapshots that a disk refused");
-            } else if notice.starts_with("failed auto") {
+            } else if notice.contains(phrases::AUTO_COMPACTION_FAILED) {
                 // Its leader may be cut off, or fall.
                 self.summary.count("compactions tried again");
             } else {

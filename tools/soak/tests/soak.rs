@@ -35,6 +35,7 @@ fn soak(server: &Path, folder: &Path, seconds: &str) -> Command {
     command.arg("--server").arg(server);
     command.arg("--folder").arg(folder.join("soak"));
     command.args(["--memory", "80", "--store", "128", "--duration", seconds]);
+    command.args(std::env::var("REEVE_SEED").map(|seed| format!("--seed={seed}")));
     command
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn disk() -> Result<FileDisk, Failure> {
 }
 
 pub(crate) fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
-    let source = MappedSource::open(path, RANGE_BYTES);
+    let source = MappedSource::open_up_to(path, RANGE_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 

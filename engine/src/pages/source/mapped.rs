@@ -16,6 +16,9 @@ use std::ptr::NonNull;
 /// The unit in which pages are forgotten: at least as much as the kernel holds in one piece.
 const FORGOTTEN_BYTES: usize = 2 << 20;
 
+/// A mapping that was reduced to fit the address space still lets the file grow by this much.
+const LEAST_GROWTH_BYTES: u64 = 64 << 20;
+
 /// One read-only mapping of the page file, large enough for all that the file may become, so that it
 /// never moves. Beyond the end of the file there is nothing behind it; pages there are never touched,
 /// because bringing them in fails first.
@@ -53,6 +56,29 @@ impl MappedSource {
             file,
             pages,
         })
+    }
+
+    /// Like [`MappedSource::open`], but maps less than `range_bytes` where address space is short, as under `ulimit -v` or on a
+    /// kernel with 39-bit addresses. The file cannot grow beyond its mapping.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or does not fit into the address space.
+    pub fn open_up_to(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
+        let least = (path.metadata()?.len() + LEAST_GROWTH_BYTES).min(range_bytes);
+        let mut bytes = range_bytes;
+        loop {
+            match Self::open(path, bytes) {
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory && bytes > least => {
+                    bytes = (bytes / 2).max(least);
+                }
+                Ok(largest) if bytes < range_bytes => {
+                    // The heap needs address space too, and so does the file that a snapshot from the leader is written to.
+                    drop(largest);
+                    return Self::open(path, (bytes / 2).max(least));
+                }
+                result => return result,
+            }
+        }
     }
 
     fn range(&self, first: PageNumber, count: u32) -> (usize, usize) {

@@ -26,6 +26,7 @@
 
 use super::log_room::Origin;
 use super::{Node, ProposalRefusal, Turn};
+use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Demand, Room, RoomFor};
@@ -345,10 +346,10 @@ impl<D: Disk> Node<D> {
         );
         self.admission.refused = Some(match room.deleted {
             0 => format!(
-                "the disk is full, and a change takes up to {most} MiB of which {free} are left: compact"
+                "{DISK_FULL}, and a change takes up to {most} MiB of which {free} are left: compact"
             ),
             keys => format!(
-                "the disk is full, and to delete {keys} keys at once takes up to {most} MiB of which {free} are left: delete fewer \
+                "{DISK_FULL}, and to delete {keys} keys at once takes up to {most} MiB of which {free} are left: delete fewer \
                  keys at once, and compact"
             ),
         });
@@ -433,10 +434,9 @@ impl<D: Disk> Node<D> {
         let (since, is_told) = self.admission.lacking_since.get_or_insert((now_ms, false));
         if !*is_told && now_ms.saturating_sub(*since) >= LONG_MS {
             *is_told = true;
-            turn.notices.push(
-                "the disk has no room for what the log holds next: nothing more is applied until there is some; serializable \
-                 reads go on"
-                    .to_owned(),
+            turn.notices.push(format!(
+                "{APPLY_STALLED} for what the log holds next: nothing more is applied until there is some; serializable \
+                 reads go on")
             );
         }
     }

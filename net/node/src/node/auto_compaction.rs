@@ -2,6 +2,7 @@
 //! proposes it, by etcd's timetable; every member keeps the timetable, so that a new leader goes on where the old one was.
 
 use crate::node::{Node, Turn};
+use crate::phrases::AUTO_COMPACTION_FAILED;
 use reeve_engine::command::{Body, Compact, Header};
 use reeve_engine::disk::Disk;
 use std::collections::VecDeque;
@@ -156,7 +157,7 @@ impl<D: Disk> Node<D> {
         };
         if let Some((revision, _)) = timetable.proposed.take() {
             turn.notices.push(format!(
-                "failed auto {how} compaction at revision {revision}; trying again"
+                "{AUTO_COMPACTION_FAILED} {how} compaction at revision {revision}; trying again"
             ));
         }
         turn.reports.push(format!(

@@ -23,6 +23,8 @@ pub struct CheckpointOptions {
     pub padding_bytes: u64,
     /// or, at a quiet moment, after so many entries.
     pub entries: u64,
+    /// Under load too, checkpoints begin while the older of the two is this many entries behind. The log is truncated at that one.
+    pub entries_limit: u64,
     /// A moment is quiet when nothing was appended for so many milliseconds.
     pub quiet_ms: u64,
     /// So many bytes of changed pages that will hardly change again are written in advance.
@@ -51,6 +53,7 @@ impl CheckpointOptions {
             log_limit: (dirty_bytes * 8).min(LOG_LIMIT),
             padding_bytes: 0,
             entries: 10_000,
+            entries_limit: u64::MAX,
             quiet_ms: 1000,
             settled_bytes: (dirty_bytes / 4).min(SETTLED_BYTES),
             dirty_limit: dirty_bytes * 3,

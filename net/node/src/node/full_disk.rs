@@ -7,6 +7,7 @@
 //! members go: those get a snapshot.
 
 use crate::node::{Node, Turn};
+use crate::phrases::DISK_FULL;
 use reeve_engine::disk::Disk;
 use reeve_engine::wal::Space;
 use reeve_raft::{Body, Entry, EntryKind};
@@ -70,10 +71,9 @@ impl<D: Disk> Node<D> {
         if is_full != self.is_disk_full {
             self.is_disk_full = is_full;
             if is_full {
-                turn.notices.push(
-                    "the disk is full: what would grow the store is refused until there is room; free space on its \
-                     file system, or delete keys and compact"
-                        .to_owned(),
+                turn.notices.push(format!(
+                    "{DISK_FULL}: what would grow the store is refused until there is room; free space on its \
+                     file system, or delete keys and compact")
                 );
             } else {
                 turn.reports.push("the disk has room again".to_owned());

@@ -7,6 +7,7 @@
 
 use crate::NodeError;
 use crate::node::{Node, Turn};
+use crate::phrases::{DISK_FULL, SLOW_DISK};
 use reeve_engine::disk::Disk;
 use reeve_raft::MemberId;
 use std::collections::BTreeSet;
@@ -140,10 +141,10 @@ impl<D: Disk> Node<D> {
             self.slow_disk.next_attempt = now_ms + NEXT_ATTEMPT_MS;
             turn.notices.push(match roomier {
                 Some(_) => format!(
-                    "the disk is full, and has no room for what member {next:x} forwards: leadership is handed over to it"
+                    "{DISK_FULL}, and has no room for what member {next:x} forwards: leadership is handed over to it"
                 ),
                 None => format!(
-                    "this member's disk is slow: its flushes have taken over {SLOW_MS} ms each for {slow_ms} ms; leadership is \
+                    "{SLOW_DISK}: its flushes have taken over {SLOW_MS} ms each for {slow_ms} ms; leadership is \
                      handed over to member {next:x}"
                 ),
             });

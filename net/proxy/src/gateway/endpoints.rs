@@ -30,7 +30,8 @@ impl Endpoint {
     /// An address with or without a scheme, which means nothing here.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let authority = text.split_once("://").map_or(text, |(_, behind)| behind);
-        let authority = authority.split('/').next().unwrap_or_default();
+        let authority =
+            reeve_client::with_default_host(authority.split('/').next().unwrap_or_default());
         let parts = authority.rsplit_once(':');
         let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
         let (host, port) = parts
@@ -186,7 +187,8 @@ mod tests {
         assert_eq!(read("127.0.0.1:1").unwrap(), "127.0.0.1:1");
         assert_eq!(read("http://a.example:2379/").unwrap(), "a.example:2379");
         assert_eq!(read("[::1]:5").unwrap(), "[::1]:5");
-        for text in ["a", ":1", "a:x", "a:70000"] {
+        assert_eq!(read(":1").unwrap(), "localhost:1");
+        for text in ["a", "a:x", "a:70000"] {
             assert!(read(text).unwrap_err().contains(text), "{text}");
         }
     }

@@ -104,8 +104,7 @@ impl Address {
             Some(_) => return Err(refused("only http and https are supported")),
             None => (is_secure, text),
         };
-        let uri: Uri = rest
-            .trim_end_matches('/')
+        let uri: Uri = reeve_client::with_default_host(rest.trim_end_matches('/'))
             .parse()
             .map_err(|error: http::uri::InvalidUri| refused(&error.to_string()))?;
         let host = uri.host().filter(|host| !host.is_empty());
@@ -347,7 +346,11 @@ mod tests {
             read("https://[::1]:2", false),
             Ok(("::1".to_owned(), 2, true))
         );
-        for text in ["a", "ftp://a:1", "http://:1", "a:b", ""] {
+        assert_eq!(
+            read("http://:1", true),
+            Ok(("localhost".to_owned(), 1, false))
+        );
+        for text in ["a", "ftp://a:1", "a:b", ""] {
             let refused = read(text, false).unwrap_err();
             assert!(refused.contains(&format!("{text:?}")), "{refused}");
         }

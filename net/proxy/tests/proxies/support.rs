@@ -82,11 +82,8 @@ impl Process {
         let end = Instant::now() + Duration::from_secs(60);
         while !self.log().contains(text) {
             let has_ended = self.child.try_wait().unwrap();
-            assert!(
-                has_ended.is_none() && Instant::now() < end,
-                "{text}: {}",
-                self.log()
-            );
+            assert!(has_ended.is_none(), "{text}: {}", self.log());
+            assert!(Instant::now() < end, "{text}: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
     }

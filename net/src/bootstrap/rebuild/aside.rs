@@ -6,7 +6,7 @@
 //! directory inside it.
 
 use crate::bootstrap::Bootstrap;
-use crate::storage::{Use, make_directory, sync_parent};
+use crate::storage::{FatalError, Use, make_directory, sync_parent};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -114,24 +114,26 @@ pub(super) fn prepared(data: &Path) -> Option<Bootstrap> {
 ///
 /// # Errors
 /// Why that is not possible, for the operator.
-pub(crate) fn finish_interrupted(data: &Path) -> Result<(), String> {
+pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
     let (member, next) = (data.join(MEMBER), data.join(NEXT));
     if member.symlink_metadata().is_ok() || !next.is_dir() {
         return Ok(());
     }
     let noted = Bootstrap::noted(&next).map_err(|error| {
         let next = next.display();
-        format!("a rebuild was interrupted: {error}. Remove {next}, and give `reeve rebuild` again")
+        FatalError::NeedsRepair(format!(
+            "a rebuild was interrupted: {error}. Remove {next}, and run `reeve rebuild` again"
+        ))
     })?;
     if noted.is_none() {
         return Ok(());
     }
     let renamed = std::fs::rename(&next, &member).and_then(|()| sync_parent(&member));
     renamed.map_err(|error| {
-        format!(
+        FatalError::Other(format!(
             "a rebuild was interrupted, and cannot be finished: {}: {error}",
             member.display()
-        )
+        ))
     })
 }
 
@@ -140,15 +142,15 @@ pub(crate) fn finish_interrupted(data: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// What the operator should do.
-pub(crate) fn check_unprepared(data: &Path) -> Result<(), String> {
+pub(crate) fn check_unprepared(data: &Path) -> Result<(), FatalError> {
     let next = data.join(NEXT);
     match Bootstrap::prepared(&next) {
         Ok(None) => Ok(()),
-        Ok(Some(_)) | Err(_) => Err(format!(
-            "a rebuild was interrupted: {} tells of it. Give `reeve rebuild` again, with the flags of this start; or remove that \
+        Ok(Some(_)) | Err(_) => Err(FatalError::NeedsRepair(format!(
+            "a rebuild was interrupted and left {} behind. Run `reeve rebuild` again, with the flags of this start; or remove that \
              directory, if this is to be a new member. Nothing was changed",
             next.display()
-        )),
+        ))),
     }
 }
 

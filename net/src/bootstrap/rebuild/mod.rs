@@ -12,8 +12,11 @@
 //! before that.
 
 mod aside;
+mod client_options;
 mod others;
 mod past;
+
+pub use client_options::ClientOptions;
 
 pub(crate) use aside::{check_unprepared, finish_interrupted};
 
@@ -34,9 +37,17 @@ use reeve_node::MemberRecord;
 /// # Errors
 /// Why it cannot be done, for the operator; the data is where it was, unless the text says otherwise.
 pub fn rebuild(config: &Config) -> Result<String, String> {
+    rebuild_with(config, &ClientOptions::default())
+}
+
+/// Like [`rebuild`], with certificates or a login for the client ports of the other members.
+///
+/// # Errors
+/// As for [`rebuild`].
+pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, String> {
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
-    finish_interrupted(&data)?;
+    finish_interrupted(&data).map_err(|error| error.to_string())?;
     let directory = DataDirectory::open(&data, wal).map_err(|error| error.to_string())?;
     let past = Past::read(&data, &directory);
     let asking = PeerClient {
@@ -47,7 +58,7 @@ pub fn rebuild(config: &Config) -> Result<String, String> {
         .map_err(|error| format!("no other member can be asked for the cluster: {error}"))?;
     let own_urls = texts(&config.initial_advertise_peer_urls);
     let known = past.known(remote.id)?;
-    let others = Others::new(&remote, &own_urls)?;
+    let others = Others::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;
     let old = find_own(&members, &own_urls, known)?;
     let role = past.role(old);

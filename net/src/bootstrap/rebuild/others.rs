@@ -1,7 +1,7 @@
 //! What a rebuild asks of the other members, by way of their client ports.
 
 use crate::bootstrap::joining::RemoteCluster;
-use crate::client::{Client, ClientError, Connection, plain_connection};
+use crate::client::{Client, ClientError, Connection};
 use crate::config::lead_to_the_same;
 use reeve_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -17,6 +17,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// A removal, an addition, and a look at the end, each perhaps once more because an answer was lost.
 const STEPS: u32 = 8;
+
+const CREDENTIALS_HINT: &str = "If the client ports need other certificates than this member's, pass --cacert, --cert and --key; \
+                                if authentication is enabled, pass --user with a user that has the root role";
 
 /// The other members of the cluster.
 pub(super) struct Others {
@@ -42,7 +45,11 @@ impl Others {
     ///
     /// # Errors
     /// That there are none, for the operator.
-    pub(super) fn new(remote: &RemoteCluster, own_urls: &[String]) -> Result<Self, String> {
+    pub(super) fn new(
+        remote: &RemoteCluster,
+        own_urls: &[String],
+        connection: Connection,
+    ) -> Result<Self, String> {
         let voters = remote.members.iter().filter(|it| !it.learner);
         let others = voters.filter(|it| !lead_to_the_same(&it.peer_urls, own_urls));
         let endpoints: Vec<String> = others.flat_map(|it| it.client_urls.clone()).collect();
@@ -55,7 +62,7 @@ impl Others {
         let connection = Connection {
             keepalive_timeout: Duration::from_secs(10),
             limit: Duration::from_secs(10),
-            ..plain_connection()
+            ..connection
         };
         let client = Client::new(&connection, &endpoints);
         Ok(Others {
@@ -78,7 +85,7 @@ impl Others {
                 Err(error) if error.may_pass() && Instant::now() < end => wait(&error),
                 Err(error) => {
                     return Err(format!(
-                        "a majority of the members cannot be asked for the cluster: {error}"
+                        "a majority of the members cannot be asked for the cluster: {error}. {CREDENTIALS_HINT}"
                     ));
                 }
             }
@@ -114,7 +121,7 @@ impl Others {
                         self.client.call(cluster_methods::MEMBER_REMOVE, &request)
                     })
                     .map_err(|error| {
-                        format!("member {id:x} cannot be removed from the cluster: {error}")
+                        format!("member {id:x} cannot be removed from the cluster: {error}. {CREDENTIALS_HINT}")
                     })?;
                 }
                 Step::Add => {

@@ -332,7 +332,7 @@ fn a_rebuild_that_ended_between_its_last_steps_is_finished() {
     assert!(!data.join("member").exists(), "a plan is not enough");
     // Nobody begins there meanwhile.
     let refused = check_unprepared(data).unwrap_err();
-    assert!(refused.contains("reeve rebuild"), "{refused}");
+    assert!(refused.needs_repair(), "{refused}");
     let bootstrap = note(9, Some(Rebuilt::Voter));
     bootstrap.note_instead_of_plan(&next).unwrap();
     finish_interrupted(data).unwrap();

@@ -7,8 +7,8 @@ use crate::log::Shown;
 use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
-    CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, StorageError, changed_page_bytes,
-    describe_log, describe_node, open_storage, padding_bytes, recovered_bytes,
+    CLUSTER_LOG_CACHE_BYTES, FatalError, LOG_CACHE_BYTES, MappedPageFiles, StorageError,
+    changed_page_bytes, fit_checkpoints, open_storage, padding_bytes, recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
@@ -45,7 +45,7 @@ fn tell(notice: &Notice) {
 
 impl Member {
     /// Reads the log and the page file, and puts a node together. Blocks; nothing is served yet.
-    pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), String> {
+    pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), FatalError> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let identity = Identity {
             cluster_id: self.identity.cluster,
@@ -53,20 +53,17 @@ impl Member {
         };
         let cache_bytes = self.log_cache_bytes();
         let storage = open_storage(
-            self.config.io.access(),
+            &self.config,
             &self.pages,
             &self.write_ahead_log,
             &self.locks,
             identity,
             cache_bytes,
         );
-        let mut storage = storage.map_err(|error| match error {
-            StorageError::Log(error) => describe_log(&error),
-            error => text(&error),
-        })?;
+        let mut storage = storage?;
         // From here on others may be promised something under this id: without its log it must not be taken up again.
         match self.bootstrap.note_begun(self.directory()) {
-            Err(error) if storage.log.created => return Err(text(&error)),
+            Err(error) if storage.log.created => return Err(text(&error).into()),
             // A directory of an early release, which had no such note, on a full disk perhaps.
             Err(error) => crate::warn!("cannot note that there is a log", "error" => Shown(error)),
             Ok(()) => {}
@@ -100,15 +97,16 @@ impl Member {
             }),
         );
         let mut started = started.map_err(|error| match error {
-            NodeError::Damage(damage) => text(&StorageError::Damaged {
+            NodeError::Damage(damage) => FatalError::from(StorageError::Damaged {
                 path: self.pages.clone(),
                 damage,
             }),
-            error => describe_node(&error, &self.pages),
+            error => FatalError::of_node(&error, &self.pages),
         })?;
         warm_up(&mut started);
         if let Some(stored) = stored {
-            self.check_with_peers(&started.node, &stored)?;
+            self.check_with_peers(&started.node, &stored)
+                .map_err(FatalError::NeedsRepair)?;
         }
         if self.is_worth_a_defragmentation(&started.node.status()) {
             started.node.defragment();
@@ -128,6 +126,7 @@ impl Member {
         let ticks = config.election_timeout / config.heartbeat_interval.max(1);
         let checkpoints =
             CheckpointOptions::for_dirty_bytes(changed_page_bytes(config.checkpoint_bytes));
+        let checkpoints = fit_checkpoints(checkpoints, &self.write_ahead_log);
         NodeOptions {
             member_id: self.identity.member,
             founders: self.bootstrap.founders.clone(),
@@ -147,6 +146,7 @@ impl Member {
             incarnation: random(),
             checkpoints: CheckpointOptions {
                 entries: config.snapshot_count,
+                entries_limit: config.strict_snapshot_count(),
                 keep_entries: config.snapshot_catchup_entries,
                 pace: PAGES_PACE,
                 padding_bytes: padding_bytes(&self.write_ahead_log, checkpoints.log_bytes),

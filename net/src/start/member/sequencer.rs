@@ -9,7 +9,7 @@ use crate::reactor::{self, Names, StopSignal};
 use crate::sequencer::{Pager, Sequencer, Wiring, report_own_removal};
 use crate::services::tell_slow_entry;
 use crate::start::launch::{STOP_DAMAGED, STOP_FAILED, STOP_REMOVED};
-use crate::storage::{asks_for_repair, describe_node, fence};
+use crate::storage::{FatalError, fence};
 use reeve_node::{Node, NodeError};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -102,11 +102,12 @@ impl Member {
             };
             if let Err(error) = sequencer.run(leaving, ended, on_removal).await {
                 member.fence_if_differing(&error);
-                let reason = describe_node(&error, &member.pages);
+                let reason = member.record_failure(&FatalError::of_node(&error, &member.pages));
                 crate::fatal!("the member cannot go on", "error" => reason.clone());
-                let end = match asks_for_repair(&reason) {
-                    true => STOP_DAMAGED,
-                    false => STOP_FAILED,
+                let end = if member.needs_repair() {
+                    STOP_DAMAGED
+                } else {
+                    STOP_FAILED
                 };
                 member.published.fail(reason);
                 stop.raise(end);

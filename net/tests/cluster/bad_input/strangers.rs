@@ -212,7 +212,8 @@ fn remove(cluster: &Cluster, id: u64) {
             Ok(_) => return,
             Err(status) => {
                 let is_early = status.message() == "etcdserver: unhealthy cluster";
-                assert!(is_early && Instant::now() < end, "{status}");
+                assert!(is_early, "{status}");
+                assert!(Instant::now() < end, "{status}");
             }
         }
         std::thread::sleep(Duration::from_millis(100));

@@ -400,7 +400,7 @@ fn first_word(program: &Path, setting: Option<&str>) -> u8 {
         .fold(launch, |it, more| it.argument(more));
     let mut member = launch.spawn();
     let first = first.recv_timeout(PATIENCE);
-    first.unwrap_or_else(|_| panic!("it says nothing:\n{}", member.printed()))
+    first.unwrap_or_else(|_| panic!("timed out: it says nothing:\n{}", member.printed()))
 }
 
 #[test]

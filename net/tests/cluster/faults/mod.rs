@@ -21,14 +21,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub fn begin(cluster: &Cluster, random: &mut Random) -> Workload {
     let workload = Workload::start(cluster.endpoints(), CLIENTS, random);
     let works = workload.await_writes(20, PATIENCE);
-    assert!(works, "no writes are acknowledged");
+    assert!(works, "timed out: no writes are acknowledged");
     workload
 }
 
 /// Waits until writes are acknowledged, as they must be while a majority is well.
 pub fn assert_writes(workload: &Workload, cluster: &mut Cluster, what: &str) {
     if !workload.await_writes(20, PATIENCE) {
-        panic!("{what}: no writes in {PATIENCE:?}\n{}", cluster.printed());
+        panic!(
+            "timed out: {what}: no writes in {PATIENCE:?}\n{}",
+            cluster.printed()
+        );
     }
 }
 

@@ -5,6 +5,7 @@ mod behind;
 mod joining;
 mod leaving;
 mod lost_quorum;
+mod snapshot_count;
 mod upgrade;
 
 use std::thread;

@@ -3,6 +3,7 @@
 mod again;
 mod places;
 mod reads;
+mod secured;
 
 use std::fs;
 use std::path::PathBuf;

@@ -383,3 +383,32 @@ fn files_that_cannot_be_used_are_refused_at_the_start() {
         assert!(!refusal.stderr.contains("not a key"), "{}", refusal.stderr);
     }
 }
+
+#[test]
+fn one_port_serves_clients_with_and_without_tls() {
+    let _turn = crate::support::turn::shared();
+    let Some(oracle) = Oracle::find("one_port_serves_clients_with_and_without_tls") else {
+        return;
+    };
+    let scene = Scene::new();
+    for (name, program) in servers(&oracle) {
+        let port = ports::free();
+        let urls = format!("--listen-client-urls=http://localhost:{port},https://localhost:{port}");
+        let server = launch(program, &scene.server, &[urls])
+            .client_port(port)
+            .start();
+        // A client that sends nothing must not hold up the others.
+        let _silent = std::net::TcpStream::connect(server.endpoint()).expect("a connection");
+        let timeout = "--command-timeout=30s".to_owned();
+        let secure = [timeout.clone(), flag("cacert", &scene.believed)];
+        for (scheme, arguments) in [("http", &[timeout][..]), ("https", &secure)] {
+            let answer = put(&oracle, &server, scheme, arguments);
+            assert_eq!(
+                answer.code,
+                Some(0),
+                "{name}, {scheme}: {}",
+                answer.stderr.escape_ascii()
+            );
+        }
+    }
+}

@@ -57,7 +57,7 @@ async fn work(endpoint: &str, stop: &AtomicBool) -> Seen {
         };
         tokio::time::timeout(PATIENCE, round)
             .await
-            .unwrap_or_else(|_| panic!("no answer in {PATIENCE:?}"));
+            .unwrap_or_else(|_| panic!("timed out: no answer in {PATIENCE:?}"));
         seen.slowest = seen.slowest.max(start.elapsed());
         seen.calls += 1;
         if stop.load(Ordering::Relaxed) {

@@ -1,7 +1,7 @@
 //! Starts, watches and ends servers.
 
 use std::io::{BufRead as _, BufReader, Read};
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -316,7 +316,7 @@ impl Launch {
         let ready = server.becomes_ready();
         assert!(
             ready,
-            "{} does not serve:\n{}",
+            "timed out: {} does not serve:\n{}",
             server.launch.program.display(),
             server.stderr.so_far().concat()
         );
@@ -433,7 +433,7 @@ impl Server {
     pub fn end_with(&mut self, signal: Signal) -> ExitStatus {
         process::signal(self.pid(), signal);
         wait(&mut self.child, STOP_PATIENCE)
-            .unwrap_or_else(|| panic!("{signal:?} does not end it:\n{}", self.printed()))
+            .unwrap_or_else(|| panic!("timed out: {signal:?} does not end it:\n{}", self.printed()))
     }
 
     /// Ends it as a power switch would end the process (SIGKILL).
@@ -475,6 +475,25 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // CI reruns a test that timed out, unless this line shows that it waited for a server that had failed.
+        if thread::panicking() {
+            let status = self.child.try_wait().ok().flatten();
+            let was_stopped = |status: &ExitStatus| {
+                status.success() || matches!(status.signal(), Some(2 | 9 | 15))
+            };
+            let has_panicked = self
+                .stderr
+                .so_far()
+                .iter()
+                .any(|line| line.contains(" panicked at "));
+            if has_panicked || status.is_some_and(|status| !was_stopped(&status)) {
+                eprintln!(
+                    "server failed: {}\n{}",
+                    self.launch.membership.name,
+                    self.printed()
+                );
+            }
+        }
         self.kill();
     }
 }

@@ -53,7 +53,7 @@ impl Watching {
     /// The next message.
     pub async fn next(&mut self) -> Told {
         let message = tokio::time::timeout(PATIENCE, self.answers.message()).await;
-        let message = message.unwrap_or_else(|_| panic!("no message in {PATIENCE:?}"));
+        let message = message.unwrap_or_else(|_| panic!("timed out: no message in {PATIENCE:?}"));
         let message = message.expect("the watch goes on").expect("a message");
         Told {
             length: message.len(),

@@ -1,235 +1,281 @@
-//! Backups in a small service of the test, or in a real one: see `REEVE_S3` in docs/developing.md.
+//! Backups against a mock service. Every endpoint that the client can use points at the mock.
 
+use super::mock::{Mock, Request, error};
 use super::*;
-use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use time::OffsetDateTime;
 
-/// What the small service holds, by the objects' keys.
-#[derive(Default)]
-struct Store {
-    objects: BTreeMap<String, Vec<u8>>,
-    /// Of the only upload.
-    parts: Vec<u8>,
-    is_awake: bool,
+const PREFIX: &str = "ops/it's us & them+ü";
+const KEYS: [(&str, &str); 2] = [
+    ("AWS_ACCESS_KEY_ID", "key\r\n"),
+    ("AWS_SECRET_ACCESS_KEY", "secret"),
+];
+
+/// Sizes for one request and for three parts.
+const SIZES: [usize; 2] = [100, 2500];
+
+fn environment(mock: &Mock, variables: &[(&str, &str)]) -> Vec<(String, String)> {
+    let sts = format!("{}/sts", mock.url);
+    let endpoints = [
+        ("AWS_ENDPOINT_URL", &*mock.url),
+        ("AWS_ENDPOINT_URL_STS", &sts),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &mock.url),
+        // Replaces the host's proxy settings, and keeps a request for any other host on this machine.
+        ("AWS_PROXY_URL", &mock.url),
+        ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+    ];
+    let all = endpoints.iter().chain(variables);
+    all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
-struct Received {
-    method: String,
-    path: String,
-    query: String,
-    headers: BTreeMap<String, String>,
-    body: Vec<u8>,
+async fn open(mock: &Mock, variables: &[(&str, &str)]) -> Result<Bucket, BackupError> {
+    let settings = Settings::new(environment(mock, variables), None, "");
+    let mut bucket = Bucket::open(&format!("backups/{PREFIX}/"), &settings).await?;
+    bucket.part_bytes = 1000;
+    Ok(bucket)
 }
 
-fn receive(stream: &TcpStream) -> Received {
-    let mut reader = BufReader::new(stream);
-    let mut line = || {
-        let mut line = String::new();
-        reader.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
-    };
-    let first = line();
-    let mut words = first.split(' ').map(str::to_owned);
-    let (method, target) = (words.next().unwrap(), words.next().unwrap());
-    let (path, query) = target.split_once('?').unwrap_or((target.as_str(), ""));
-    let headers: BTreeMap<String, String> = std::iter::from_fn(|| {
-        let line = line();
-        let (name, value) = line.split_once(':')?;
-        Some((name.to_lowercase(), value.trim().to_owned()))
-    })
-    .collect();
-    let length = headers.get("content-length");
-    let mut body = vec![0; length.map_or(0, |text| text.parse().unwrap())];
-    reader.read_exact(&mut body).unwrap();
-    Received {
-        method,
-        path: path.to_owned(),
-        query: query.to_owned(),
-        headers,
-        body,
-    }
-}
-
-fn decoded(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap().as_bytes().to_vec();
-    for piece in pieces {
-        bytes.push(u8::from_str_radix(&piece[..2], 16).unwrap());
-        bytes.extend_from_slice(&piece.as_bytes()[2..]);
-    }
-    String::from_utf8(bytes).unwrap()
-}
-
-/// Whether a request is signed by the keys of the test, as it has arrived.
-fn is_signed(request: &Received) -> bool {
-    let header = |name: &str| request.headers.get(name).map_or("", String::as_str);
-    let hash = sha256(&request.body);
-    let asked = Asked {
-        method: &request.method,
-        host: header("host"),
-        path: &request.path,
-        query: &request.query,
-        hash: &hash,
-    };
-    let time = Name::read(&format!("backup-{}-r0.db", header("x-amz-date")));
-    let signed = keys("secret").sign(&asked, "us-east-1", time.unwrap().time);
-    signed.iter().all(|(name, value)| header(name) == *value)
-}
-
-/// The status, a header and the body of the answer.
-fn serve(store: &mut Store, request: Received) -> (u16, String, String) {
-    let answer = |status, body: &str| (status, String::new(), body.to_owned());
-    if !is_signed(&request) {
-        return answer(403, "<Error><Code>SignatureDoesNotMatch</Code></Error>");
-    }
-    // Those who ask once more are served.
-    if !std::mem::replace(&mut store.is_awake, true) {
-        return answer(503, "");
-    }
-    let key = decoded(request.path.strip_prefix("/backups/").unwrap());
-    let query = decoded(&request.query);
-    let body = request.body;
-    match (&*request.method, &*query) {
-        ("GET", query) => list(store, query),
-        ("HEAD", "") => {
-            let length = store.objects.get(&key).map_or(0, Vec::len);
-            (200, format!("content-length: {length}\r\n"), String::new())
-        }
-        ("PUT", "") => {
-            // A service that loses something without a word.
-            let length = body.len() - usize::from(body.starts_with(b"lost"));
-            store.objects.insert(key, body[..length].to_vec());
-            answer(200, "")
-        }
-        ("PUT", query) => {
-            assert!(query.ends_with("&uploadId=u&1"), "{query}");
-            store.parts.extend_from_slice(&body);
-            (200, "etag: \"tag\"\r\n".to_owned(), String::new())
-        }
-        ("POST", "uploads=") => answer(200, "<Result><UploadId>u&amp;1</UploadId></Result>"),
-        ("POST", _) => {
-            let listed = String::from_utf8(body).unwrap();
-            assert!(listed.contains("<PartNumber>1</PartNumber><ETag>\"tag\"</ETag>"));
-            store.objects.insert(key, std::mem::take(&mut store.parts));
-            answer(200, "<CompleteMultipartUploadResult/>")
-        }
-        ("DELETE", "") => {
-            store.objects.remove(&key);
-            answer(204, "")
-        }
-        other => panic!("{other:?}"),
-    }
-}
-
-/// One object at a time.
-fn list(store: &Store, query: &str) -> (u16, String, String) {
-    let (first, prefix) = query.split_once("delimiter=/&list-type=2&prefix=").unwrap();
-    let after = first.strip_prefix("continuation-token=");
-    let after = after.map_or("", |token| token.trim_end_matches('&'));
-    let keys = store.objects.keys().filter(|key| {
-        let rest = key.strip_prefix(prefix);
-        key.as_str() > after && rest.is_some_and(|rest| !rest.contains('/'))
-    });
-    let body = keys.take(1).map(|key| {
-        let key = key.replace('&', "&amp;");
-        format!(
-            "<Contents><Key>{key}</Key></Contents><NextContinuationToken>{key}</NextContinuationToken>"
-        )
-    });
-    (
-        200,
-        String::new(),
-        format!("<Result>{}</Result>", body.collect::<String>()),
-    )
-}
-
-/// Serves until the test ends. Answers its URL.
-fn service() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        let mut store = Store::default();
-        for stream in listener.incoming() {
-            let mut stream = stream.unwrap();
-            let request = receive(&stream);
-            let is_head = request.method == "HEAD";
-            let (status, mut header, body) = serve(&mut store, request);
-            if !is_head {
-                header.push_str(&format!("content-length: {}\r\n", body.len()));
-            }
-            let head = format!("HTTP/1.1 {status} -\r\nconnection: close\r\n{header}\r\n");
-            stream.write_all((head + &body).as_bytes()).unwrap();
-        }
-    });
-    url
-}
-
-fn keys(secret: &str) -> Keys {
-    Keys {
-        id: "key".to_owned(),
-        secret: secret.to_owned(),
-        token: None,
-    }
-}
-
-fn bucket(url: &str, secret: &str) -> Bucket {
-    let place = "backups/of/us & them/";
-    let mut bucket = Bucket::with_keys(place, Some(url), "us-east-1", keys(secret)).unwrap();
-    // The least that services take.
-    bucket.part_bytes = 5 << 20;
-    bucket
-}
-
-fn name(seconds: i64) -> Name {
+fn name(size: usize) -> Name {
     Name {
-        time: OffsetDateTime::from_unix_timestamp(seconds).unwrap(),
+        time: OffsetDateTime::from_unix_timestamp(size as i64).unwrap(),
         revision: 7,
     }
 }
 
-#[tokio::test]
-async fn backups_are_found_among_other_objects_and_removed() {
-    let url = std::env::var("REEVE_S3").unwrap_or_else(|_| service());
-    let ours = bucket(&url, "secret");
-    // A real service has no bucket yet, or has it already.
-    let _ = ours.ask(Method::PUT, "", &[], Bytes::new()).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("snapshot");
-    let mut names = Vec::new();
-    // At once, in two parts, and in one that is full.
-    for (seconds, length) in [(10, 100), (20, 6 << 20), (30, 5 << 20)] {
-        std::fs::write(&file, vec![7; length]).unwrap();
-        names.push(name(seconds));
-        ours.take(&file, &name(seconds)).await.unwrap();
+fn contents(size: usize) -> Vec<u8> {
+    (0..size).map(|offset| (offset % 251) as u8).collect()
+}
+
+async fn upload(bucket: &Bucket, size: usize) -> Result<(), BackupError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, contents(size)).unwrap();
+    bucket.take(file.path(), &name(size)).await
+}
+
+async fn assert_uploads(mock: &Mock, bucket: &Bucket) {
+    for size in SIZES {
+        upload(bucket, size).await.unwrap();
+        assert_eq!(
+            mock.state().objects[&format!("{PREFIX}/{}", name(size))],
+            contents(size)
+        );
     }
-    for other in ["other".to_owned(), format!("deeper/{}", name(5))] {
-        let key = format!("{}{other}", ours.prefix);
-        let put = ours.ask(Method::PUT, &key, &[], Bytes::from("x")).await;
-        put.unwrap();
-    }
-    assert_eq!(ours.names().await.unwrap(), names);
-    for (at, name) in names.iter().enumerate() {
-        ours.remove(name).await.unwrap();
-        assert_eq!(ours.names().await.unwrap(), names[at + 1..]);
-    }
-    let refused = bucket(&url, "wrong").names().await.unwrap_err().to_string();
-    assert!(
-        refused.starts_with("S3: 403 Forbidden: SignatureDoesNotMatch"),
-        "{refused}"
-    );
+}
+
+fn last_credential(mock: &Mock) -> String {
+    mock.state().requests.last().unwrap().headers["authorization"].clone()
+}
+
+fn has_checksum(request: &Request) -> bool {
+    request
+        .headers
+        .keys()
+        .any(|name| name.starts_with("x-amz-checksum-"))
 }
 
 #[tokio::test]
-async fn an_object_that_is_not_whole_does_not_stay() {
-    let ours = bucket(&service(), "secret");
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("snapshot");
-    std::fs::write(&file, "lost one").unwrap();
-    let refused = ours.take(&file, &name(10)).await.unwrap_err().to_string();
+async fn backups_are_listed_among_other_objects_and_deleted() {
+    let mock = Mock::start();
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    assert_uploads(&mock, &bucket).await;
+    for other in [
+        "/other".to_owned(),
+        format!("/deeper/{}", name(5)),
+        format!("2/{}", name(5)),
+    ] {
+        mock.state()
+            .objects
+            .insert(format!("{PREFIX}{other}"), vec![1]);
+    }
+    assert_eq!(bucket.names().await.unwrap(), SIZES.map(name));
+    bucket.remove(&name(SIZES[0])).await.unwrap();
+    assert_eq!(bucket.names().await.unwrap(), [name(SIZES[1])]);
+    assert_eq!(mock.state().objects.len(), 4);
+}
+
+#[tokio::test]
+async fn services_may_require_or_reject_checksum_headers() {
+    let (locked, old) = (Mock::start(), Mock::start());
+    locked.inject(|request| {
+        error(400, "InvalidRequest").filter(|_| request.method == "PUT" && !has_checksum(request))
+    });
+    old.inject(|request| error(400, "InvalidArgument").filter(|_| has_checksum(request)));
+    for mock in [locked, old] {
+        assert_uploads(&mock, &open(&mock, &KEYS).await.unwrap()).await;
+    }
+}
+
+#[tokio::test]
+async fn permission_to_read_is_not_needed() {
+    for denied in [&["HEAD"][..], &["HEAD", "GET"]] {
+        let mock = Mock::start();
+        mock.inject(|request| {
+            error(403, "AccessDenied").filter(|_| denied.contains(&&*request.method))
+        });
+        assert_uploads(&mock, &open(&mock, &KEYS).await.unwrap()).await;
+    }
+}
+
+#[tokio::test]
+async fn every_request_is_retried_after_a_transient_error() {
+    for (status, code) in [
+        (429, "SlowDown"),
+        (400, "RequestTimeout"),
+        (500, "InternalError"),
+        (200, "InternalError"),
+    ] {
+        let mock = Mock::start();
+        let mut has_failed = false;
+        mock.inject(move |request| {
+            // Only the completion of an upload reports errors with status 200.
+            let is_completion = request.method == "POST" && request.query.contains_key("uploadId");
+            has_failed = !has_failed && (status != 200 || is_completion);
+            error(status, code).filter(|_| has_failed)
+        });
+        let bucket = open(&mock, &KEYS).await.unwrap();
+        assert_uploads(&mock, &bucket).await;
+        assert_eq!(bucket.names().await.unwrap(), SIZES.map(name));
+        bucket.remove(&name(SIZES[0])).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_failed_upload_leaves_nothing_and_names_the_cause() {
+    let mock = Mock::start();
+    mock.inject(|request| {
+        let is_second_part = request
+            .query
+            .get("partNumber")
+            .is_some_and(|number| number == "2");
+        error(403, "QuotaExceeded\u{1b}[2J\n").filter(|_| is_second_part)
+    });
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    let refused = upload(&bucket, SIZES[1]).await.unwrap_err().to_string();
     assert!(
-        refused.contains("has Some(7) bytes instead of 8"),
+        refused.contains("QuotaExceeded") && !refused.contains(char::is_control),
         "{refused}"
     );
-    assert!(ours.names().await.unwrap().is_empty());
+    let state = mock.state();
+    assert!(state.parts.is_empty() && state.objects.is_empty());
+}
+
+#[tokio::test]
+async fn a_truncated_object_is_deleted() {
+    for may_read in [true, false] {
+        let mock = Mock::start();
+        mock.inject(move |request| {
+            request.body.pop();
+            error(403, "AccessDenied").filter(|_| request.method == "HEAD" && !may_read)
+        });
+        let bucket = open(&mock, &KEYS).await.unwrap();
+        let refused = upload(&bucket, 100).await.unwrap_err().to_string();
+        assert!(refused.contains("has 99 bytes instead of 100"), "{refused}");
+        assert!(mock.state().objects.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn flags_override_the_variables_for_region_and_endpoint() {
+    let (mock, other) = (Mock::start(), Mock::start());
+    let variables = [
+        KEYS[0],
+        KEYS[1],
+        ("AWS_DEFAULT_REGION", "default"),
+        ("AWS_REGION", "variable"),
+    ];
+    for (count, region) in [(2, "us-east-1"), (3, "default"), (4, "variable")] {
+        open(&mock, &variables[..count])
+            .await
+            .unwrap()
+            .names()
+            .await
+            .unwrap();
+        assert!(last_credential(&mock).contains(&format!("/{region}/s3/")));
+    }
+    let settings = Settings::new(environment(&mock, &variables), Some(&other.url), "flag");
+    Bucket::open("backups", &settings)
+        .await
+        .unwrap()
+        .names()
+        .await
+        .unwrap();
+    assert!(last_credential(&other).contains("/flag/s3/"));
+}
+
+#[tokio::test]
+async fn an_instance_role_is_used_without_keys() {
+    let mock = Mock::start();
+    assert_uploads(
+        &mock,
+        &open(&mock, &[("AWS_ACCESS_KEY_ID", "")]).await.unwrap(),
+    )
+    .await;
+    assert!(last_credential(&mock).contains("Credential=instance/"));
+    mock.inject(|_| error(404, "NotFound"));
+    let refused = open(&mock, &[]).await.err().unwrap().to_string();
+    assert!(refused.starts_with("no S3 credentials"), "{refused}");
+    mock.state().requests.clear();
+    assert!(
+        open(&mock, &[("AWS_EC2_METADATA_DISABLED", "true")])
+            .await
+            .is_err()
+    );
+    assert!(mock.state().requests.is_empty());
+}
+
+#[tokio::test]
+async fn a_web_identity_is_exchanged_over_verified_tls() {
+    let (mock, certificate) = Mock::start_tls();
+    let folder = tempfile::tempdir().unwrap();
+    let [bundle, token] = [("ca.pem", &*certificate), ("token", "jwt")].map(|(name, text)| {
+        std::fs::write(folder.path().join(name), text).unwrap();
+        folder.path().join(name).display().to_string()
+    });
+    let variables = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),
+        ("AWS_ROLE_ARN", "role"),
+        ("AWS_CA_BUNDLE", &bundle),
+    ];
+    assert!(
+        open(&mock, &variables[..2])
+            .await
+            .unwrap()
+            .names()
+            .await
+            .is_err()
+    );
+    assert!(mock.state().requests.is_empty());
+    assert_uploads(&mock, &open(&mock, &variables).await.unwrap()).await;
+    assert!(last_credential(&mock).contains("Credential=web/"));
+}
+
+#[tokio::test]
+async fn invalid_settings_are_refused_before_any_request() {
+    let mock = Mock::start();
+    for variable in [
+        ("AWS_ENDPOINT_URL", "127.0.0.1:9000"),
+        ("AWS_ENDPOINT_URL", "ftp://127.0.0.1"),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:99999"),
+        ("AWS_ENDPOINT_URL", "http://user:secret@127.0.0.1"),
+        ("AWS_REGION", "a b"),
+        ("AWS_SESSION_TOKEN", "two\nlines"),
+        ("AWS_CA_BUNDLE", "/dev/null"),
+    ] {
+        let opened = open(&mock, &[KEYS[0], KEYS[1], variable]).await;
+        assert!(
+            matches!(opened, Err(BackupError::Settings(_))),
+            "{variable:?}"
+        );
+    }
+    let settings = Settings::new(environment(&mock, &KEYS), None, "");
+    for place in ["", "/prefix", "a b", "backups/a//b", "backups/../b"] {
+        assert!(
+            matches!(
+                Bucket::open(place, &settings).await,
+                Err(BackupError::Settings(_))
+            ),
+            "{place}"
+        );
+    }
+    assert!(mock.state().requests.is_empty());
 }

@@ -142,6 +142,8 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         &key,
         "--auth-token",
         &token,
+        // At the default cost a login on a busy machine can take longer than its token is valid.
+        "--bcrypt-cost=4",
     ];
     let tls = TlsFiles {
         cacert: Some(files.authority.clone()),
@@ -174,7 +176,6 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
     }
     let json = etcd.folder().join("run.json");
     let json_path = json.to_str().unwrap();
-    // On a busy machine etcd takes seconds to compare a password.
     let user = [
         "--user",
         "root:pass:word",

@@ -149,8 +149,9 @@ fn an_open_loop_counts_from_the_due_time() {
         "400",
         "--clients",
         "1",
-        "--duration",
-        "1s",
+        // A run of fixed duration drops what a busy machine has not answered two seconds after its end.
+        "--total",
+        "400",
         "--warm-up",
         "0s",
         "--json",

@@ -1,7 +1,7 @@
-//! `import`: lines of JSON as keys, in transactions of bounded size.
+//! `import`: JSON records as keys, in transactions of bounded size.
 
 use super::Context;
-use super::lines::Line;
+use super::records::{Lease, Records};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Import;
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op::Request};
 use reeve_utl::together;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read as _};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,63 +25,65 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Transactions under way at once, so that not each waits for a flush of its own.
 const AT_ONCE: usize = 16;
 
-/// The largest value that a server may take, in base64, and its key.
-const LINE_BYTES: u64 = 48 << 20;
-
-/// Leases that are known to be there.
+/// Leases whose existence is remembered.
 const KNOWN_LEASES: usize = 100_000;
 
 pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Failure> {
     let (input, length) = open(import.file.as_deref())?;
     let (client, _) = context.connect().await?;
     let done = Arc::new(AtomicU64::new(import.skip));
-    end_on_signals(Arc::clone(&done))?;
+    let records = Records::new(input).map_err(|error| Failure::input(error.to_string()))?;
+    let unit = records.unit();
+    end_on_signals(Arc::clone(&done), unit)?;
     let mut importing = Importing {
         client: &client,
-        lines: Lines {
-            input,
-            line: Vec::new(),
-            number: 0,
-        },
+        records,
         most: usize::try_from(import.max_txn_ops).unwrap_or(usize::MAX),
         batch: Batch::default(),
         whole: Vec::new(),
         keys: HashSet::new(),
-        leases: HashSet::new(),
+        leases: HashMap::new(),
+        without_lease: 0,
         written: 0,
         progress: Progress::new("Importing", Unit::Bytes, length),
         done: &done,
     };
     let outcome = importing.run(import.skip).await;
     let written = importing.written;
+    let without_lease = importing.without_lease;
     drop(importing);
+    if without_lease > 0 {
+        say(&format!(
+            "Warning: the leases of {without_lease} keys do not exist in this cluster; these keys will not expire."
+        ));
+    }
     match outcome {
         Ok(()) => {
             print(format!("{written} keys imported"));
             Ok(())
         }
         Err(failure) => {
-            say(&how_to_go_on(done.load(Ordering::Relaxed)));
+            say(&how_to_go_on(done.load(Ordering::Relaxed), unit));
             Err(failure)
         }
     }
 }
 
-fn how_to_go_on(done: u64) -> String {
+fn how_to_go_on(done: u64, unit: &str) -> String {
     match done {
         0 => "Nothing was imported.".to_owned(),
-        done => format!("{done} lines are in the store; `--skip {done}` goes on behind them."),
+        done => format!("{done} {unit}s are in the store; `--skip {done}` goes on behind them."),
     }
 }
 
 /// Says how to go on when somebody ends the command.
-fn end_on_signals(done: Arc<AtomicU64>) -> Result<(), Failure> {
+fn end_on_signals(done: Arc<AtomicU64>, unit: &'static str) -> Result<(), Failure> {
     let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]);
     let mut signals = signals.map_err(|error| Failure::error(error.to_string()))?;
     std::thread::spawn(move || {
         signals.forever().next();
         let failure = Failure::interrupted("interrupted");
-        say(&how_to_go_on(done.load(Ordering::Relaxed)));
+        say(&how_to_go_on(done.load(Ordering::Relaxed), unit));
         say(&format!("Error: {}", failure.text));
         std::process::exit(i32::from(failure.code));
     });
@@ -100,31 +102,6 @@ fn open(path: Option<&Path>) -> Result<(Box<dyn BufRead>, Option<u64>), Failure>
     Ok((Box::new(BufReader::with_capacity(1 << 20, file)), length))
 }
 
-struct Lines {
-    input: Box<dyn BufRead>,
-    line: Vec<u8>,
-    number: u64,
-}
-
-impl Lines {
-    /// Reads the next line; gives its length, which is zero at the end.
-    fn next(&mut self) -> Result<u64, Failure> {
-        self.line.clear();
-        self.number += 1;
-        let mut input = (&mut self.input).take(LINE_BYTES + 1);
-        let read = input.read_until(b'\n', &mut self.line);
-        let read = read.map_err(|error| self.refused(&error.to_string()))? as u64;
-        match read {
-            ..=LINE_BYTES => Ok(read),
-            _ => Err(self.refused("it is longer than 48 MiB")),
-        }
-    }
-
-    fn refused(&self, why: &str) -> Failure {
-        Failure::input(format!("line {}: {why}", self.number))
-    }
-}
-
 /// Puts that go together.
 #[derive(Default)]
 struct Batch {
@@ -136,14 +113,17 @@ struct Batch {
 
 struct Importing<'a> {
     client: &'a Client,
-    lines: Lines,
+    records: Records,
     most: usize,
     batch: Batch,
     /// Those that are sent next, together.
     whole: Vec<Batch>,
     /// Of all of them: the second value of a key has to wait for the first.
     keys: HashSet<Bytes>,
-    leases: HashSet<i64>,
+    /// Whether a lease exists, by its ID.
+    leases: HashMap<i64, bool>,
+    /// Keys from the output of etcdctl whose lease does not exist.
+    without_lease: u64,
     written: u64,
     progress: Progress,
     /// Lines that need not be read again.
@@ -159,21 +139,17 @@ impl Importing<'_> {
 
     async fn read_all(&mut self, skip: u64) -> Result<(), Failure> {
         loop {
-            let length = self.lines.next()?;
-            if length == 0 {
-                if self.lines.number <= skip {
-                    let text = format!("there are only {} lines", self.lines.number - 1);
+            let Some(put) = self.read(skip).await? else {
+                if self.records.number <= skip {
+                    let text = format!(
+                        "there are only {} {}s",
+                        self.records.number - 1,
+                        self.records.unit()
+                    );
                     return Err(Failure::arguments(format!("--skip {skip}: {text}")));
                 }
                 self.close();
                 return Ok(());
-            }
-            self.progress.add(length);
-            if self.lines.number <= skip {
-                continue;
-            }
-            let Some(put) = self.read().await? else {
-                continue;
             };
             let size = put.key.len() + put.value.len();
             let is_known = self.keys.contains(&put.key);
@@ -191,27 +167,27 @@ impl Importing<'_> {
         }
     }
 
-    /// What the line is to put; nothing if it is blank.
-    async fn read(&mut self) -> Result<Option<pb::PutRequest>, Failure> {
-        let mut text = &self.lines.line[..];
-        if self.lines.number == 1 {
-            // Some editors begin a file like this.
-            text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        }
-        if text.trim_ascii().is_empty() {
+    /// The next put; `None` at the end of the input.
+    async fn read(&mut self, skip: u64) -> Result<Option<pb::PutRequest>, Failure> {
+        let before = self.records.bytes_read();
+        let record = self.records.next(skip);
+        self.progress.add(self.records.bytes_read() - before);
+        let Some(record) =
+            record.map_err(|error| Failure::input(format!("{}: {error}", self.position())))?
+        else {
             return Ok(None);
-        }
-        let line: Result<Line<'_>, _> = serde_json::from_slice(text);
-        let line = line.map_err(|error| self.lines.refused(&error.to_string()))?;
-        let pair = line.pair().and_then(|pair| Ok((pair, line.lease_id()?)));
-        let ((key, value), lease) = pair.map_err(|why| self.lines.refused(&why))?;
-        let lease = match line.ttl {
-            Some(ttl) => self.granted(lease, ttl).await?,
-            None => lease,
+        };
+        let lease = match record.lease {
+            Lease::Granted { id, ttl } => self.granted(id, ttl).await?,
+            Lease::IfExisting(id) if id != 0 && !self.lease_exists(id).await? => {
+                self.without_lease += 1;
+                0
+            }
+            Lease::Existing(id) | Lease::IfExisting(id) => id,
         };
         Ok(Some(pb::PutRequest {
-            key,
-            value,
+            key: record.key,
+            value: record.value,
             lease,
             ..pb::PutRequest::default()
         }))
@@ -219,7 +195,7 @@ impl Importing<'_> {
 
     /// Makes sure that there is a lease; a new one if its id is zero.
     async fn granted(&mut self, id: i64, ttl: i64) -> Result<i64, Failure> {
-        if self.leases.contains(&id) {
+        if self.leases.get(&id) == Some(&true) {
             return Ok(id);
         }
         let request = pb::LeaseGrantRequest { ttl, id };
@@ -230,21 +206,48 @@ impl Importing<'_> {
             Ok(answer) if id == 0 => return Ok(answer.read::<pb::LeaseGrantResponse>()?.id),
             Ok(_) => {}
             Err(status) if status.message() == "etcdserver: lease already exists" => {}
-            Err(status) => {
-                let why = crate::failure::described(&status);
-                return Err(Failure::error(format!("line {}: {why}", self.lines.number)));
-            }
+            Err(status) => return Err(self.failed(&status)),
         }
+        self.remember_lease(id, true);
+        Ok(id)
+    }
+
+    async fn lease_exists(&mut self, id: i64) -> Result<bool, Failure> {
+        if let Some(exists) = self.leases.get(&id) {
+            return Ok(*exists);
+        }
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let answer =
+            self.client
+                .call_again(lease_methods::LEASE_TIME_TO_LIVE, &request, usize::MAX);
+        let answer = answer.await.map_err(|status| self.failed(&status))?;
+        let exists = answer.read::<pb::LeaseTimeToLiveResponse>()?.ttl >= 0;
+        self.remember_lease(id, exists);
+        Ok(exists)
+    }
+
+    fn remember_lease(&mut self, id: i64, exists: bool) {
         if self.leases.len() >= KNOWN_LEASES {
             self.leases.clear();
         }
-        self.leases.insert(id);
-        Ok(id)
+        self.leases.insert(id, exists);
+    }
+
+    fn position(&self) -> String {
+        format!("{} {}", self.records.unit(), self.records.number)
+    }
+
+    fn failed(&self, status: &Status) -> Failure {
+        Failure::error(format!(
+            "{}: {}",
+            self.position(),
+            crate::failure::described(status)
+        ))
     }
 
     /// The batch has all that stands before the current line.
     fn close(&mut self) {
-        self.batch.last = self.lines.number - 1;
+        self.batch.last = self.records.number - 1;
         self.whole.push(std::mem::take(&mut self.batch));
     }
 
@@ -262,7 +265,7 @@ impl Importing<'_> {
             answer.map_err(|status| {
                 let why = crate::failure::described(&status);
                 let first = self.done.load(Ordering::Relaxed) + 1;
-                Failure::error(format!("lines {first} to {last}: {why}"))
+                Failure::error(format!("{}s {first} to {last}: {why}", self.records.unit()))
             })?;
             self.written += count;
             self.done.store(last, Ordering::Relaxed);

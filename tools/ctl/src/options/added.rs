@@ -18,13 +18,13 @@ pub(crate) struct Export {
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// Lines to pass over, as an import that was interrupted says
+    /// Number of lines or records to skip, as printed by an interrupted import
     #[arg(long, default_value_t = 0)]
     pub(crate) skip: u64,
     /// Keys that are written at once; the server's own --max-txn-ops is the bound
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) max_txn_ops: u64,
-    /// A file that `export` has written, or lines like them [default: the standard input]
+    /// JSON Lines as written by `export`, a JSON array of such objects, or the output of `etcdctl get -w json` [default: the standard input]
     pub(crate) file: Option<PathBuf>,
 }
 

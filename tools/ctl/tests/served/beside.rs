@@ -179,6 +179,8 @@ struct Pair<'a> {
     ids: Regex,
     /// The last number that was used.
     number: u32,
+    /// The lines that a command which does not end by itself must print before it is stopped.
+    least_lines: usize,
 }
 
 impl Pair<'_> {
@@ -195,10 +197,11 @@ impl Pair<'_> {
             }
             let word = word.replace("$next", &self.number.to_string());
             let word = word.replace("$server", self.server.client.trim_start_matches("http://"));
+            let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
             command.arg(word.replace("$id", &self.id));
         }
         let answer = match case.is_stopped {
-            true => stopped(command),
+            true => stopped(command, self.least_lines),
             false => answered(command, case.input.as_bytes()),
         };
         if let Some(found) = self.ids.captures(&answer.stdout) {
@@ -210,6 +213,14 @@ impl Pair<'_> {
     /// A step that is not compared.
     fn prepare(&mut self, line: &str) -> Answer {
         let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
+        if line == "no leases" {
+            let leases = self.server.run(&["lease", "list"]);
+            for lease in leases.stdout.lines().skip(1) {
+                // It may have expired meanwhile.
+                self.server.run(&["lease", "revoke", lease]);
+            }
+            return leases;
+        }
         if line != "no learners" {
             return self.run(own, &words(line), &Case::default());
         }
@@ -228,12 +239,20 @@ impl Pair<'_> {
     fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
         let all = [words(&case.words), words(format)].concat();
         let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
-        let [theirs, ours] = [self.etcdctl, own].map(|program| {
+        let run = |pair: &mut Self, program: &Path, least_lines: usize| {
             for step in &case.before {
-                self.prepare(step);
+                pair.prepare(step);
             }
-            self.run(program, &all, case)
-        });
+            pair.least_lines = least_lines;
+            pair.run(program, &all, case)
+        };
+        // On a busy machine a pause in the output is not its end: each program must get as far as the other one did.
+        let etcdctl = self.etcdctl;
+        let mut theirs = run(self, etcdctl, 0);
+        let ours = run(self, own, line_count(&theirs.bytes));
+        if case.is_stopped && line_count(&ours.bytes) > line_count(&theirs.bytes) {
+            theirs = run(self, etcdctl, line_count(&ours.bytes));
+        }
         if (&theirs.bytes, &theirs.stderr, theirs.code) == (&ours.bytes, &ours.stderr, ours.code) {
             return;
         }
@@ -253,8 +272,12 @@ impl Pair<'_> {
     }
 }
 
-/// What a program says until it is silent and is ended.
-fn stopped(mut command: std::process::Command) -> Answer {
+fn line_count(output: &[u8]) -> usize {
+    output.split(|byte| *byte == b'\n').count() - 1
+}
+
+/// The output of a program that is terminated once it has printed `least_lines` lines and has fallen silent.
+fn stopped(mut command: std::process::Command, least_lines: usize) -> Answer {
     let piped = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -269,7 +292,14 @@ fn stopped(mut command: std::process::Command) -> Answer {
         }
     });
     let mut bytes = pieces.recv_timeout(PATIENCE).unwrap_or_default();
-    while let Ok(piece) = pieces.recv_timeout(SILENCE) {
+    let wait = |bytes: &[u8]| {
+        if line_count(bytes) < least_lines {
+            PATIENCE
+        } else {
+            SILENCE
+        }
+    };
+    while let Ok(piece) = pieces.recv_timeout(wait(&bytes)) {
         bytes.extend(piece);
     }
     let id = i32::try_from(process.id()).unwrap();
@@ -302,6 +332,7 @@ fn every_command_answers_as_etcdctl_does() {
         id: String::new(),
         ids: Regex::new(r"^(?:lease|Member) +([0-9a-f]{8,16}) (?:granted|added)").unwrap(),
         number: 10,
+        least_lines: 0,
     };
     let mut differences = Vec::new();
     for case in cases() {

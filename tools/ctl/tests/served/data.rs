@@ -1,6 +1,6 @@
 //! Keys on their way: `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
 
-use crate::servers::{Server, answered, command, with_each};
+use crate::servers::{Server, answered, command, oracle, with_each};
 
 #[test]
 fn a_key_with_a_time_to_live_has_a_lease_of_its_own() {
@@ -54,6 +54,43 @@ fn a_backup_holds_what_the_server_has() {
 /// All keys with their values and leases, in a form that can be compared.
 fn contents(server: &Server) -> String {
     server.ctl("export")
+}
+
+#[test]
+fn the_json_output_of_etcdctl_is_imported() {
+    let Some(etcdctl) = oracle("etcdctl") else {
+        return;
+    };
+    with_each(|server, _| {
+        server.fed(&["put", "bytes"], b"\xff\0\n");
+        server.ctl("put leased 1 --ttl=1000");
+        server.run(&["put", "empty", ""]);
+        let mut get = command(&etcdctl);
+        get.args([
+            "--endpoints",
+            &server.client,
+            "get",
+            "",
+            "--prefix",
+            "-w",
+            "json",
+        ]);
+        let (json, before) = (answered(get, b"").bytes, contents(server));
+        server.run(&["del", "", "--prefix"]);
+        assert_eq!(server.fed(&["import"], &json).stdout, "3 keys imported\n");
+        assert_eq!(contents(server), before);
+        let leases = server.ctl("lease list");
+        server.ctl(&format!("lease revoke {}", leases.lines().last().unwrap()));
+        let imported = server.fed(&["import"], &json);
+        assert!(
+            imported.code == Some(0) && imported.stderr.contains("leases of 1 keys"),
+            "{imported:?}"
+        );
+        assert_eq!(
+            server.ctl("export leased"),
+            "{\"key\":\"leased\",\"value\":\"1\"}\n"
+        );
+    });
 }
 
 #[test]

@@ -44,6 +44,7 @@ impl<D: Disk> Node<D> {
             || (self.wal.space() == Space::Full
                 && self.written_log_bytes() >= options.log_bytes / LOG_PARTS_WHEN_FULL)
             || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
+            || self.is_over_entries_limit()
             // The log is cut behind the older checkpoint: on a full disk that should not be an old one.
             || (is_quiet && self.is_disk_full && self.would_checkpoint_help())
             || ((self.is_short_of_pages() || self.admission.awaits_checkpoint())
@@ -51,6 +52,12 @@ impl<D: Disk> Node<D> {
             || self.defragmentation.wants_checkpoint()
             || self.has_moved_enough(now_ms)
             || self.has_swept_enough()
+    }
+
+    fn is_over_entries_limit(&self) -> bool {
+        let applied = self.pipeline.applier().state().applied_index;
+        let behind = applied.saturating_sub(self.store.oldest_checkpoint().applied_index);
+        behind >= self.options.checkpoints.entries_limit.max(1)
     }
 
     /// Bytes that the log has written since the last checkpoint began.

@@ -10,6 +10,7 @@ use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
 use crate::parcel::{Parcel, enclose};
+use crate::phrases::SNAPSHOT_NOT_STORED;
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
 use reeve_engine::mvcc::{Budget, Step};
@@ -375,7 +376,7 @@ impl<D: Disk> Node<D> {
             _ => Standing::Failed,
         };
         turn.notices.push(format!(
-            "a snapshot from member {from:x} cannot be stored: {error}. The member goes on with what it has; the snapshot is \
+            "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member goes on with what it has; the snapshot is \
              sent again after a while"
         ));
         self.incoming.end(from, id, standing);

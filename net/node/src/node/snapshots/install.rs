@@ -10,6 +10,7 @@ use crate::measured::TransferStep;
 use crate::node::defragmentation::Defragmentation;
 use crate::node::housekeeping::Housekeeping;
 use crate::node::{Node, PublishedRoot, Turn};
+use crate::phrases::SNAPSHOT_INSTALLED;
 use reeve_engine::apply::Applier;
 use reeve_engine::disk::{Completion, Disk, Operation};
 use reeve_engine::members::MemberTable;
@@ -163,7 +164,7 @@ impl<D: Disk> Node<D> {
         self.incoming.note(from, TransferStep::Done);
         turn.work_left = true;
         turn.reports.push(format!(
-            "installed a snapshot of entry {} from member {from:x}",
+            "{SNAPSHOT_INSTALLED} of entry {} from member {from:x}",
             point.point.index
         ));
         Ok(())

@@ -146,7 +146,7 @@ impl Side {
         match timeout(PATIENCE, answer).await {
             Ok(Ok(answer)) => Ok(translate::to_json(method.response, answer)),
             Ok(Err(status)) => Err((status.code() as i32, status.message().to_owned())),
-            Err(_) => panic!("{path} {request} gets no answer"),
+            Err(_) => panic!("timed out: {path} {request} gets no answer"),
         }
     }
 

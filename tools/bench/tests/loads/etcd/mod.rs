@@ -90,12 +90,13 @@ impl Etcd {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("etcd does not answer");
+        panic!("timed out: etcd does not answer");
     }
 
     /// Runs etcdctl.
     pub(crate) fn control(&self, arguments: &[&str]) {
         let output = Command::new(self.programs.join("etcdctl"))
+            .args(["--dial-timeout=60s", "--command-timeout=60s"])
             .args(arguments)
             .output()
             .unwrap();

@@ -1,0 +1,15 @@
+//! The phrases by which the simulator recognises the messages in [`Turn`](crate::Turn). Messages are built from these constants,
+//! so rewording one changes no logic.
+
+/// A leader transfers leadership because of its fsync latency.
+pub const SLOW_DISK: &str = "this member's disk is slow";
+/// The disk has refused to allocate space.
+pub const DISK_FULL: &str = "the disk is full";
+/// Applying waits for free space.
+pub const APPLY_STALLED: &str = "the disk has no room";
+/// A snapshot from the leader could not be written.
+pub const SNAPSHOT_NOT_STORED: &str = "cannot be stored";
+/// A snapshot from the leader has replaced the store.
+pub const SNAPSHOT_INSTALLED: &str = "installed a snapshot";
+/// An automatic compaction will be retried.
+pub const AUTO_COMPACTION_FAILED: &str = "failed auto";

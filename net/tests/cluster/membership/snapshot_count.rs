@@ -1,0 +1,49 @@
+//! A low `--snapshot-count` truncates the Raft log under load, which is how test suites force a snapshot transfer.
+
+use std::time::{Duration, Instant};
+
+use reeve_node::phrases::SNAPSHOT_INSTALLED;
+
+use crate::faults::{assert_writes, begin};
+use crate::history::assert_sound;
+use crate::members::Plan;
+use crate::support::random::Random;
+use crate::support::{programs, turn};
+
+#[test]
+fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
+    let test = "a_low_snapshot_count_forces_a_snapshot_transfer_under_load";
+    let _turn = turn::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start_with(|_, launch| {
+        launch
+            .argument("--snapshot-count=20")
+            .argument("--snapshot-catchup-entries=10")
+    });
+    let workload = begin(&cluster, &mut Random::announced(test));
+    let follower = cluster.follower();
+    // Checkpoints run in the background, so a slow disk may need more than one attempt.
+    let end = Instant::now() + Duration::from_secs(30);
+    loop {
+        cluster.kill(follower);
+        for _ in 0..10 {
+            assert_writes(&workload, &mut cluster, "without a follower");
+        }
+        cluster.start_again(follower);
+        let installed =
+            |lines: &[String]| lines.iter().any(|line| line.contains(SNAPSHOT_INSTALLED));
+        if cluster.members[follower]
+            .stderr
+            .wait(Duration::from_millis(200), installed)
+        {
+            break;
+        }
+        assert!(
+            Instant::now() < end,
+            "the follower always caught up from the log"
+        );
+    }
+    assert_sound(test, &workload.finish(), &cluster);
+}

@@ -1,0 +1,92 @@
+//! Rebuilding a member of a production cluster: client certificates are required, and authentication is enabled.
+
+use std::time::{Duration, Instant};
+
+use super::PATIENCE;
+use crate::members::Plan;
+use crate::secured::certificates::{Authority, Subject};
+use crate::support::etcdctl::Etcdctl;
+use crate::support::{programs, turn};
+
+#[test]
+fn a_member_is_rebuilt_with_tls_and_authentication() {
+    let test = "a_member_is_rebuilt_with_tls_and_authentication";
+    let _turn = turn::shared();
+    let Some(oracle) = programs::Oracle::find(test).filter(|_| programs::only_for_reeve(test))
+    else {
+        return;
+    };
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let authority = Authority::new("ours");
+    let files = authority.certify(folder.path(), "member", Subject::LOCAL);
+    let [ca, certificate, key] = [authority.write(folder.path()), files.certificate, files.key]
+        .map(|path| path.display().to_string());
+    let plan = Plan::new(3).directly();
+    let url = |member: &(u16, u16)| format!("https://127.0.0.1:{}", member.0);
+    let urls: Vec<String> = plan.ports.iter().map(url).collect();
+    let mut cluster = plan.start_with(|member, launch| {
+        launch
+            .argument(format!("--listen-client-urls={}", urls[member]))
+            .argument(format!("--advertise-client-urls={}", urls[member]))
+            .argument(format!("--trusted-ca-file={ca}"))
+            .argument(format!("--cert-file={certificate}"))
+            .argument(format!("--key-file={key}"))
+            .argument("--client-cert-auth")
+            .argument("--bcrypt-cost=4")
+    });
+    let etcdctl = Etcdctl {
+        program: oracle.etcdctl(),
+        endpoint: urls[0].clone(),
+    };
+    let control = |command: &str| {
+        let mut words = vec![
+            format!("--cacert={ca}"),
+            format!("--cert={certificate}"),
+            format!("--key={key}"),
+        ];
+        words.extend(
+            format!("--command-timeout=30s --dial-timeout=30s {command}")
+                .split(' ')
+                .map(str::to_owned),
+        );
+        let answer = etcdctl.run(&words, "");
+        assert_eq!(answer.code, Some(0), "{}", answer.stderr.escape_ascii());
+        String::from_utf8_lossy(&answer.stdout).into_owned()
+    };
+    for command in [
+        "user add root:hunter2",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        control(command);
+    }
+    let list = || control("--user=root:hunter2 member list");
+    let before = list();
+    cluster.members[2].terminate();
+    let rebuild = cluster.members[2].launch().subcommand("rebuild");
+
+    let refusal = rebuild.clone().refused();
+    assert!(
+        refusal.code == Some(1) && refusal.stderr.contains("--user"),
+        "{refusal:?}"
+    );
+    assert_eq!(list(), before);
+
+    let done = rebuild.argument("--user=root:hunter2").refused();
+    assert!(
+        done.code == Some(0) && !done.stderr.contains("hunter2"),
+        "{done:?}"
+    );
+    cluster.start_again(2);
+    let end = Instant::now() + PATIENCE;
+    while list()
+        .lines()
+        .filter(|line| line.ends_with("false"))
+        .count()
+        < 3
+    {
+        assert!(Instant::now() < end, "{}\n{}", list(), cluster.printed());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_ne!(list(), before);
+}

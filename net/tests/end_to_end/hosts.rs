@@ -1,0 +1,125 @@
+//! Hosts with little disk or address space, test set-ups without fsync, and exit codes.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use reeve_api::etcdserverpb::{CompactionRequest, CompactionResponse, kv_methods};
+
+use crate::support::grpc::Client;
+use crate::support::programs::{only_for_reeve, under_test};
+use crate::support::server::{Launch, Server};
+use crate::support::small_disk::SmallDisk;
+use crate::support::{run, turn};
+
+/// Writes `count` keys, kills the server, and finds them all after a restart.
+fn assert_survives_kill(server: &mut Server, count: u32) {
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        for number in 0..count {
+            client
+                .put(format!("small/{number}").as_bytes(), b"value")
+                .await
+                .expect("a put");
+        }
+    });
+    server.kill();
+    server.start_again();
+    let found = run(async {
+        Client::connect(&server.endpoint())
+            .await
+            .count(b"small/", b"small0")
+            .await
+    });
+    assert_eq!(found.expect("a count"), i64::from(count));
+}
+
+#[test]
+fn a_volume_of_100_mb_is_enough() {
+    let test = "a_volume_of_100_mb_is_enough";
+    let _turn = turn::shared();
+    let Some(disk) = only_for_reeve(test)
+        .then(|| SmallDisk::mount(test, 90))
+        .flatten()
+    else {
+        return;
+    };
+    let mut server = Launch::under_test()
+        .data_dir(disk.path().join("data"))
+        .start();
+    // More than the volume holds passes through the WAL, while about 10 MB stay in the store.
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        client
+            .put(b"largest", &vec![1; 1_500_000])
+            .await
+            .expect("a put");
+        for number in 0..1200 {
+            let key = format!("large/{}", number % 80);
+            let revision = client
+                .put(key.as_bytes(), &vec![2; 100_000])
+                .await
+                .expect("a put");
+            if number % 20 == 0 {
+                let request = CompactionRequest {
+                    revision,
+                    physical: true,
+                };
+                let _: CompactionResponse = client
+                    .call(kv_methods::COMPACT, &request)
+                    .await
+                    .expect("a compaction");
+            }
+        }
+    });
+    assert_survives_kill(&mut server, 10);
+}
+
+#[test]
+fn a_limited_address_space_is_enough() {
+    let _turn = turn::shared();
+    if !only_for_reeve("a_limited_address_space_is_enough") {
+        return;
+    }
+    for gibibytes in [512, 8] {
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let script = format!("ulimit -v {} && exec \"$SERVER\" \"$@\"", gibibytes << 20);
+        let wrapper = folder.path().join("limited");
+        std::fs::write(&wrapper, format!("#!/bin/sh\n{script}\n")).expect("a script");
+        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("a mode");
+        let launch =
+            Launch::program(wrapper).environment("SERVER", &under_test().to_string_lossy());
+        let mut server = launch.argument("--reactors=2").start();
+        assert_survives_kill(&mut server, 10);
+        assert!(server.printed().contains("max-bytes"));
+    }
+}
+
+#[test]
+fn unsafe_no_fsync_warns_and_survives_a_kill() {
+    let _turn = turn::shared();
+    if !only_for_reeve("unsafe_no_fsync_warns_and_survives_a_kill") {
+        return;
+    }
+    for io in ["auto", "threads"] {
+        let mut server = Launch::under_test()
+            .io(io)
+            .argument("--unsafe-no-fsync")
+            .start();
+        assert_survives_kill(&mut server, 300);
+        assert!(server.printed().contains("UNSAFE: --unsafe-no-fsync"));
+    }
+}
+
+#[test]
+fn the_exit_code_does_not_depend_on_the_message() {
+    let _turn = turn::shared();
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let file = folder.path().join("reeve rebuild");
+    std::fs::write(&file, "not a directory").expect("a file");
+    let refusal = Launch::under_test().data_dir(file).refused();
+    assert!(
+        refusal.stderr.contains("reeve rebuild"),
+        "{}",
+        refusal.stderr
+    );
+    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+}

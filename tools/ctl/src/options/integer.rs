@@ -1,0 +1,29 @@
+//! Integer flags as Go's `strconv.ParseInt` reads them with base 0: `0x1f`, `0o17`, `017`, `0b11` and `1_000`.
+
+use std::any::TypeId;
+use std::num::ParseIntError;
+
+/// Gives a flag of type `i64` Go's syntax. These are the flags that etcdctl has too: revisions, limits and TTLs.
+pub(super) fn as_in_go(flag: clap::Arg) -> clap::Arg {
+    if flag.get_value_parser().type_id() == TypeId::of::<i64>() {
+        flag.value_parser(parse)
+    } else {
+        flag
+    }
+}
+
+fn parse(text: &str) -> Result<i64, ParseIntError> {
+    let (sign, unsigned) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let (radix, digits) = match unsigned.as_bytes() {
+        [b'0', b'x' | b'X', ..] => (16, &unsigned[2..]),
+        [b'0', b'o' | b'O', ..] => (8, &unsigned[2..]),
+        [b'0', b'b' | b'B', ..] => (2, &unsigned[2..]),
+        [b'0', ..] => (8, unsigned),
+        _ => (10, unsigned),
+    };
+    if unsigned.split('_').any(str::is_empty) || digits.contains(['+', '-']) {
+        // Not a decimal number either: this yields the error.
+        return text.parse();
+    }
+    i64::from_str_radix(&format!("{sign}{}", digits.replace('_', "")), radix)
+}
