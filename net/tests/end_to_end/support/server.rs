@@ -487,11 +487,8 @@ impl Drop for Server {
                 .iter()
                 .any(|line| line.contains(" panicked at "));
             if has_panicked || status.is_some_and(|status| !was_stopped(&status)) {
-                eprintln!(
-                    "server failed: {}\n{}",
-                    self.launch.membership.name,
-                    self.printed()
-                );
+                let printed = self.printed();
+                eprintln!("server failed: {}\n{printed}", self.name());
             }
         }
         self.kill();
