@@ -11,7 +11,7 @@ mod raw;
 mod size;
 mod tls;
 
-pub use address::Address;
+pub use address::{Address, with_default_host};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};
 pub use raw::Raw;

@@ -39,7 +39,7 @@ pub fn disk() -> Result<FileDisk, Failure> {
 
 /// Maps a page file.
 pub fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
-    let source = MappedSource::open(path, RANGE_BYTES);
+    let source = MappedSource::open_up_to(path, RANGE_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 

@@ -11,6 +11,8 @@ pub(super) const USAGE: &str = "Usage:
 
   reeve rebuild [flags]
     Replace a corrupt member with a new one at the same addresses. Pass the member's usual flags. See docs/operating/recovery.md.
+    TLS and login for the other members' client ports are set as for etcdctl: --cacert, --cert, --key, --insecure-skip-tls-verify,
+    --user and --password, or their ETCDCTL_ variables. By default the member's own certificates are used.
 
   reeve gateway start [flags], reeve grpc-proxy start [flags]
     Start a TCP gateway or a gRPC proxy. Add --help to list their flags.

@@ -251,6 +251,7 @@ const AUTHORIZATION: &[Flag] = &[
 
 #[rustfmt::skip]
 const UNSAFE: &[Flag] = &[
+    Flag::new("unsafe-no-fsync", "false", switch!(unsafe_no_fsync), "Acknowledge writes without fsync. A power failure or kernel crash can lose or corrupt data. For tests only."),
     Flag::new("force-new-cluster", "false", switch!(force_new_cluster), "Remove all other members and continue as a one-member cluster. Use only after permanent quorum loss."),
 ];
 
@@ -315,7 +316,6 @@ const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("max-wals", "5", Kind::Number(unused_count), "Maximum number of WAL files to retain."),
     Flag::new("raft-read-timeout", "5s", Kind::Time(|_, _| {}), "Read timeout on peer connections."),
     Flag::new("raft-write-timeout", "5s", Kind::Time(|_, _| {}), "Write timeout on peer connections."),
-    Flag::new("unsafe-no-fsync", "false", Kind::Switch(|_, _| {}), "Disable fsync."),
     Flag::new("v2-deprecation", "write-only", Kind::Text(stage), "Deprecation stage of the v2 store."),
 ];
 

@@ -27,10 +27,6 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("raft-read-timeout", LINKS),
     ("raft-write-timeout", LINKS),
-    (
-        "unsafe-no-fsync",
-        "every write is fsynced before it is acknowledged",
-    ),
     ("v2-deprecation", "the v2 API is controlled by --enable-v2"),
 ];
 
