@@ -111,8 +111,8 @@ ${"  ".repeat(Math.min(t,Qn))}`,i=e.replace(/\\.|\[\]|\{\}|["{}[\],:]|\s+/g,l=>(
 `)}function nr(e,t){let n=Pe(e);return n===void 0?e.split(`
 `).map(pe).join(`
 `):z(t==="json"?yi(n):n)}function ko(e,t){let n=ke(e),o=n&&cn(n,t),[s]=er(e);return o?Zn(o):s==="hex"?tr(e):nr(e,s)}var ir=1e3,vi=1e5,So=16*ir,or=1e3,_i=1e3;function sr(e){return typeof e=="string"?e:Array.isArray(e)?e.map(sr):r("span",{class:`token-${e.type}`,children:sr(e.content)})}function Te({onClick:e}){return r("div",{class:"more",children:r(C,{label:a("Show more"),onClick:e})})}function To({value:e,format:t}){let[n,o]=S(1),s=ne(()=>t==="hex"?"":nr(e,t),[e,t]),[i,l]=ne(()=>{let u=(t==="hex"?tr(e.slice(0,n*So)):s.slice(0,n*vi)).split(`
-`,n*ir),d=t==="json"||t==="yaml"?rr.default.languages[t]:void 0,m=w=>r("div",{children:r("span",{children:d&&w.length<=or?sr(rr.default.tokenize(`${w}
-`,d)):w})});return[u.map(m),t==="hex"?e.length>n*So:u.join(`
+`,n*ir),d=t==="json"||t==="yaml"?rr.default.languages[t]:void 0,m=t==="yaml"?`
+`:"",w=f=>r("div",{children:r("span",{children:d&&f.length<=or?sr(rr.default.tokenize(f+m,d)):f})});return[u.map(w),t==="hex"?e.length>n*So:u.join(`
 `).length<s.length]},[e,t,n]);return r(E,{children:[r("div",{class:`code ${t}`,tabIndex:0,children:i}),l&&r(Te,{onClick:()=>o(n*2)})]})}function bi(e,t,n){let o=u=>u.match(new RegExp(`.{1,${or}}`,"gu"))?.join(`
 `)??"",s=u=>(u?ko(u,n).replace(/\n$/,"").split(`
 `):[]).map(m=>`${m.length>or?o(m):m}

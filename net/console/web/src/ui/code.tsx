@@ -41,9 +41,11 @@ export function Code({ value, format }: { value: Bytes; format: Format }) {
     const text = format === 'hex' ? hexDump(value.slice(0, pages * HEX_PAGE_BYTES)) : whole.slice(0, pages * PAGE_CHARACTERS);
     const lines = text.split('\n', pages * PAGE_LINES);
     const grammar = format === 'json' || format === 'yaml' ? Prism.languages[format] : undefined;
+    // The YAML grammar recognizes a key without a value by the line feed after it.
+    const ending = format === 'yaml' ? '\n' : '';
     const row = (line: string) => (
       <div>
-        <span>{grammar && line.length <= MAX_LINE ? tokens(Prism.tokenize(`${line}\n`, grammar)) : line}</span>
+        <span>{grammar && line.length <= MAX_LINE ? tokens(Prism.tokenize(line + ending, grammar)) : line}</span>
       </div>
     );
     return [lines.map(row), format === 'hex' ? value.length > pages * HEX_PAGE_BYTES : lines.join('\n').length < whole.length];
