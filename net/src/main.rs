@@ -131,7 +131,8 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
 }
 
 fn fail(reason: &str, code: ExitCode) -> ExitCode {
-    reeve_net::fatal!("cannot serve", "error" => reason);
+    // Not at level fatal: after such a line, Bitnami's start script deletes the data directory.
+    reeve_net::error!("cannot serve", "error" => reason);
     log::flush();
     code
 }
