@@ -24,13 +24,16 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         found.unwrap_or_else(|| panic!("the image has no {name}"))
     };
     let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("a list of words");
-    assert_eq!(words[0], "reeve");
+    assert_eq!(words, ["reeve-start"]);
     let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let (mounted, place) = (instruction("VOLUME "), volume.path().to_string_lossy());
-    let mut command = Command::new(programs::under_test());
+    let server = programs::under_test();
+    let binaries = server.parent().expect("the server's directory");
+    let mut command = Command::new("/bin/sh");
     command
-        .args(words[1..].iter().map(|word| word.replace(mounted, &place)))
+        .args(["-c", &file("image/reeve-start").replace(mounted, &place)])
         .env_clear()
+        .env("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     host.within(|| {

@@ -215,7 +215,7 @@ impl Extensions {
                 self.authority_key_id = authority.key_identifier.as_ref().map(|id| id.0.to_vec());
             }
             ParsedExtension::SubjectAlternativeName(names) => {
-                self.alt_names = AltNames::parse(&names.general_names)?;
+                self.alt_names = AltNames::parse(&names.general_names, extension.value)?;
                 return Ok(!self.alt_names.is_empty());
             }
             ParsedExtension::NameConstraints(parsed) => {

@@ -1,7 +1,7 @@
 //! The name constraints of a CA (RFC 5280, section 4.2.1.10).
 
 use super::Rejection;
-use super::names::{AltNames, is_domain};
+use super::names::{AltNames, children_of, elements, is_disguised, is_domain};
 use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
 use x509_parser::prelude::{self as parser, GeneralName, GeneralSubtree};
@@ -34,6 +34,9 @@ impl NameConstraints {
         // The parser reports a list that it cannot read as absent, which would lift its constraints.
         let (_, encoded) = Vec::<Any<'_>>::from_der(der).map_err(|_| INVALID)?;
         if encoded.is_empty() || encoded.len() != lists.into_iter().flatten().count() {
+            return Err(INVALID);
+        }
+        if has_plain_bases(der) != Some(true) {
             return Err(INVALID);
         }
         let [permitted, excluded] =
@@ -110,6 +113,18 @@ impl NameConstraints {
         }
         Ok(())
     }
+}
+
+/// Whether no subtree has a base that the parser and Go read differently.
+fn has_plain_bases(der: &[u8]) -> Option<bool> {
+    for list in children_of(der)? {
+        for subtree in elements(list.data)? {
+            if is_disguised(elements(subtree.data)?.first()?) {
+                return Some(false);
+            }
+        }
+    }
+    Some(true)
 }
 
 impl Subtrees {

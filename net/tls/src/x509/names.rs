@@ -2,12 +2,15 @@
 
 use super::Rejection::{self, Malformed};
 use std::net::IpAddr;
-use x509_parser::asn1_rs::{Any, Tag};
+use x509_parser::asn1_rs::{Any, Class, FromDer as _, Tag};
 use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::{GeneralName, X509Name};
 
 /// The last common name, or an empty string. Fails if any attribute is not a well-formed string.
 pub(super) fn common_name(name: &X509Name<'_>) -> Result<String, Rejection> {
+    if !is_parsed_completely(name) {
+        return Err(Malformed("invalid distinguished name"));
+    }
     let mut last = String::new();
     for attribute in name.iter_attributes() {
         let text = decode(attribute.attr_value());
@@ -19,8 +22,42 @@ pub(super) fn common_name(name: &X509Name<'_>) -> Result<String, Rejection> {
     Ok(last)
 }
 
+/// The parser stops silently at a component that it cannot read, whereas Go may go on and find another common name behind it.
+fn is_parsed_completely(name: &X509Name<'_>) -> bool {
+    let Some(components) = children_of(name.as_raw()) else {
+        return false;
+    };
+    let encoded = components.iter().map(|set| Some(elements(set.data)?.len()));
+    encoded.eq(name.iter_rdn().map(|set| Some(set.iter().count())))
+}
+
+/// The DER elements that `bytes` consists of; `None` if anything is left over.
+pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Any<'_>>> {
+    let mut all = Vec::new();
+    while !bytes.is_empty() {
+        let (rest, element) = Any::from_der(bytes).ok()?;
+        all.push(element);
+        bytes = rest;
+    }
+    Some(all)
+}
+
+/// The elements inside one DER element.
+pub(super) fn children_of(der: &[u8]) -> Option<Vec<Any<'_>>> {
+    elements(Any::from_der(der).ok()?.1.data)
+}
+
+/// Whether the parser would take this element for an email address, DNS name, URI or IP address although Go does not.
+pub(super) fn is_disguised(name: &Any<'_>) -> bool {
+    matches!(name.tag(), Tag(1 | 2 | 6 | 7))
+        && (name.header.is_constructed() || name.class() != Class::ContextSpecific)
+}
+
 /// The common name becomes a user name, so each string type must decode exactly as it does in Go.
 fn decode(value: &Any<'_>) -> Option<String> {
+    if value.header.is_constructed() || value.class() != Class::Universal {
+        return None;
+    }
     let bytes = value.data;
     let latin1 = || bytes.iter().copied().map(char::from).collect::<String>();
     let is_printable = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(byte);
@@ -56,8 +93,12 @@ pub(super) struct AltNames {
 }
 
 impl AltNames {
-    pub(super) fn parse(all: &[GeneralName<'_>]) -> Result<Self, Rejection> {
+    /// `der` is the extension's value, from which `all` were parsed.
+    pub(super) fn parse(all: &[GeneralName<'_>], der: &[u8]) -> Result<Self, Rejection> {
         const INVALID: Rejection = Malformed("invalid subject alternative name");
+        if children_of(der).is_none_or(|names| names.iter().any(is_disguised)) {
+            return Err(INVALID);
+        }
         let ascii = |text: &str| text.is_ascii().then(|| text.to_owned()).ok_or(INVALID);
         let mut names = AltNames::default();
         for name in all {
@@ -131,4 +172,40 @@ fn uri_host(uri: &str) -> Option<&str> {
         None => is_domain(host) && consists_of(host, "-._~!$&'()*+,;="),
     };
     (is_host && consists_of(user, "-._~!$&'()*+,;=:%@")).then_some(host)
+}
+
+#[cfg(test)]
+mod encoding_tests {
+    use super::*;
+
+    fn element(tag: u8, contents: &[u8]) -> Vec<u8> {
+        [&[tag, contents.len() as u8], contents].concat()
+    }
+
+    fn user(components: &[Vec<u8>]) -> Option<String> {
+        let der = element(0x30, &components.concat());
+        common_name(&X509Name::from_der(&der).ok()?.1).ok()
+    }
+
+    #[test]
+    fn a_name_that_is_parsed_only_in_part_names_no_user() {
+        let named = |tag, name: &[u8]| {
+            let attribute = [&[6, 3, 0x55, 4, 3], &element(tag, name)[..]].concat();
+            element(0x31, &element(0x30, &attribute))
+        };
+        let (root, alice) = (named(0x0c, b"root"), named(0x0c, b"alice"));
+        assert_eq!(user(&[root.clone(), alice.clone()]).unwrap(), "alice");
+        assert_eq!(user(&[root, element(0x31, &[]), alice]), None);
+        assert_eq!(user(&[named(0x8c, b"root")]), None);
+    }
+
+    #[test]
+    fn a_constructed_element_is_not_a_dns_name() {
+        let parse = |tag| {
+            let der = element(0x30, &element(tag, b"etcd-0"));
+            AltNames::parse(&[GeneralName::DNSName("etcd-0")], &der)
+        };
+        assert_eq!(parse(0x82).unwrap().dns, ["etcd-0"]);
+        assert!(parse(0xa2).is_err());
+    }
 }

@@ -1,0 +1,74 @@
+#!/bin/sh
+# Starts one pod of the StatefulSet: as a founder, as the member that it was, or as a new member in its own place.
+set -eu
+
+peer_url() { echo "$SCHEME://$1.$DOMAIN:2380"; }
+log() { echo "member.sh: $*" >&2; }
+self=$(peer_url "$POD_NAME")
+
+founders='' others=''
+for ordinal in $(seq 0 $((REPLICAS - 1))); do
+    name=$STATEFUL_SET-$ordinal
+    founders=${founders:+$founders,}$name=$(peer_url "$name")
+    [ "$name" = "$POD_NAME" ] || others=${others:+$others,}$SCHEME://$name.$DOMAIN:2379
+done
+
+ctl() { [ -n "$others" ] && reevectl --endpoints="$others" "$@"; }
+
+# One field of this pod's line in $members: 1 ID, 3 name, 5 client URLs, 6 whether it is a learner.
+own_field() { echo "$members" | awk -F ', ' -v url="$self" -v field="$1" '$4 == url { print $field }'; }
+
+# A member that has not started has no name yet, so all names come from the peer URLs.
+listed_cluster() { echo "$members" | awk -F ', ' '{ split($4, url, "[/.]"); printf "%s%s=%s", (NR > 1 ? "," : ""), url[3], $4 }'; }
+
+promote_when_caught_up() {
+    while sleep 2; do
+        members=$(ctl member list 2>/dev/null) || continue
+        [ "$(own_field 6)" = true ] || return 0
+        ctl member promote "$(own_field 1)" >/dev/null 2>&1 || true
+    done
+}
+
+start() { # cluster state, initial cluster
+    [ -z "$others" ] || promote_when_caught_up &
+    export ETCD_NAME="$POD_NAME" ETCD_INITIAL_CLUSTER_STATE="$1" ETCD_INITIAL_CLUSTER="$2"
+    export ETCD_INITIAL_ADVERTISE_PEER_URLS="$self" ETCD_ADVERTISE_CLIENT_URLS="$SCHEME://$POD_NAME.$DOMAIN:2379"
+    exec reeve-start
+}
+
+all_founders_resolve() {
+    for ordinal in $(seq 0 $((REPLICAS - 1))); do
+        getent hosts "$STATEFUL_SET-$ordinal.$DOMAIN" >/dev/null || return 1
+    done
+}
+
+if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/snap/db" ]; then
+    # Only a quorum can confirm that this member was removed.
+    if ! members=$(ctl member list 2>/dev/null) || [ -n "$(own_field 1)" ]; then
+        start existing "$founders"
+    fi
+    log "this volume belongs to a removed member; moving its data to member.removed"
+    rm -rf "$ETCD_DATA_DIR/member.removed"
+    mv "$ETCD_DATA_DIR/member" "$ETCD_DATA_DIR/member.removed"
+fi
+
+silent_rounds=0
+while :; do
+    if ! members=$(ctl member list --consistency=s 2>/dev/null); then
+        # A member with data may still be starting. Bootstrapping beside it would reuse an ID whose votes are lost.
+        if all_founders_resolve; then silent_rounds=$((silent_rounds + 1)); else silent_rounds=0; fi
+        [ "$MAY_BOOTSTRAP" != true ] || [ "$silent_rounds" -lt 3 ] || start new "$founders"
+        log "waiting for the other members"
+    elif [ -z "$(own_field 1)" ]; then
+        log "joining as a learner"
+        ctl member add "$POD_NAME" --peer-urls="$self" --learner >/dev/null || true
+    elif [ -n "$(own_field 5)" ]; then
+        log "this member has lost its data; removing its old ID"
+        ctl member remove "$(own_field 1)" || true
+    elif [ -n "$(own_field 3)" ]; then
+        start new "$(listed_cluster)"
+    else
+        start existing "$(listed_cluster)"
+    fi
+    sleep 2
+done

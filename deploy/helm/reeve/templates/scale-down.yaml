@@ -1,0 +1,24 @@
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "reeve.name" . }}-remove-surplus
+  labels: {{- include "reeve.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  activeDeadlineSeconds: 240
+  template:
+    spec:
+      {{- include "reeve.pod" . | nindent 6 }}
+      restartPolicy: OnFailure
+      containers:
+        - name: remove-surplus
+          {{- include "reeve.container" . | nindent 10 }}
+          command: [/bin/sh, -c, {{ .Files.Get "files/remove-surplus.sh" | replace "$" "$$" | toJson }}]
+          env:
+            {{- include "reeve.clientEnv" . | nindent 12 }}
+            - { name: REPLICAS, value: {{ int .Values.replicas | quote }} }
+            - { name: ETCDCTL_ENDPOINTS, value: {{ include "reeve.endpoints" . | quote }} }
+          volumeMounts: {{- include "reeve.tlsMount" . | nindent 12 }}
+      volumes: {{- include "reeve.tlsVolume" . | nindent 8 }}

@@ -1,0 +1,112 @@
+{{- if lt (int .Values.replicas) 1 }}{{ fail "replicas must be at least 1" }}{{ end -}}
+{{- $scheme := include "reeve.scheme" . -}}
+# These change without restarting the members, so they are not in the pod template.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "reeve.name" . }}-cluster
+  labels: {{- include "reeve.labels" . | nindent 4 }}
+data:
+  REPLICAS: {{ int .Values.replicas | quote }}
+  MAY_BOOTSTRAP: {{ .Release.IsInstall | quote }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "reeve.name" . }}
+  labels: {{- include "reeve.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "reeve.name" . }}-headless
+  replicas: {{ int .Values.replicas }}
+  # A member becomes ready only with a quorum.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "reeve.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "reeve.selector" . | nindent 8 }}
+    spec:
+      {{- include "reeve.pod" . | nindent 6 }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "reeve.selector" . | nindent 20 }}
+      {{- end }}
+      containers:
+        - name: reeve
+          {{- include "reeve.container" . | nindent 10 }}
+          {{- /* Kubernetes expands $(NAME) and $$ in a command. */}}
+          command: [/bin/sh, -c, {{ .Files.Get "files/member.sh" | replace "$" "$$" | toJson }}]
+          envFrom:
+            - configMapRef: { name: {{ include "reeve.name" . }}-cluster }
+          env:
+            {{- include "reeve.clientEnv" . | nindent 12 }}
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: SCHEME, value: {{ $scheme }} }
+            - { name: ETCD_DATA_DIR, value: /var/lib/reeve/data }
+            - { name: ETCD_INITIAL_CLUSTER_TOKEN, value: {{ include "reeve.domain" . | quote }} }
+            - { name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379" }
+            - { name: ETCD_LISTEN_PEER_URLS, value: "{{ $scheme }}://0.0.0.0:2380" }
+            - { name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
+            {{- if .Values.tls.enabled }}
+            {{- range list "ETCD" "ETCD_PEER" }}
+            - { name: {{ . }}_CERT_FILE, value: /etc/reeve/tls/tls.crt }
+            - { name: {{ . }}_KEY_FILE, value: /etc/reeve/tls/tls.key }
+            - { name: {{ . }}_TRUSTED_CA_FILE, value: /etc/reeve/tls/ca.crt }
+            - { name: {{ . }}_CLIENT_CERT_AUTH, value: "true" }
+            {{- end }}
+            {{- end }}
+            {{- with .Values.auth.existingSecret }}
+            - name: ETCD_ROOT_PASSWORD
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
+            {{- end }}
+            {{- range $name, $value := .Values.env }}
+            {{- /* A number from a values file would otherwise be printed with an exponent. */}}
+            - { name: {{ quote $name }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }} }
+            {{- end }}
+          ports:
+            - { name: client, containerPort: 2379 }
+            - { name: peer, containerPort: 2380 }
+            - { name: metrics, containerPort: 2381 }
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 5
+            failureThreshold: 360
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 15
+            failureThreshold: 8
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 15
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/reeve }
+            {{- include "reeve.tlsMount" . | nindent 12 }}
+      volumes: {{- include "reeve.tlsVolume" . | nindent 8 }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClassName }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ quote .Values.persistence.size }} } }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "reeve.name" . }}
+  labels: {{- include "reeve.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "reeve.selector" . | nindent 6 }}

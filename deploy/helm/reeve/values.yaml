@@ -1,0 +1,66 @@
+image:
+  # Required: where you pushed the image that deploy/Dockerfile builds.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Number of members. Change it with `helm upgrade`, not `kubectl scale`, which would leave stopped members in the cluster.
+replicas: 3
+
+clusterDomain: cluster.local
+
+# Further server settings, such as ETCD_QUOTA_BACKEND_BYTES: "8589934592".
+env: {}
+
+tls:
+  # Encrypts client and peer traffic and requires client certificates. It cannot be changed after the install.
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. The certificate needs server and client usage, and the names
+  # *.RELEASE-headless.NAMESPACE.svc.CLUSTER_DOMAIN and RELEASE.NAMESPACE.svc.CLUSTER_DOMAIN.
+  existingSecret: ""
+  # Or a cert-manager issuer that signs such a certificate, such as {name: my-ca, kind: ClusterIssuer}.
+  issuerRef: {}
+
+auth:
+  # A Secret whose key `password` is the root user's password. Setting it enables authentication.
+  existingSecret: ""
+
+persistence:
+  size: 8Gi
+  storageClassName: ""
+
+resources:
+  requests: { cpu: 250m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+nodeSelector: {}
+tolerations: []
+# Defaults to spreading the members over nodes where possible.
+affinity: {}
+
+backup:
+  enabled: false
+  schedule: "0 */6 * * *"
+  keep: 28
+  # s3://BUCKET/PREFIX, or empty to store the backups in existingClaim.
+  destination: ""
+  existingClaim: ""
+  # A Secret with the AWS_* variables for S3.
+  envSecret: ""
+
+# These need the Prometheus operator.
+monitoring:
+  serviceMonitor: false
+  alerts: false
+  # Labels by which your Prometheus selects both.
+  labels: {}

@@ -1,0 +1,199 @@
+#!/usr/bin/env python3
+"""Run the pod commands that the Helm chart renders, as processes, through a cluster's life.
+
+Each pod gets a network namespace of its own on a private bridge. Run it as root, with helm on PATH:
+`unshare --net --mount deploy/helm/test_chart.py target/debug`.
+"""
+
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import yaml
+
+HERE = Path(__file__).resolve().parent
+DOMAIN = "db-headless.infra.svc.cluster.local"
+PASSWORD = "it's a $ecret: `true`"
+PODS = 4
+TIMEOUT_SECONDS = 120
+VALUES = (
+    "image.repository=example.org/reeve,tls.enabled=true,tls.issuerRef.name=ca,auth.existingSecret=root,"
+    "backup.enabled=true,backup.existingClaim=backups,monitoring.serviceMonitor=true,monitoring.alerts=true"
+)
+
+
+def run(command, **options):
+    return subprocess.run(command.split(), check=True, capture_output=True, text=True, **options)
+
+
+def render(replicas, *, upgrade):
+    command = f"helm template db {HERE}/reeve --namespace infra --set {VALUES},replicas={replicas}"
+    documents = yaml.safe_load_all(run(command + " --is-upgrade" * upgrade).stdout)
+    return {document["kind"]: document for document in documents if document}
+
+
+def wait_until(what, condition):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.5)
+    print(f"ok: {what}", flush=True)
+
+
+class Cluster:
+    def __init__(self, root, binaries):
+        self.root, self.pods = root, {}
+        self.path = f"{binaries}:{HERE.parent}/image:{os.environ['PATH']}"
+        self.objects = render(3, upgrade=False)
+        self.make_network()
+        self.make_certificate()
+
+    def make_network(self):
+        assert [name for _, name in socket.if_nameindex()] == ["lo"], "run it under unshare"
+        run("mount -t tmpfs none /run")
+        for step in ("link set lo up", "link add hub up type bridge", "addr add 10.9.0.1/24 dev hub"):
+            run(f"ip {step}")
+        hosts = "127.0.0.1 localhost\n"
+        for pod in range(PODS):
+            run(f"ip netns add pod{pod}")
+            run(f"ip link add pod{pod} up master hub type veth peer eth0 netns pod{pod}")
+            for step in ("link set lo up", "link set eth0 up", f"addr add 10.9.0.1{pod}/24 dev eth0"):
+                run(f"ip -n pod{pod} {step}")
+            hosts += f"10.9.0.1{pod} db-{pod}.{DOMAIN}\n"
+        for name, text in (("hosts", hosts), ("resolv.conf", "nameserver 127.0.0.1\n")):
+            (self.root / name).write_text(text)
+            run(f"mount --bind {self.root / name} /etc/{name}")
+
+    def make_certificate(self):
+        """What cert-manager would issue for the chart's Certificate."""
+        names = ",".join(f"DNS:{name}" for name in self.objects["Certificate"]["spec"]["dnsNames"])
+        (self.root / "tls").mkdir()
+        request = "openssl req -x509 -newkey rsa:2048 -nodes"
+        run(f"{request} -subj /CN=ca -keyout ca.key -out ca.crt", cwd=self.root / "tls")
+        run(
+            f"{request} -subj /O=db -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key"
+            f" -addext subjectAltName={names} -addext basicConstraints=CA:FALSE"
+            " -addext extendedKeyUsage=serverAuth,clientAuth",
+            cwd=self.root / "tls",
+        )
+
+    def container(self, template, pod=""):
+        """The command and environment of a pod's container, with its volumes below the root."""
+        container = template["spec"]["containers"][0]
+        env = {"PATH": self.path}
+        if "envFrom" in container:
+            env |= self.objects["ConfigMap"]["data"]
+        for variable in container["env"]:
+            source = variable.get("valueFrom", {})
+            env[variable["name"]] = variable.get("value", pod if "fieldRef" in source else PASSWORD)
+        command = [re.sub(r"\$\$", "$", word) for word in container["command"]]
+        for mount in container["volumeMounts"]:
+            volume = self.root / (pod if mount["name"] == "data" else mount["name"])
+            volume.mkdir(exist_ok=True)
+            env = {name: text.replace(mount["mountPath"], str(volume)) for name, text in env.items()}
+            command = [word.replace(mount["mountPath"], str(volume)) for word in command]
+        return command, env
+
+    def start(self, pod):
+        command, env = self.container(self.objects["StatefulSet"]["spec"]["template"], f"db-{pod}")
+        with (self.root / f"db-{pod}.log").open("a") as log:
+            self.pods[pod] = subprocess.Popen(
+                ["ip", "netns", "exec", f"pod{pod}", *command],
+                env=env,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def kill(self, pod):
+        process = self.pods.pop(pod)
+        try:
+            os.killpg(process.pid, signal.SIGKILL)
+        except ProcessLookupError:
+            pass
+        process.wait()
+
+    def ctl(self, arguments, *, login=True):
+        _, env = self.container(self.objects["Job"]["spec"]["template"])
+        if not login:
+            del env["ETCDCTL_USER"], env["ETCDCTL_PASSWORD"]
+        command = ["reevectl", *arguments.split()]
+        result = subprocess.run(command, env=env, check=False, capture_output=True, text=True)
+        return result.stdout if result.returncode == 0 else None
+
+    def voters(self):
+        """Member IDs by name. Meanwhile pods that have exited are restarted, as by the kubelet."""
+        for pod in [pod for pod, process in self.pods.items() if process.poll() is not None]:
+            self.kill(pod)
+            self.start(pod)
+        rows = [line.split(", ") for line in (self.ctl("member list") or "").splitlines()]
+        return {row[2]: row[0] for row in rows} if all(r[4] and r[5] == "false" for r in rows) else {}
+
+    def scale(self, replicas):
+        self.objects = render(replicas, upgrade=True)
+        command, env = self.container(self.objects["Job"]["spec"]["template"])
+        subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
+        for pod in range(PODS):
+            if pod >= replicas and pod in self.pods:
+                self.kill(pod)
+            elif pod < replicas and pod not in self.pods:
+                self.start(pod)
+        wait_until(f"the cluster has {replicas} voters", lambda: len(self.voters()) == replicas)
+
+
+def live_through(cluster):
+    for pod in range(3):
+        cluster.start(pod)
+    wait_until("three members have bootstrapped", lambda: len(cluster.voters()) == 3)
+    wait_until("authentication is on", lambda: "true" in (cluster.ctl("auth status") or ""))
+    assert cluster.ctl("put key precious") and cluster.ctl("get key", login=False) is None
+
+    old = cluster.voters()["db-1"]
+    cluster.kill(1)
+    shutil.rmtree(cluster.root / "db-1")
+    cluster.start(1)
+    wait_until("a lost volume is replaced", lambda: cluster.voters().get("db-1", old) != old)
+
+    cluster.scale(4)
+    cluster.scale(2)
+    # The volume of the removed member is still there.
+    cluster.scale(3)
+    voters = cluster.voters()
+    for pod in range(3):
+        cluster.kill(pod)
+    for pod in range(3):
+        cluster.start(pod)
+    wait_until("all members are back with their IDs", lambda: cluster.voters() == voters)
+    assert cluster.ctl("get key --print-value-only") == "precious\n"
+
+    backup = cluster.objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]
+    command, env = cluster.container(backup)
+    subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
+    assert list((cluster.root / "backups").glob("backup-*.db"))
+
+
+def main():
+    run(f"helm lint {HERE}/reeve --set {VALUES}")
+    binaries = Path(sys.argv[1]).resolve()
+    with tempfile.TemporaryDirectory(dir=binaries) as root:
+        cluster = Cluster(Path(root), binaries)
+        try:
+            live_through(cluster)
+        except BaseException:
+            for log in sorted(Path(root).glob("*.log")):
+                print(log.name, *log.read_text().splitlines()[-15:], sep="\n")
+            raise
+        finally:
+            for pod in list(cluster.pods):
+                cluster.kill(pod)
+
+
+if __name__ == "__main__":
+    main()
