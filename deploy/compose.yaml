@@ -8,6 +8,7 @@ x-member: &member
   build:
     context: ..
     dockerfile: deploy/Dockerfile
+  user: reeve
   restart: on-failure
   stop_grace_period: 30s
   security_opt:

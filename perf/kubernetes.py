@@ -157,11 +157,7 @@ def shown(value: float) -> str:
 def table(results: dict[str, dict[str, list[float]]]) -> str:
     lines = [f"| | {' | '.join(results)} | Reeve / etcd |", "|---|" + "---:|" * (len(results) + 1)]
     for title, name in ROWS:
-        medians = {
-            server: statistics.median(figures[name])
-            for server, figures in results.items()
-            if name in figures
-        }
+        medians = {server: statistics.median(figures[name]) for server, figures in results.items() if name in figures}
         if medians:
             cells = [shown(medians[server]) if server in medians else "" for server in results]
             ratio = shown(medians["Reeve"] / medians["etcd"]) if medians.get("etcd") else ""
