@@ -15,8 +15,8 @@ pub use address::{Address, with_default_host};
 pub use connection::{ConnectError, Connection};
 pub use error_text::{comes_from, described, harmless, is_lost, plain};
 pub use raw::Raw;
-pub use size::human_bytes;
 pub use reeve_tls::AnyCertificate;
+pub use size::human_bytes;
 pub use tls::anybody;
 
 use bytes::Bytes;

@@ -45,6 +45,9 @@ pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
 /// Reeve's own version.
 pub const REEVE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// A request ID has one byte for the reactor.
+pub(crate) const MAX_REACTORS: usize = 256;
+
 #[cfg(test)]
 mod config_test;
 

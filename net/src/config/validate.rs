@@ -147,10 +147,11 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
     config.distributed_tracing.check()?;
     config.feature_gates.check()?;
     config.tls_versions()?;
-    if config.reactors > 1024 {
+    if config.reactors > super::MAX_REACTORS {
         return Err(format!(
-            "--reactors {} is too large (at most 1024)",
-            config.reactors
+            "--reactors {} is too large (at most {})",
+            config.reactors,
+            super::MAX_REACTORS
         ));
     }
     if config.checkpoint_bytes != 0 && !(1 << 20..=1 << 34).contains(&config.checkpoint_bytes) {

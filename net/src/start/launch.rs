@@ -85,7 +85,8 @@ const SLOW_STOP: Duration = Duration::from_secs(1);
 #[must_use]
 pub fn reactor_count(config: &Config) -> usize {
     match config.reactors {
-        0 => default_reactors(reactor::available_cores(), memory_limit()),
+        0 => default_reactors(reactor::available_cores(), memory_limit())
+            .min(crate::config::MAX_REACTORS),
         count => count,
     }
 }

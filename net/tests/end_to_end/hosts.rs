@@ -1,5 +1,6 @@
 //! Hosts with little disk or address space, test set-ups without fsync, and exit codes.
 
+use crate::support::random::incompressible;
 use std::os::unix::fs::PermissionsExt as _;
 
 use reeve_api::etcdserverpb::{CompactionRequest, CompactionResponse, kv_methods};
@@ -49,15 +50,13 @@ fn a_volume_of_100_mb_is_enough() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client
-            .put(b"largest", &vec![1; 1_500_000])
+            .put(b"largest", &incompressible(1_500_000))
             .await
             .expect("a put");
+        let value = incompressible(100_000);
         for number in 0..1200 {
             let key = format!("large/{}", number % 80);
-            let revision = client
-                .put(key.as_bytes(), &vec![2; 100_000])
-                .await
-                .expect("a put");
+            let revision = client.put(key.as_bytes(), &value).await.expect("a put");
             if number % 20 == 0 {
                 let request = CompactionRequest {
                     revision,

@@ -119,6 +119,7 @@ fn v3_keys_are_separate_and_foreign_values_do_no_harm() {
 fn the_quota_stops_writes_but_not_deletions() {
     let server = servers::reeve()
         .argument("--quota-backend-bytes=500000")
+        .argument("--compress-values=false")
         .start();
     let mut client = Client::new(&server);
     let value = format!("value={}&ttl=1000", "v".repeat(100_000));

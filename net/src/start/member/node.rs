@@ -8,7 +8,8 @@ use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
     CLUSTER_LOG_CACHE_BYTES, FatalError, LOG_CACHE_BYTES, MappedPageFiles, StorageError,
-    changed_page_bytes, fit_checkpoints, mark_as_used, open_storage, padding_bytes, recovered_bytes,
+    changed_page_bytes, fit_checkpoints, mark_as_used, open_storage, padding_bytes,
+    recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{

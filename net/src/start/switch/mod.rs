@@ -64,7 +64,13 @@ pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError
     let config = config.clone();
     match reactor::run_interruptible(move || run(&config, layout))? {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(format!("cannot import etcd's data directory: {error}").into()),
+        Ok(Err(error)) => {
+            let reason = format!("cannot import etcd's data directory: {error}");
+            Err(match error {
+                SwitchError::AlreadyJoined(_) => OpenError::NeedsRepair(reason),
+                _ => OpenError::Refused(reason),
+            })
+        }
         Err(signal) => Err(OpenError::Stopped(signal)),
     }
 }

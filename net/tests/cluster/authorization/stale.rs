@@ -1,6 +1,7 @@
 //! A caller loses its permissions while one follower is not applying entries. Nothing that it then sends to that follower
 //! changes the cluster or reveals newer data.
 
+use crate::support::random::incompressible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -115,7 +116,7 @@ async fn cluster_state(root: &mut Client) -> String {
 /// Writes through the leader until the follower has stopped applying.
 async fn fill_disk(disk: &SmallDisk, leader: &mut Client, follower: &mut Client) {
     disk.leave(1);
-    let value = vec![b'x'; 1 << 20];
+    let value = incompressible(1 << 20);
     for _ in 0..30 {
         for _ in 0..16 {
             leader.put(b"filler", &value).await.expect("a put");

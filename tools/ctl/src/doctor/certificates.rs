@@ -1,7 +1,8 @@
 //! Certificates and their expiry.
 
 use crate::options::Globals;
-use reeve_tls::{ClientOptions, read_certificates};
+use reeve_doctor::certificates::in_file;
+use reeve_tls::ClientOptions;
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,8 +12,7 @@ pub(super) use reeve_doctor::certificates::{Certificate, read};
 /// The certificates in `--cert` and `--cacert`.
 pub(crate) fn own(globals: &Globals) -> Vec<Certificate> {
     let files = globals.cert.iter().chain(&globals.cacert);
-    let parsed = files.filter_map(|path| read_certificates(Path::new(path)).ok());
-    parsed.flatten().map(Certificate::from).collect()
+    files.flat_map(|path| in_file(Path::new(path))).collect()
 }
 
 /// The TLS configuration for HTTP requests, from the same flags as for gRPC.
