@@ -18,6 +18,8 @@ mod discovery;
 #[cfg(test)]
 mod expiry;
 #[cfg(test)]
+mod import;
+#[cfg(test)]
 mod limits;
 #[cfg(test)]
 mod servers;

@@ -4,6 +4,7 @@ mod membership;
 pub(crate) mod messages;
 mod replay;
 pub mod v2;
+mod v2_keys;
 pub(crate) mod wal;
 
 pub use membership::Membership;
@@ -114,14 +115,16 @@ impl EtcdMember {
             .voter_sets
             .iter()
             .any(|voters| *voters != alone);
-        has_peers && self.tail.iter().any(|entry| entry.index > self.commit)
+        let v2_writes = self.v2.requests.iter().filter(|entry| v2::changes_key(entry));
+        let mut requests = self.tail.iter().chain(v2_writes);
+        has_peers && requests.any(|entry| entry.index > self.commit)
     }
 
     /// Adds everything that is not in the database to a store that holds the database: the WAL's tail, then the v2 keys.
     pub fn replay(&self, store: &mut NewStore<'_>) -> Result<Replayed, Failure> {
         let mut commands = Commands::begin(store)?;
         replay::apply_tail(self, &mut commands)?;
-        v2::import(&self.v2, &mut commands)?;
+        v2_keys::import(&self.v2, &mut commands)?;
         commands.finish()
     }
 }

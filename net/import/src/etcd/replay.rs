@@ -79,6 +79,15 @@ impl<'a, 'b> Commands<'a, 'b> {
         self.store.apply(&mut self.applier, entry, &command)
     }
 
+    /// Raises the revision to `revision` if it is lower. The skipped revisions have no changes.
+    pub(super) fn raise_revision(&mut self, revision: i64) -> Result<(), Failure> {
+        let mut state = self.applier.state();
+        state.revision = state.revision.max(revision);
+        self.store.change(|store| state.save(store))?;
+        self.applier = self.store.read(Applier::open)?;
+        Ok(())
+    }
+
     /// Adds a warning to the server's log, or to the output of `reeveutl`.
     pub fn warn(&mut self, text: impl Into<String>) {
         self.outcome.warnings.push(text.into());

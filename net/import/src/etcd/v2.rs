@@ -1,8 +1,7 @@
 //! etcd's v2 store: JSON in `member/snap/*.snap`, plus the v2 requests in the WAL after that snapshot. It holds the members
 //! under `/0` and the keys of v2 clients under `/1`.
 
-use super::messages::{Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot};
-use super::replay::Commands;
+use super::messages::{CONF_CHANGE, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot};
 use super::wal::WalContents;
 use crate::failure::Failure;
 use crate::version::Version;
@@ -22,24 +21,11 @@ const MAX_SNAP_BYTES: u64 = 1 << 30;
 pub struct V2Store {
     /// The whole store as JSON, at the member's last snapshot. `None` before the first snapshot.
     pub snapshot: Option<Vec<u8>>,
-    /// The entries with v2 requests (`etcdserverpb.Request`) after that snapshot, in order.
+    /// The entries with v2 requests (`etcdserverpb.Request`) or configuration changes after that snapshot, in order.
     pub requests: Vec<Entry>,
     /// The directory `/0` in the snapshot.
     pub(super) cluster: Option<Value>,
-    has_keys: bool,
-}
-
-/// Adds the v2 keys to the imported store, after all v3 data. Every import of an etcd data directory calls this, and
-/// [`Commands::apply`] takes puts and lease grants. The result must depend only on the files: `reeveutl migrate` runs once for
-/// each member of a new cluster.
-pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<(), Failure> {
-    if v2.has_keys {
-        commands.warn(
-            "etcd's v2 store has keys, and they are NOT imported: they remain only in etcd's original files. Copy them to v3 with \
-             etcd first if they are needed",
-        );
-    }
-    Ok(())
+    pub(super) has_keys: bool,
 }
 
 /// `etcdserverpb.Request`. A v3 request has no text in field 2.
@@ -59,6 +45,11 @@ fn decode(entry: &Entry) -> Option<Request> {
 
 pub(super) fn is_request(entry: &Entry) -> bool {
     decode(entry).is_some()
+}
+
+/// Whether the entry is a v2 client's write or deletion.
+pub(super) fn changes_key(entry: &Entry) -> bool {
+    decode(entry).is_some_and(|request| request.path.starts_with(b"/1") && request.method != "QGET")
 }
 
 #[derive(Deserialize)]
@@ -87,12 +78,10 @@ impl V2Store {
             .entries
             .iter()
             .filter(|entry| entry.index > wal.snapshot.index);
-        let requests: Vec<Entry> = later.filter(|entry| is_request(entry)).cloned().collect();
-        let writes_key = |request: Request| {
-            request.path.starts_with(b"/1/") && ["PUT", "POST"].contains(&request.method.as_str())
-        };
+        let changes_store = |entry: &&Entry| entry.kind == CONF_CHANGE || is_request(entry);
+        let requests: Vec<Entry> = later.filter(changes_store).cloned().collect();
         let mut store = V2Store {
-            has_keys: requests.iter().filter_map(decode).any(writes_key),
+            has_keys: requests.iter().any(changes_key),
             requests,
             ..V2Store::default()
         };

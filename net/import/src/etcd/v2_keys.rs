@@ -1,0 +1,61 @@
+//! Imports the keys of etcd's v2 store in the form that `--enable-v2` serves.
+
+use super::messages::CONF_CHANGE;
+use super::replay::Commands;
+use super::v2::V2Store;
+use crate::failure::Failure;
+use reeve_engine::command::{Body, Put};
+use reeve_v2::import::{ImportError, Store};
+
+/// Adds the v2 keys after all v3 data. The result depends only on the files, because `reeveutl migrate` runs once for each
+/// member of a new cluster.
+pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<(), Failure> {
+    if !v2.has_keys {
+        return Ok(());
+    }
+    let store = replay(v2).map_err(|error| Failure::Source(error.to_string()))?;
+    if store.node_count() == 0 {
+        return Ok(());
+    }
+    let index = i64::try_from(store.index()).ok();
+    let index = index.filter(|index| *index < reeve_bbolt::schema::HIGHEST_REVISION);
+    let too_high = || Failure::Source("etcd's v2 index leaves no revision for writes".to_owned());
+    commands.raise_revision(index.ok_or_else(too_high)?)?;
+    for (key, value) in store.to_v3() {
+        let put = Put {
+            key: &key,
+            value: &value,
+            ..Put::default()
+        };
+        if let Some(refusal) = commands.apply(&Body::Put(put))? {
+            let key = String::from_utf8_lossy(&key);
+            return Err(Failure::Source(format!("cannot store {key:?}: {refusal:?}")));
+        }
+    }
+    let (count, prefix) = (store.node_count(), reeve_v2::PREFIX);
+    commands.warn(format!(
+        "etcd's v2 store has keys: {count} keys and directories were imported below {prefix}. Start every member with \
+         --enable-v2 to serve and expire them"
+    ));
+    if store.had_authentication() {
+        commands.warn(
+            "etcd's v2 users and roles are not imported: only v3 authentication protects the v2 keys now",
+        );
+    }
+    Ok(())
+}
+
+fn replay(v2: &V2Store) -> Result<Store, ImportError> {
+    let mut store = match &v2.snapshot {
+        Some(json) => Store::from_snapshot(json)?,
+        None => Store::default(),
+    };
+    for entry in &v2.requests {
+        if entry.kind == CONF_CHANGE {
+            store.apply_configuration_change(&entry.data)?;
+        } else {
+            store.apply_request(&entry.data)?;
+        }
+    }
+    Ok(store)
+}

@@ -1,0 +1,114 @@
+//! Importing the v2 keys of an etcd 3.4 data directory.
+
+use crate::client::{Client, eventually, index, json};
+use crate::servers;
+use crate::support::ports;
+use crate::support::programs::beside_the_tests;
+use crate::support::server::{Launch, Server};
+use serde_json::{Value, json};
+use std::process::Command;
+
+/// Changes whose replay depends on etcd's exact index: in-order keys, `prevIndex`, expiries and member changes.
+fn write(client: &mut Client, directory: &str) {
+    let key = |name: &str| format!("{directory}/{name}");
+    client.ok("PUT", &key("gone/child"), "value=x");
+    client.ok("PUT", &key("gone"), "dir=true&prevExist=true&ttl=0");
+    eventually("the directory has expired", || {
+        client.keys("GET", &key("gone"), "").status == 404
+    });
+    let peer = format!("http://127.0.0.1:{}", ports::free());
+    let learner = json!({"peerURLs": [peer], "isLearner": true});
+    let added = client.v3("cluster/member/add", learner.clone());
+    let duplicate = client.request("POST", "/v3/cluster/member/add", &learner.to_string());
+    assert_ne!(duplicate.status, 200);
+    client.v3("cluster/member/remove", json!({"ID": added["member"]["ID"]}));
+
+    let first = client.ok("POST", &key("queue"), "value=first")["node"].clone();
+    client.ok("POST", &key("queue"), "value=second&ttl=5000");
+    let first_key = first["key"].as_str().unwrap();
+    let swap = format!("value=%C3%A9%0A&prevIndex={}", first["modifiedIndex"]);
+    client.ok("PUT", first_key, &swap);
+    assert_eq!(client.error("PUT", first_key, &swap), 101);
+    client.ok("PUT", &key("empty"), "dir=true&ttl=5000");
+    client.ok("PUT", &key("deleted"), "value=x");
+    client.ok("DELETE", &key("deleted?prevValue=x"), "");
+    client.ok("PUT", "/_hidden", "value=x");
+}
+
+/// All nodes, without their remaining TTLs.
+fn contents(server: &Server) -> Value {
+    fn remove_ttls(node: &mut Value) {
+        node.as_object_mut().unwrap().remove("ttl");
+        let children = node.get_mut("nodes").and_then(Value::as_array_mut);
+        children.into_iter().flatten().for_each(remove_ttls);
+    }
+    let mut client = Client::new(server);
+    let nodes = ["/?recursive=true&sorted=true", "/_hidden"].map(|key| {
+        let mut node = client.ok("GET", key, "")["node"].take();
+        remove_ttls(&mut node);
+        node
+    });
+    json!(nodes)
+}
+
+fn check(reeve: &Server, expected: &Value, last_index: u64) {
+    let mut client = Client::new(reeve);
+    eventually("the imported TTL has ended", || {
+        client.keys("GET", "/_short", "").status == 404
+    });
+    assert_eq!(contents(reeve), *expected);
+    let old_wait = format!("/?wait=true&recursive=true&waitIndex={last_index}");
+    assert_eq!(client.error("GET", &old_wait, ""), 401);
+    let next = format!("recursive=true&waitIndex={}", last_index + 1);
+    let mut waiter = Client::new(reeve).wait("/new/queue", &next);
+    let created = client.keys("POST", "/new/queue", "value=third");
+    assert!(index(&created) > last_index);
+    assert_eq!(waiter.next(), Some(json(&created)));
+    let compaction = json!({"revision": index(&created), "physical": true});
+    client.v3("kv/compaction", compaction);
+    let queue = client.ok("GET", "/new/queue", "");
+    assert_eq!(queue["node"]["nodes"][2]["value"], "third");
+}
+
+/// `filler` writes separate the two sets of changes.
+fn import(etcd: Launch, filler: usize) {
+    let mut etcd = etcd.argument("--strict-reconfig-check=false").start();
+    let mut client = Client::new(&etcd);
+    write(&mut client, "/old");
+    for _ in 0..filler {
+        client.ok("PUT", "/filler", "value=x");
+    }
+    write(&mut client, "/new");
+    let expected = contents(&etcd);
+    let last_index = index(&client.keys("PUT", "/_short", "value=x&ttl=3"));
+    etcd.terminate();
+    let files = std::fs::read_dir(etcd.data_dir().join("member/snap")).unwrap();
+    let mut names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    assert_eq!(names.any(|name| name.ends_with(".snap")), filler > 0);
+
+    if let Some(reeveutl) = beside_the_tests("reeveutl") {
+        let copy = servers::reeve();
+        let mut command = Command::new(reeveutl);
+        command.args(["migrate", "--from"]).arg(etcd.data_dir());
+        let output = command.arg("--data-dir").arg(copy.folder()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        check(&copy.start(), &expected, last_index);
+    }
+    let in_place = etcd.launch().run_by(&crate::support::programs::under_test());
+    check(&in_place.start(), &expected, last_index);
+}
+
+#[test]
+fn v2_keys_are_imported_from_the_wal() {
+    if let Some(etcd) = servers::etcd() {
+        import(etcd, 0);
+    }
+}
+
+#[test]
+fn v2_keys_are_imported_from_a_snapshot_and_the_wal() {
+    // The first set of changes is in the snapshot, and the second in the WAL after it.
+    if let Some(etcd) = servers::etcd() {
+        import(etcd.argument("--snapshot-count=100"), 100);
+    }
+}
