@@ -21,7 +21,10 @@ fn write(client: &mut Client, directory: &str) {
     let added = client.v3("cluster/member/add", learner.clone());
     let duplicate = client.request("POST", "/v3/cluster/member/add", &learner.to_string());
     assert_ne!(duplicate.status, 200);
-    client.v3("cluster/member/remove", json!({"ID": added["member"]["ID"]}));
+    client.v3(
+        "cluster/member/remove",
+        json!({"ID": added["member"]["ID"]}),
+    );
 
     let first = client.ok("POST", &key("queue"), "value=first")["node"].clone();
     client.ok("POST", &key("queue"), "value=second&ttl=5000");
@@ -90,11 +93,17 @@ fn import(etcd: Launch, filler: usize) {
         let copy = servers::reeve();
         let mut command = Command::new(reeveutl);
         command.args(["migrate", "--from"]).arg(etcd.data_dir());
-        let output = command.arg("--data-dir").arg(copy.folder()).output().unwrap();
+        let output = command
+            .arg("--data-dir")
+            .arg(copy.folder())
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         check(&copy.start(), &expected, last_index);
     }
-    let in_place = etcd.launch().run_by(&crate::support::programs::under_test());
+    let in_place = etcd
+        .launch()
+        .run_by(&crate::support::programs::under_test());
     check(&in_place.start(), &expected, last_index);
 }
 

@@ -115,7 +115,11 @@ impl EtcdMember {
             .voter_sets
             .iter()
             .any(|voters| *voters != alone);
-        let v2_writes = self.v2.requests.iter().filter(|entry| v2::changes_key(entry));
+        let v2_writes = self
+            .v2
+            .requests
+            .iter()
+            .filter(|entry| v2::changes_key(entry));
         let mut requests = self.tail.iter().chain(v2_writes);
         has_peers && requests.any(|entry| entry.index > self.commit)
     }

@@ -1,7 +1,9 @@
 //! etcd's v2 store: JSON in `member/snap/*.snap`, plus the v2 requests in the WAL after that snapshot. It holds the members
 //! under `/0` and the keys of v2 clients under `/1`.
 
-use super::messages::{CONF_CHANGE, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot};
+use super::messages::{
+    CONF_CHANGE, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot,
+};
 use super::wal::WalContents;
 use crate::failure::Failure;
 use crate::version::Version;

@@ -29,7 +29,9 @@ pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<()
         };
         if let Some(refusal) = commands.apply(&Body::Put(put))? {
             let key = String::from_utf8_lossy(&key);
-            return Err(Failure::Source(format!("cannot store {key:?}: {refusal:?}")));
+            return Err(Failure::Source(format!(
+                "cannot store {key:?}: {refusal:?}"
+            )));
         }
     }
     let (count, prefix) = (store.node_count(), reeve_v2::PREFIX);
