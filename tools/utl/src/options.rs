@@ -62,6 +62,8 @@ pub(crate) enum Command {
     },
     /// Creates a Reeve data directory from a stopped etcd 3.4 to 3.7, or replicates a running etcd until cut-over.
     Migrate(Migrate),
+    /// Converts the data directory of a stopped single-member cluster to etcd's format, in place and with all writes.
+    Rollback(Rollback),
     /// Verifies the checksum of every page and WAL record of a stopped member.
     Verify {
         /// Path to the Reeve data directory.
@@ -269,6 +271,9 @@ pub(crate) struct Migrate {
     /// Data directory of a stopped etcd (not modified), or comma-separated client URLs of a running etcd.
     #[arg(long, value_name = "DIR|URL,...")]
     pub(crate) from: Option<PathBuf>,
+    /// Path to the WAL directory of the stopped etcd, if it ran with --wal-dir.
+    #[arg(long, value_name = "DIR", requires = "from")]
+    pub(crate) from_wal_dir: Option<PathBuf>,
     /// Path to the Reeve data directory to create.
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
@@ -289,6 +294,19 @@ pub(crate) struct Migrate {
     /// Accepted for compatibility with etcdutl.
     #[arg(long)]
     pub(crate) force: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    /// Path to the data directory.
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
+    /// Path to the WAL directory, if the member runs with --wal-dir.
+    #[arg(long)]
+    pub(crate) wal_dir: Option<PathBuf>,
+    /// The etcd version to write for, 3.4 to 3.7. Default: the version that was imported, or else 3.7.
+    #[arg(long)]
+    pub(crate) target_version: Option<String>,
 }
 
 /// How the running etcd is reached, with etcdctl's flags.
