@@ -174,6 +174,9 @@ impl<W: Writer> Context<'_, W> {
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.answer.take(bytes_of(previous.as_ref()));
+        // The old value may have been decompressed, which the length of the command says nothing about.
+        let kept = self.applier.scratch.kept_value_bytes();
+        self.budget.take_bytes(kept + bytes_of(previous.as_ref()));
         Ok((revision.main, previous))
     }
 
@@ -186,7 +189,9 @@ impl<W: Writer> Context<'_, W> {
             .change()
             .delete(revision, key, previous.as_deref_mut())?;
         *self.changes += i64::from(deleted);
-        self.answer.take(bytes_of(previous.as_deref()) - before);
+        let read = bytes_of(previous.as_deref()) - before;
+        self.answer.take(read);
+        self.budget.take_bytes(read);
         Ok(deleted)
     }
 }

@@ -31,9 +31,14 @@ impl Compares {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
+            // A value may have to be decompressed to be compared.
+            self.walk.reads_values = matches!(compare.target, CompareTarget::Value(_));
             let holds = match compare.interval() {
                 Interval::Key(key) => {
                     let version = single_version(view, key, point.current, point)?;
+                    if let Some(version) = version.filter(|_| self.walk.reads_values) {
+                        budget.take_bytes(version.value_length());
+                    }
                     holds(view, compare, version.as_ref())?
                 }
                 interval => match self.interval(view, compare, interval, point, budget)? {

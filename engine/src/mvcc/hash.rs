@@ -172,6 +172,7 @@ impl HashKvTask {
             if counts {
                 let written = self.write(view, revision, here.record(), &change);
                 written.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
+                budget.take_bytes(self.message.len() as u64);
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = next_change(&mut cursor)?;
@@ -328,6 +329,7 @@ impl HashTask {
                 && (settled || is_common(view, tree, key, record, state, &self.overtaken)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)?;
+                budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
                     self.crc.write(&(part.len() as u64).to_le_bytes());
                     self.crc.write(part);

@@ -173,3 +173,30 @@ fn a_previous_value_can_still_be_borrowed_from_the_view() {
     let previous = previous_pair(&member.store, &member.applier.state(), &event);
     assert_eq!(previous.unwrap().unwrap().value, [1; 5000]);
 }
+
+#[test]
+fn decompression_counts_against_the_budget_of_a_slice() {
+    use crate::command::{Compare, CompareTarget, Relation, Txn};
+    let mut member = Member::new();
+    for key in 1..=20 {
+        member.apply(&put(&[key], &vec![0; 1 << 20], ValueEncoding::Compressed));
+    }
+    let (store, budget) = (&member.store, || Budget::new(100));
+    let hashed = HashKvTask::new(0).step(store, &mut budget());
+    assert_eq!(hashed.unwrap(), Step::Yield);
+    assert_eq!(
+        HashTask::new().step(store, &mut budget()).unwrap(),
+        Step::Yield
+    );
+    let txn = Txn {
+        compares: vec![Compare {
+            key: b"\0",
+            range_end: b"\0",
+            target: CompareTarget::Value(b"x"),
+            relation: Relation::NotEqual,
+        }],
+        ..Txn::default()
+    };
+    let compared = ReadTxnTask::new(&txn).step(store, &mut budget());
+    assert!(matches!(compared, Ok(Step::Yield)));
+}

@@ -39,6 +39,13 @@ pub(crate) struct Scratch {
     pub(crate) changed: Mixer,
 }
 
+impl Scratch {
+    /// Length of the value that the last put kept because of `ignore_value`.
+    pub(crate) fn kept_value_bytes(&self) -> u64 {
+        self.value.len() as u64
+    }
+}
+
 /// What changes are made with.
 #[derive(Debug)]
 pub(crate) struct Change<'a, W> {
