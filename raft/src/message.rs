@@ -65,7 +65,7 @@ pub enum Body {
     Vote {
         /// End of the candidate's log.
         last: LogPoint,
-        /// The leader itself asked for this election, so it may be disturbed.
+        /// The leader asked for this election, or a quorum found it down, so it may be disturbed.
         transfer: bool,
     },
     /// Answer to [`Body::Vote`].

@@ -19,13 +19,20 @@ const REQUEST_TXN: u32 = 4;
 /// The operations of a larger request are counted before it is decoded: two bytes on the wire become more than a hundred.
 const UNCOUNTED_BYTES: usize = 32 * 1024;
 
+/// A smaller excess is cheap to decode, and is left to the checks, which report the first of several errors as etcd does.
+const EXCESS_OPERATIONS: usize = 1024;
+
 /// Levels in which they are counted. Deeper ones are left to the decoder, which has its own error for excessive nesting.
 const COUNTED_DEPTH: usize = 100;
 
 /// Decodes a transaction that may have `max_operations` (`--max-txn-ops`).
 pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
     if message.len() > UNCOUNTED_BYTES
-        && has_too_many_operations(&message, max_operations, COUNTED_DEPTH)
+        && has_too_many_operations(
+            &message,
+            max_operations.saturating_add(EXCESS_OPERATIONS),
+            COUNTED_DEPTH,
+        )
     {
         return Err(Refusal::TooManyOperations.into());
     }
@@ -223,10 +230,10 @@ mod tests {
             ..TxnRequest::default()
         };
         for (txn, fits) in [
-            (with(128), true),
-            (with(129), false),
-            (within(with(127)), true),
-            (within(with(128)), false),
+            (with(128 + EXCESS_OPERATIONS), true),
+            (with(129 + EXCESS_OPERATIONS), false),
+            (within(with(127 + EXCESS_OPERATIONS)), true),
+            (within(with(128 + EXCESS_OPERATIONS)), false),
         ] {
             assert_eq!(decode_txn(txn.encode_to_vec().into(), 128).is_ok(), fits);
         }

@@ -11,6 +11,7 @@ use crate::bad_input::identifiers;
 use crate::members::{Cluster, Plan, forms_clusters, name};
 use crate::support::grpc::Client;
 use crate::support::programs::only_for_reeve;
+use crate::support::random::incompressible;
 use crate::support::server::{Launch, Membership, Server};
 use crate::support::{ports, run, turn};
 
@@ -120,7 +121,7 @@ fn a_member_far_behind_while_all_others_were_replaced() {
             let mut client = Client::connect(&by.endpoint()).await;
             for number in 0..400 {
                 let key = format!("large {number}");
-                let put = client.put(key.as_bytes(), &[b'x'; 16 << 10]).await;
+                let put = client.put(key.as_bytes(), &incompressible(16 << 10)).await;
                 put.expect("a write");
             }
         });

@@ -145,7 +145,7 @@ fn a_quota_of_a_few_pages_has_room_for_a_few_keys() {
         client.put(b"first", b"1").await.expect("there is room");
         let mut revision = 0;
         let refused = loop {
-            match client.put(b"second", &[b'v'; 4096]).await {
+            match client.put(b"second", &incompressible(4096)).await {
                 Ok(written) => revision = written,
                 Err(status) => break status,
             }

@@ -71,7 +71,12 @@ fn a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt() {
     }
     let mut cluster = Plan::new(3)
         .directly()
-        .start_with(|_, launch| launch.small_checkpoints());
+        // The test looks for the values in the page file.
+        .start_with(|_, launch| {
+            launch
+                .small_checkpoints()
+                .argument("--compress-values=false")
+        });
     cluster.lead(0);
     let endpoints = cluster.endpoints();
     run(async {

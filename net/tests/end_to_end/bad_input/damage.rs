@@ -52,6 +52,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     let found = contents(folder).into_iter();
     found
         .filter(|(_, bytes)| !bytes.is_empty())
+        // These only mark the directory for etcd's scripts, and hold no data.
+        .filter(|(path, _)| !path.ancestors().any(|above| above.ends_with("member/wal")))
+        .filter(|(path, _)| !path.ends_with("member/snap/db"))
         .map(|(path, _)| path)
         .collect()
 }

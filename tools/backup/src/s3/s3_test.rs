@@ -129,7 +129,13 @@ async fn every_request_is_retried_after_a_transient_error() {
         mock.inject(move |request| {
             // Only the completion of an upload reports errors with status 200.
             let is_completion = request.method == "POST" && request.query.contains_key("uploadId");
-            has_failed = !has_failed && (status != 200 || is_completion);
+            // RequestTimeout is told from other 400s by the body, which a response to HEAD does not have.
+            let can_fail = match status {
+                200 => is_completion,
+                400 => request.method != "HEAD",
+                _ => true,
+            };
+            has_failed = !has_failed && can_fail;
             error(status, code).filter(|_| has_failed)
         });
         let bucket = open(&mock, &KEYS).await.unwrap();
