@@ -112,7 +112,7 @@ fn a_client_that_ignores_the_smaller_windows_gets_no_connection_window() {
 #[test]
 fn an_unused_reservation_expires_while_memory_is_short() {
     let budget = budget_for(MEMORY);
-    let mut client = Client::new(Host::with_budget(budget), 100, 2_000_000);
+    let mut client = Client::new(Host::with_budget(budget), 100, 1_500_000);
     while budget.serving.used() == 0 {
         assert!(client.round_trip());
     }

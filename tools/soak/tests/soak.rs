@@ -30,12 +30,12 @@ fn server(test: &str) -> Option<PathBuf> {
 }
 
 /// A run whose store is four times the least cache that a server has.
-fn soak(server: &Path, folder: &Path, seconds: &str) -> Command {
+fn soak(server: &Path, folder: &Path, seconds: &str, seed: Option<&str>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-soak"));
     command.arg("--server").arg(server);
     command.arg("--folder").arg(folder.join("soak"));
     command.args(["--memory", "80", "--store", "128", "--duration", seconds]);
-    command.args(std::env::var("REEVE_SEED").map(|seed| format!("--seed={seed}")));
+    command.args(seed.map(|seed| format!("--seed={seed}")));
     command
 }
 
@@ -51,7 +51,10 @@ fn every_answer_is_right_on_a_store_four_times_the_cache() {
     };
     let folder = tempfile::tempdir().unwrap();
     let seconds = std::env::var("REEVE_SOAK_SECONDS").unwrap_or("10".into());
-    let output = soak(&server, folder.path(), &seconds).output().unwrap();
+    let seed = std::env::var("REEVE_SEED").ok();
+    let output = soak(&server, folder.path(), &seconds, seed.as_deref())
+        .output()
+        .unwrap();
     let text = text(&output);
     println!("{text}");
     assert!(output.status.success(), "{text}");
@@ -65,8 +68,7 @@ fn a_wrong_answer_ends_the_run() {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
-    let mut command = soak(&server, folder.path(), "60");
-    command.args(["--seed", "4711"]);
+    let mut command = soak(&server, folder.path(), "60", Some("4711"));
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut run = command.spawn().unwrap();
     let mut lines = BufReader::new(run.stdout.take().unwrap()).lines();

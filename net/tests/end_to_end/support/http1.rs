@@ -96,7 +96,10 @@ impl Http {
     pub fn chunk(&mut self) -> Option<Vec<u8>> {
         let length = usize::from_str_radix(&self.line(), 16).expect("the length of a chunk");
         let chunk = self.take(length);
-        assert_eq!(self.line(), "");
+        // Trailers may follow the last chunk.
+        while !self.line().is_empty() {
+            assert_eq!(length, 0, "a chunk is longer than announced");
+        }
         (length > 0).then_some(chunk)
     }
 

@@ -89,11 +89,11 @@ impl Store {
     /// # Errors
     /// [`ImportError::Key`].
     pub fn apply_request(&mut self, data: &[u8]) -> Result<(), ImportError> {
-        // Field 2 is the method in one message and the wrapped request in the other; no method decodes as a message.
-        let request = match WrappedRequest::decode(data) {
-            Ok(wrapped) => wrapped.v2,
-            Err(_) => LoggedRequest::decode(data).ok(),
-        };
+        // Field 2 is the method in one message and the wrapped request in the other. The bytes "POST" also decode as a message.
+        let bare = LoggedRequest::decode(data).ok().filter(|request| {
+            ["POST", "PUT", "DELETE", "QGET", "SYNC"].contains(&request.method.as_str())
+        });
+        let request = bare.or_else(|| WrappedRequest::decode(data).ok()?.v2);
         let Some(request) = request else {
             return Ok(());
         };
