@@ -30,6 +30,13 @@ const STEPS: usize = 300;
 /// The sample with so many puts has leaves with stems.
 const WITH_STEMS: u8 = 25;
 
+/// Large values are stored in each of their forms.
+const ENCODINGS: [ValueEncoding; 3] = [
+    ValueEncoding::Plain,
+    ValueEncoding::Packed,
+    ValueEncoding::Compressed,
+];
+
 /// A small store with rows of all kinds, as the bytes of its file.
 fn sample(puts: u8) -> Vec<u8> {
     let mut rig = Rig::open(&new_medium(), u64::MAX, |_| true).unwrap();
@@ -37,13 +44,7 @@ fn sample(puts: u8) -> Vec<u8> {
     let (mut encoder, mut events, mut index) = (Encoder::new(), Events::new(), 0);
     let mut apply = |rig: &mut Rig, body: &Body<'_>| {
         index += 1;
-        // Large values are stored in each of their forms.
-        let encoding = [
-            ValueEncoding::Plain,
-            ValueEncoding::Packed,
-            ValueEncoding::Compressed,
-        ];
-        let command = encoder.encode_as(&Header::default(), body, encoding[index as usize % 3]);
+        let command = encoder.encode_as(&Header::default(), body, ENCODINGS[index as usize % 3]);
         let command = command.unwrap();
         let mut task = ApplyTask::new(index, 1, &command, Answer::Unwanted).unwrap();
         let budget = &mut Budget::unlimited();
