@@ -245,6 +245,11 @@ pub(crate) struct Restore {
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     /// Path to the data directory to create [default: `<name>.etcd`].
+    #[allow(
+        rustdoc::broken_intra_doc_links,
+        rustdoc::invalid_html_tags,
+        reason = "the comment is help text"
+    )]
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Path to a dedicated WAL directory.

@@ -25,6 +25,7 @@ pub(super) struct Options {
     #[arg(long, global = true, env = "ETCDCTL_KEY_FILE", requires = "cert_file")]
     pub(super) key_file: Option<PathBuf>,
     /// name[:password]; prompts for a missing password.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(long, global = true, short, env = "ETCDCTL_USERNAME")]
     #[arg(hide_env_values = true)]
     pub(super) username: Option<String>,
