@@ -38,7 +38,8 @@ class Server:
     client_flags: list[str]
 
 
-CLUSTER = "kubernetes --nodes=5000 --duration=30s --list-every=10s --compact-every=10s"
+# The one list starts at 25 s, after the revision that the last compaction uses, so a slow server can finish it.
+CLUSTER = "kubernetes --nodes=5000 --duration=45s --list-every=50s --compact-every=20s"
 SCENARIOS = {
     "full": CLUSTER,
     "steady": f"{CLUSTER} --rate=500",
@@ -170,12 +171,14 @@ def write_docs(figures: str, rounds: int) -> None:
     begin, end = "<!-- kubernetes -->", "<!-- end of kubernetes -->"
     before, _, rest = page.read_text().partition(begin)
     today = datetime.datetime.now(tz=datetime.UTC).date()
+    method = "One round" if rounds == 1 else f"Medians of {rounds} interleaved rounds"
     section = f"""
 ## Kubernetes workload
 
-Medians of {rounds} interleaved rounds of `perf/kubernetes.py` on {today}, with one member and the load generator
+{method} of `perf/kubernetes.py` on {today}, with one member and the load generator
 on the same {os.cpu_count()} cores. The cluster has 5,000 nodes and 100,000 pods of 10 KB. Three API servers send guarded
-transactions over TLS and watch every resource with `prev_kv`. Every 10 s all pods are listed and history is compacted.
+transactions over TLS and watch every resource with `prev_kv`.
+In 45 s, all pods are listed once and history is compacted twice.
 The last two rows use plain TCP, 5 connections and 200 requests in flight. Every server fsyncs each write.
 
 {figures}
