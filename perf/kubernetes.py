@@ -38,8 +38,8 @@ class Server:
     client_flags: list[str]
 
 
-# The one list starts at 25 s, after the revision that the last compaction uses, so a slow server can finish it.
-CLUSTER = "kubernetes --nodes=5000 --duration=45s --list-every=50s --compact-every=20s"
+# The one compaction uses the revision at the start, so a slow server can finish its lists.
+CLUSTER = "kubernetes --nodes=5000 --duration=30s --list-every=10s --compact-every=20s"
 SCENARIOS = {
     "full": CLUSTER,
     "steady": f"{CLUSTER} --rate=500",
@@ -178,7 +178,7 @@ def write_docs(figures: str, rounds: int) -> None:
 {method} of `perf/kubernetes.py` on {today}, with one member and the load generator
 on the same {os.cpu_count()} cores. The cluster has 5,000 nodes and 100,000 pods of 10 KB. Three API servers send guarded
 transactions over TLS and watch every resource with `prev_kv`.
-In 45 s, all pods are listed once and history is compacted twice.
+A run lasts 30 s and lists all pods every 10 s. The history that it writes is not compacted.
 The last two rows use plain TCP, 5 connections and 200 requests in flight. Every server fsyncs each write.
 
 {figures}
