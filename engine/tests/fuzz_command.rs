@@ -1,9 +1,9 @@
-//! Fuzzing of the command parser, on stable Rust.
+//! Fuzzes the command parser, on stable Rust.
 //!
-//! Goal: no bytes, whatever they are, make the parser panic, and what it accepts it has understood:
-//! encoded again, it parses to the same. Method: commands of every kind are encoded, and then damaged
-//! over and over: bits flipped, words overwritten by telling ones, pieces cut, doubled, moved, and put
-//! into one another. Runs for `REEVE_FUZZ_SECONDS` (1 unless set) from `REEVE_FUZZ_SEED`.
+//! Goal: no input makes the parser panic, and every accepted command survives a round trip.
+//!
+//! Method: commands of every kind are encoded and then mutated repeatedly, by flipping bits, writing boundary values, and cutting,
+//! duplicating, moving or splicing ranges. It runs for `REEVE_FUZZ_SECONDS` (default 1) with the seed `REEVE_FUZZ_SEED`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 #![allow(clippy::disallowed_methods, reason = "it runs for a time")]
 
@@ -153,8 +153,8 @@ fn corpus() -> Vec<Vec<u8>> {
     commands
 }
 
-/// Values at which lengths, offsets and counts go wrong.
-const TELLING: [u32; 12] = [
+/// Boundary values for lengths, offsets and counts.
+const BOUNDARY_VALUES: [u32; 12] = [
     0,
     1,
     2,
@@ -169,7 +169,7 @@ const TELLING: [u32; 12] = [
     0xffff_ffff,
 ];
 
-fn damage(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
+fn mutate(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
     let length = bytes.len();
     if length < 8 {
         bytes.extend_from_slice(other);
@@ -181,7 +181,7 @@ fn damage(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
         1 => bytes[at] = random.next() as u8,
         2 | 3 => {
             let at = at / 4 * 4;
-            let word = TELLING[random.below(TELLING.len())].to_le_bytes();
+            let word = BOUNDARY_VALUES[random.below(BOUNDARY_VALUES.len())].to_le_bytes();
             let end = (at + 4).min(length);
             bytes[at..end].copy_from_slice(&word[..end - at]);
         }
@@ -205,7 +205,7 @@ fn damage(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
     bytes.truncate(1 << 16);
 }
 
-/// How many tables a body unfolds into, at least.
+/// A lower bound on the number of tables in a body.
 fn operations(body: &Body<'_>) -> usize {
     fn of(txn: &Txn<'_>) -> usize {
         let operations = txn.success.iter().chain(&txn.failure);
@@ -222,7 +222,7 @@ fn operations(body: &Body<'_>) -> usize {
 }
 
 /// Whether the bytes were accepted.
-fn judge(encoder: &mut Encoder, bytes: &[u8]) -> bool {
+fn check_parse(encoder: &mut Encoder, bytes: &[u8]) -> bool {
     let command = match Command::parse(bytes) {
         Ok(command) => command,
         Err(CommandError::Malformed(error)) => {
@@ -243,7 +243,7 @@ fn judge(encoder: &mut Encoder, bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn damaged_commands() {
+fn mutated_commands() {
     let number = |name: &str, otherwise: u64| {
         std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
     };
@@ -259,10 +259,11 @@ fn damaged_commands() {
         let mut bytes = corpus[random.below(corpus.len())].clone();
         for _ in 0..1 + random.below(6) {
             let other = &corpus[random.below(corpus.len())];
-            damage(&mut random, &mut bytes, other);
-            match judge(&mut encoder, &bytes) {
-                true => accepted += 1,
-                false => refused += 1,
+            mutate(&mut random, &mut bytes, other);
+            if check_parse(&mut encoder, &bytes) {
+                accepted += 1
+            } else {
+                refused += 1
             }
         }
     }

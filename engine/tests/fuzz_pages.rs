@@ -1,13 +1,14 @@
-//! Fuzzing of what is read from a page file: tree pages, the rows in them, meta pages, maps of used pages.
+//! Fuzzes everything read from a page file: tree pages, their rows, meta pages and used-page maps.
 //!
-//! Goal: no bytes, whatever they are, make a reader panic or read outside a page; what makes no sense is
-//! damage. Method: pages of a real store are damaged over and over, and then all checksums above them are
-//! made right again, so that nothing is refused before it is looked at.
+//! Goal: no input makes a reader panic or read outside a page, and invalid data is reported as corruption.
+//!
+//! Method: pages of a real store are mutated repeatedly. All checksums are then recomputed, so that the mutations reach the
+//! parsers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::contents::patiently_or_damage;
 use crate::btree_support::rig::{Rig, new_medium, path};
-use crate::forge::{FIRST, forge, mend};
+use crate::forge::{FIRST, fix_checksums, forge};
 use crate::fuzz;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Reader, TreeId, View};
@@ -22,15 +23,15 @@ use reeve_engine::mvcc::{
 };
 use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageSpace, Stop};
 
-/// Entries that a walk looks at: damaged pages may name each other many times.
+/// Maximum entries per scan. Corrupt pages may refer to each other many times.
 const ENTRIES: usize = 2000;
-/// Steps of a task.
+/// Maximum steps per task.
 const STEPS: usize = 300;
 
-/// The sample with so many puts has leaves with stems.
-const WITH_STEMS: u8 = 25;
+/// The sample with this many puts has leaves with key prefixes.
+const WITH_KEY_PREFIXES: u8 = 25;
 
-/// Large values are stored in each of their forms.
+/// The encodings used for large values.
 const ENCODINGS: [ValueEncoding; 3] = [
     ValueEncoding::Plain,
     ValueEncoding::Packed,
@@ -75,7 +76,7 @@ fn sample(puts: u8) -> Vec<u8> {
             }),
         );
     }
-    if puts == WITH_STEMS {
+    if puts == WITH_KEY_PREFIXES {
         rig.write(crate::btree_support::begin_stems).unwrap();
         for number in 0..300 {
             let key = format!("{number:064}");
@@ -116,7 +117,7 @@ fn pages(file: &[u8]) -> Vec<u8> {
     pages[..end.next_multiple_of(PAGE_BYTES)].to_vec()
 }
 
-/// What came of a look: 0 it went well, 1 damage, 2 a bad record.
+/// Runs a read. The code is 0 for success, 1 for corruption and 2 for a bad record.
 fn look<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> (u64, Option<T>) {
     for _ in 0..10_000 {
         match look() {
@@ -131,7 +132,7 @@ fn look<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> (u64, Opt
             Err(stop) => panic!("{stop}"),
         }
     }
-    panic!("a look does not get on")
+    panic!("the read makes no progress")
 }
 
 fn walk(reader: &Reader, tree: TreeId) -> u64 {
@@ -158,7 +159,7 @@ fn walk(reader: &Reader, tree: TreeId) -> u64 {
     code
 }
 
-/// Steps a task until it is done, stops, or has done enough.
+/// Steps a task until it finishes, fails or reaches the step limit.
 fn finish<T>(space: &PageSpace, mut step: impl FnMut(&mut Budget) -> Outcome<Step<T>>) -> u64 {
     for _ in 0..STEPS {
         match look(space, || step(&mut Budget::new(50))) {
@@ -171,7 +172,7 @@ fn finish<T>(space: &PageSpace, mut step: impl FnMut(&mut Budget) -> Outcome<Ste
     3
 }
 
-/// Reads all there is in all ways.
+/// Reads all data through every read path.
 fn read_everything(rig: &Rig) -> u64 {
     let (reader, space) = (&rig.reader, &rig.space);
     let mut kind = 0;
@@ -229,27 +230,27 @@ fn open_and_read(file: &[u8]) -> u64 {
 }
 
 #[test]
-fn damaged_tree_pages() {
-    let seeds = [3, 24, WITH_STEMS, 90, 200].map(|puts| pages(&sample(puts)));
+fn mutated_tree_pages() {
+    let seeds = [3, 24, WITH_KEY_PREFIXES, 90, 200].map(|puts| pages(&sample(puts)));
     let whole = open_and_read(&forge(&seeds[1]));
-    assert_eq!(whole, 0, "pages that are not damaged are read");
+    assert_eq!(whole, 0, "intact pages are readable");
     fuzz::run("tree pages", &seeds, |input| open_and_read(&forge(input)));
 }
 
 #[test]
-fn damaged_meta_pages_and_maps() {
+fn mutated_meta_pages_and_maps() {
     let file = sample(24);
     let seed = file[..FIRST * PAGE_BYTES].to_vec();
     fuzz::run("meta pages", &[seed], |input| {
         let mut file = file[..(FIRST + 16) * PAGE_BYTES].to_vec();
         let length = input.len().min(FIRST * PAGE_BYTES);
         file[..length].copy_from_slice(&input[..length]);
-        mend(&mut file);
+        fix_checksums(&mut file);
         open_and_read(&file)
     });
 }
 
-/// A page that was not damaged is what the forge makes of it, so what the fuzzer does reaches the readers.
+/// Forging preserves valid pages, so the fuzzer's mutations reach the readers.
 #[test]
 fn forged_files_are_read() {
     for puts in [3, 24, 90, 200] {
@@ -263,7 +264,7 @@ fn forged_files_are_read() {
 }
 
 #[test]
-fn a_reference_that_was_never_completed_is_damage() {
+fn an_unfilled_reference_is_corruption() {
     let mut pages = pages(&sample(200));
     let leaves = pages
         .chunks_mut(PAGE_BYTES)
@@ -271,10 +272,10 @@ fn a_reference_that_was_never_completed_is_damage() {
     assert!(leaves.map(|page| page[8..16].fill(0)).count() > 1);
     assert_ne!(open_and_read(&forge(&pages)), 0);
     let mut file = sample(24);
-    // The newer of the two meta pages; the other one is not to stand in for it.
+    // The newer meta page. Opening must not fall back to the other one.
     file[128 + 4..128 + 10].fill(0);
     file[PAGE_BYTES..2 * PAGE_BYTES].fill(0);
-    mend(&mut file);
+    fix_checksums(&mut file);
     assert_eq!(open_and_read(&file), 2);
 }
 
@@ -285,7 +286,7 @@ fn a_meta_page_with_impossible_numbers_is_refused() {
         let mut file = sample(3);
         file[at..at + 8].fill(0xff);
         file[PAGE_BYTES..2 * PAGE_BYTES].fill(0);
-        mend(&mut file);
+        fix_checksums(&mut file);
         assert_eq!(open_and_read(&file), 2);
     }
 }

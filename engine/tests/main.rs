@@ -1,4 +1,4 @@
-//! The tests of several modules of the engine, as one program: what they use of it is compiled once.
+//! The engine's integration tests, in one binary so that shared code is compiled once.
 
 mod authorization;
 mod btree_disk;
@@ -13,13 +13,14 @@ mod fuzz;
 mod fuzz_command;
 mod fuzz_pages;
 mod mvcc_rules;
+mod pages_bit_rot;
+mod pages_corruption;
 mod pages_crash;
-mod pages_damage;
 mod pages_dropped;
-mod pages_rot;
 mod wal;
 mod writing_cost;
 
-/// The server's. That of the C library gives the memory of simulated disks back at once, and most of the time goes to page faults.
+/// The server's allocator. The C library's returns the simulated disks' memory to the OS at once, so most of the time would go to
+/// page faults.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

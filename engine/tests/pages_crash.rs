@@ -1,9 +1,10 @@
-//! Crashes after every write of long scripts, in every state that the disk may be left in; every operation
-//! failing in turn; and every write lost, misdirected or changed in turn.
+//! Crash and fault injection tests of the page file. Long scripts crash after every write, in every possible disk state. Every
+//! operation is also failed in turn, and every write is lost, misdirected or corrupted in turn.
 //!
-//! Goal: what is opened afterwards is exactly the newest checkpoint, or the one whose meta page was on its way,
-//! and the one before opens too as long as it is promised; a disk that lies is found out by page. Method: the
-//! simulated disk, small stores, checkpoints and write-outs without one in small steps.
+//! Goal: the file then opens at exactly the newest checkpoint, or the one whose meta page was in flight. The previous checkpoint
+//! opens too while it is guaranteed, and silent corruption is reported with its page.
+//!
+//! Method: small stores on the simulated disk, with checkpoints and plain write-outs run in small steps.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::{Rig, new_medium, path};
@@ -16,13 +17,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Crash images looked at, per moment: more than there are of six changes at risk, so that all of them are.
+/// Crash images per crash point. It is large enough to cover all states of six changes at risk.
 const IMAGES: usize = 1000;
 
-/// The same after each failure, of which there are hundreds.
+/// Crash images after each injected failure, of which there are hundreds.
 const FAILURE_IMAGES: usize = 64;
 
-/// Crash images after which a run has seen enough moments.
+/// A run stops after this many crash images.
 const ENOUGH_IMAGES: u64 = 6_000;
 
 const SHAPE: Shape = Shape {
@@ -31,13 +32,13 @@ const SHAPE: Shape = Shape {
     big_blobs: false,
 };
 
-/// Operations take from 1 to 50 nanoseconds, so that they overtake each other.
+/// Operations take 1 to 50 nanoseconds, so that they complete out of order.
 fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
     let mut random = Random(seed | 1);
     move |_: &Request<'_>| Verdict::after(1 + random.below(50))
 }
 
-/// What an empty file holds.
+/// The contents of an empty file.
 fn nothing() -> BTreeMap<u64, Model> {
     BTreeMap::from([(0, Model::new())])
 }
@@ -47,7 +48,7 @@ fn begin(medium: &SimulatedMedium, seed: u64) -> Script {
     Script::new(rig, nothing(), seed, SHAPE)
 }
 
-/// Runs `part` on all cores, each with other seeds, and adds up what they answer.
+/// Runs `part` for each seed on all cores, and sums the results.
 fn on_all_cores(seeds: std::ops::Range<u64>, part: impl Fn(u64) -> u64 + Sync) -> u64 {
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let run = |first: usize| {
@@ -97,12 +98,12 @@ fn every_crash_leaves_a_checkpoint() {
     assert!(images > enough, "{images} images");
 }
 
-/// All that a loss of power could leave if one block of a write that was on its way cannot be read afterwards.
+/// All crash images in which one block of an in-flight write is unreadable.
 fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
     unreadable_among(medium, &Fate::Kept)
 }
 
-/// The same, with this fate of all other writes.
+/// Like `unreadable_images`, with the fate `others` for all other writes.
 fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
     let mut writes = Vec::new();
     let _ = medium.crash_image(|unit| {
@@ -115,16 +116,19 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
         .into_iter()
         .flat_map(|(number, count)| [(number, 0), (number, count - 1)]);
     let image = |(number, sector)| {
-        medium.crash_image(|unit| match unit.number == number {
-            true => Fate::Unreadable(sector),
-            false => others.clone(),
+        medium.crash_image(|unit| {
+            if unit.number == number {
+                Fate::Unreadable(sector)
+            } else {
+                others.clone()
+            }
         })
     };
     ends.map(image).collect()
 }
 
 #[test]
-fn a_block_that_a_crash_leaves_unreadable_costs_no_checkpoint() {
+fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
     let seeds = effort::seeds(20, 1, 4);
     let enough = 500 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
@@ -150,9 +154,8 @@ fn a_block_that_a_crash_leaves_unreadable_costs_no_checkpoint() {
     assert!(images > enough, "{images} images");
 }
 
-/// Lets the power fail at each operation of a start in turn, with a block of what it was writing unreadable afterwards, and
-/// then in the same way at the start after that, `depth` times over. The start may use the checkpoints up to `limit`, of which
-/// one must be there each time.
+/// Cuts the power at each operation of a startup in turn, leaving a block that it was writing unreadable, and repeats this for
+/// `depth` consecutive startups. A checkpoint up to `limit` must be available each time.
 fn crash_starts(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32) -> u64 {
     let mut images = 0;
     for number in 0.. {
@@ -177,7 +180,7 @@ fn crash_starts(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32
 }
 
 #[test]
-fn a_start_that_a_crash_interrupts_costs_no_checkpoint() {
+fn a_crash_during_startup_loses_no_checkpoint() {
     let images = on_all_cores(effort::seeds(40, 1, 2), |seed| {
         let mut script = begin(&new_medium(), seed);
         script.rig.medium.set_host(jitter(seed));
@@ -189,7 +192,7 @@ fn a_start_that_a_crash_interrupts_costs_no_checkpoint() {
             let left = unreadable_images(&script.rig.medium).pop();
             for image in left.into_iter().chain([script.rig.medium.copy()]) {
                 images += crash_starts(&script, &image, u64::MAX, 2);
-                // The log may go on from the older checkpoint alone.
+                // The WAL may continue only from the older checkpoint.
                 let oldest = script.rig.store.oldest_checkpoint().applied_index;
                 if script.open_as_it_was(&image.copy(), oldest).is_some() {
                     images += crash_starts(&script, &image, oldest, 2);
@@ -202,8 +205,7 @@ fn a_start_that_a_crash_interrupts_costs_no_checkpoint() {
     assert!(images > 100, "{images}");
 }
 
-/// Has a start killed before it has flushed one of its writes, which the next start sees all the same; and that one loses power
-/// at each of its operations in turn.
+/// Kills a startup before it fsyncs a write, which stays visible. The next startup then loses power at each operation in turn.
 fn kill_starts(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..40).map(move |number| (killed, number))) {
@@ -211,9 +213,10 @@ fn kill_starts(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
         let mut writes = 0;
         trial.set_host(move |request: &Request<'_>| {
             writes += u64::from(request.durable);
-            match request.durable && writes == killed + 1 {
-                true => Verdict::fault(Fault::Killed),
-                false => Verdict::PROMPT,
+            if request.durable && writes == killed + 1 {
+                Verdict::fault(Fault::Killed)
+            } else {
+                Verdict::PROMPT
             }
         });
         if Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit).is_ok() {
@@ -233,7 +236,7 @@ fn kill_starts(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
 }
 
 #[test]
-fn a_start_that_is_killed_before_a_crash_costs_no_checkpoint() {
+fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
     let images = on_all_cores(44..46, |seed| {
         let mut script = begin(&new_medium(), seed);
         let mut images = 0;
@@ -243,7 +246,7 @@ fn a_start_that_is_killed_before_a_crash_costs_no_checkpoint() {
             }
             let image = script.rig.medium.copy();
             images += kill_starts(&script, &image, u64::MAX);
-            // The log may go on from the older checkpoint alone.
+            // The WAL may continue only from the older checkpoint.
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
             images += kill_starts(&script, &image, oldest);
         }
@@ -253,7 +256,7 @@ fn a_start_that_is_killed_before_a_crash_costs_no_checkpoint() {
 }
 
 #[test]
-fn a_store_goes_on_from_what_a_crash_has_left() {
+fn a_store_keeps_working_after_a_crash() {
     let seeds = effort::seeds(100, 6, 30);
     let enough = 50 * (seeds.end - seeds.start);
     let checkpoints = on_all_cores(seeds, |seed| {
@@ -270,7 +273,7 @@ fn a_store_goes_on_from_what_a_crash_has_left() {
             let chosen = script.random.below(images.len() as u64) as usize;
             let image = images.swap_remove(chosen);
             let index = script.check_image(&image.copy());
-            // Sometimes the log goes on only from the checkpoint before.
+            // Sometimes the WAL continues only from the previous checkpoint.
             let limit = index.saturating_sub(u64::from(script.random.below(4) == 0));
             let rig = Rig::open(&image, CACHE_BYTES, |applied| applied <= limit)
                 .or_else(|_| Rig::open(&image, CACHE_BYTES, |_| true))
@@ -282,8 +285,7 @@ fn a_store_goes_on_from_what_a_crash_has_left() {
     assert!(checkpoints > enough, "{checkpoints} checkpoints");
 }
 
-/// Runs a script during which one operation fails, and checks what is left. Whether the script had so many
-/// operations.
+/// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
 fn fail_one(number: u64, fault: Fault) -> bool {
     let medium = new_medium();
     let first = medium.operations();
@@ -331,7 +333,7 @@ fn every_operation_may_fail() {
     let faults = [Fault::Error(libc::EIO), Fault::NoSpace, Fault::PowerLoss];
     let failed = on_all_cores(0..faults.len() as u64, |which| {
         let fault = faults[which as usize];
-        // Each of the first ones, among which is all that a new file needs; then some of those that repeat themselves.
+        // Fail each early operation, which covers file creation, and then a sample of the repetitive ones.
         let left_out = effort::amount(22, 8);
         let numbers = (0..).map(|number: u64| number + left_out * number.saturating_sub(60));
         numbers
@@ -342,8 +344,8 @@ fn every_operation_may_fail() {
     assert!(failed > 200, "{failed}");
 }
 
-/// Strikes one write of the page file, and says whether there were so many.
-fn strike(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<bool>> {
+/// Injects a fault into one write of the page file. The returned flag is set once that write happens.
+fn inject(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<bool>> {
     let struck = Rc::new(RefCell::new(false));
     let (seen, path) = (Rc::clone(&struck), path());
     let mut writes = 0;
@@ -361,16 +363,15 @@ fn strike(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<boo
     struck
 }
 
-/// Runs a script with a disk that lies about one write. Whether there were so many writes, and whether the
-/// lie was found out.
-fn lie_once(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
+/// Runs a script in which one write fails silently. Returns whether that write happened, and whether the fault was detected.
+fn run_with_silent_fault(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
     let mut script = begin(&new_medium(), seed);
-    let struck = strike(&script.rig.medium, number, fault);
+    let struck = inject(&script.rig.medium, number, fault);
     for _ in 0..120 {
         match script.step(&mut |_| {}) {
             Ok(()) => {}
             Err(End::Damage(_)) => return (true, true),
-            Err(end) => panic!("a lie is not an error: {end:?}"),
+            Err(end) => panic!("a silent fault must not cause an I/O error: {end:?}"),
         }
     }
     let mut found = script.check_working_state().is_err();
@@ -390,7 +391,7 @@ fn lie_once(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
 }
 
 #[test]
-fn a_disk_that_lies_is_found_out() {
+fn silent_write_faults_are_detected() {
     let faults = [
         Fault::LostWrite,
         Fault::Misdirected { offset: 11 * 8192 },
@@ -400,10 +401,10 @@ fn a_disk_that_lies_is_found_out() {
     ];
     let found = on_all_cores(0..faults.len() as u64 * 2, |which| {
         let fault = faults[which as usize / 2];
-        let lies = (0..).map(|number| lie_once(number, fault, 50 + which));
+        let lies = (0..).map(|number| run_with_silent_fault(number, fault, 50 + which));
         let found = lies.take_while(|(struck, _)| *struck);
         found.filter(|(_, found)| *found).count() as u64
     });
-    println!("{found} lies were found out");
+    println!("{found} silent faults were detected");
     assert!(found > 100, "{found}");
 }

@@ -1,12 +1,13 @@
-//! Pages that the operating system has dropped by itself.
+//! Tests of pages that the kernel has evicted from the page cache.
 //!
-//! Goal: nobody reads one through the mapping, which would stop his thread and all its clients until the disk has answered.
+//! Goal: no reader accesses such a page through the mapping, which would block its thread and all its clients on disk I/O.
 #![allow(clippy::unwrap_used, unsafe_code)]
 
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
 use reeve_engine::disk::{FileDisk, Operation};
 use reeve_engine::pages::{
-    DamageKind, MappedSource, PageNumber, PageSource, Stop, WritePlan, create_page_file, drive,
+    CorruptionKind, MappedSource, PageNumber, PageSource, Stop, WritePlan, blocking,
+    create_page_file,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,13 +16,13 @@ use std::sync::{Arc, Mutex};
 
 const KEYS: u32 = 2000;
 
-/// The pages that the operating system says it lacks.
+/// The pages reported as evicted.
 type Dropped = Arc<Mutex<BTreeSet<u32>>>;
 
 #[derive(Debug)]
 struct Dropping(MappedSource, Dropped);
 
-// SAFETY: the memory is that of the source within.
+// SAFETY: the memory belongs to the wrapped source.
 unsafe impl PageSource for Dropping {
     fn base(&self) -> NonNull<u8> {
         self.0.base()
@@ -31,7 +32,7 @@ unsafe impl PageSource for Dropping {
         self.0.pages()
     }
 
-    fn populate(&self, first: PageNumber, count: u32) -> Result<(), DamageKind> {
+    fn populate(&self, first: PageNumber, count: u32) -> Result<(), CorruptionKind> {
         let pages = first.0..first.0 + count;
         self.1.lock().unwrap().retain(|page| !pages.contains(page));
         self.0.populate(first, count)
@@ -51,7 +52,7 @@ unsafe impl PageSource for Dropping {
     }
 }
 
-/// A store that has written all its pages itself, and has never had one brought in.
+/// A store that wrote all its pages itself and has never loaded one.
 fn new_store(path: &Path, dropped: &Dropped) -> Store {
     let mut disk = FileDisk::for_this_host().unwrap();
     create_page_file(&mut disk, path, [1, 2]).unwrap();
@@ -65,7 +66,7 @@ fn new_store(path: &Path, dropped: &Dropped) -> Store {
         offset: request.offset,
         length: request.length,
     };
-    drive::perform(&mut disk, allocate).unwrap();
+    blocking::perform(&mut disk, allocate).unwrap();
     store.space_granted(request);
     for key in (0..KEYS).map(u32::to_be_bytes) {
         let inserted = store.insert(TreeId::Keys, &key, &[7; 200], None, true);
@@ -78,13 +79,13 @@ fn new_store(path: &Path, dropped: &Dropped) -> Store {
         sync_bytes: 1 << 20,
     };
     let mut job = store.begin_checkpoint((1, 1), plan).unwrap();
-    drive::run_job(&mut disk, &mut job);
+    blocking::run_job(&mut disk, &mut job);
     store.finish_write_out(job).unwrap();
     store
 }
 
 #[test]
-fn a_walk_asks_for_dropped_pages_together_in_a_store_that_has_never_missed_one() {
+fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
     let (folder, dropped) = (tempfile::tempdir().unwrap(), Dropped::default());
     let store = new_store(&folder.path().join("pages"), &dropped);
     let walk = || {

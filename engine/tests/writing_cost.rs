@@ -1,4 +1,4 @@
-//! What compactions and puts write in a store that is much larger than what changes: not a page for each change.
+//! Bounds write amplification: in a large store, compactions and puts must dirty far fewer than one page per change.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::patiently;
@@ -9,7 +9,7 @@ use reeve_engine::command::{Body, Compact, Encoder, Header, Put};
 use reeve_engine::mvcc::{Answer, Budget, CompactTask, Events, SeparateTask, Step, Thoroughness};
 use reeve_engine::pages::PAGE_BYTES;
 
-/// Memory for a part of the store.
+/// A cache smaller than the store.
 const CACHE_BYTES: u64 = 1 << 20;
 
 const KEYS: u64 = 10_000;
@@ -48,7 +48,7 @@ impl Member {
         assert!(matches!(applied, Ok(Step::Done(_))));
     }
 
-    /// Puts keys that lie `distance` from each other, each once if that has no divisor in common with their number.
+    /// Puts keys at intervals of `distance`. Each key is written once if `distance` is coprime with the number of keys.
     fn put(&mut self, distance: u64, numbers: std::ops::Range<u64>) {
         for number in numbers {
             self.put_one(number * distance % KEYS);
@@ -67,7 +67,7 @@ impl Member {
         }));
     }
 
-    /// How many pages change with so many puts.
+    /// The number of pages that `puts` puts dirty.
     fn pages_of_puts(&mut self, puts: u64) -> u64 {
         self.checkpoint();
         (0..puts).for_each(|number| self.put_one(number * 7919 % KEYS));
@@ -82,7 +82,7 @@ impl Member {
         self.rig.checkpoint(self.index);
     }
 
-    /// Compacts at the current revision; tells whether dead rows are left, and the pages that have changed.
+    /// Compacts at the current revision. Returns whether dead rows remain, and the number of dirty pages.
     fn compact(&mut self, thoroughness: Thoroughness) -> (bool, u64) {
         let revision = self.applier.state().revision;
         if self.applier.state().compacted < revision {
@@ -106,7 +106,7 @@ impl Member {
         (has_left_some, pages)
     }
 
-    /// Rows of the history.
+    /// Number of rows in the history.
     fn history(&mut self) -> u64 {
         let (store, space) = (&self.rig.store, &self.rig.space);
         let mut cursor = store.cursor(TreeId::Revisions);
@@ -122,7 +122,7 @@ impl Member {
 #[test]
 fn a_compaction_writes_little_until_much_is_dead() {
     let mut member = Member::new();
-    // All that is left of the history has changed keys that were there before.
+    // After this, the remaining history consists only of updates to existing keys.
     member.put(1, 0..KEYS);
     member.put(1, 0..KEYS);
     let (has_left_some, _) = member.compact(Thoroughness::Worthwhile);
@@ -131,7 +131,7 @@ fn a_compaction_writes_little_until_much_is_dead() {
     let loaded = member.rig.store.used_bytes();
     let whole = loaded / PAGE_BYTES as u64;
 
-    // A tenth of the store is superseded, with a row on nearly each page.
+    // Supersede a tenth of the store, with a dead row on almost every page.
     let tenth = KEYS / 10;
     member.put(7919, 0..tenth);
     let (has_left_some, pages) = member.compact(Thoroughness::Worthwhile);
@@ -139,7 +139,7 @@ fn a_compaction_writes_little_until_much_is_dead() {
     assert!(pages < tenth / 50, "{pages} pages for {tenth} changes");
     assert_eq!(member.history(), KEYS + tenth);
 
-    // When half of it is, it goes, and each page is copied once.
+    // Once half is dead, it is swept, and each page is copied once.
     member.put(7919, tenth..KEYS * 7 / 10);
     let (_, pages) = member.compact(Thoroughness::Worthwhile);
     let rows = member.history();
@@ -148,7 +148,7 @@ fn a_compaction_writes_little_until_much_is_dead() {
     let used = member.rig.store.used_bytes();
     assert!(used < loaded * 5 / 4, "{used} bytes instead of {loaded}");
 
-    // What is left goes when there is time.
+    // The rest is swept when the member is idle.
     let (has_left_some, _) = member.compact(Thoroughness::Everything);
     assert!(!has_left_some);
     assert_eq!(member.history(), KEYS);
@@ -158,7 +158,7 @@ fn a_compaction_writes_little_until_much_is_dead() {
 }
 
 #[test]
-fn puts_change_few_pages_once_the_keys_have_places() {
+fn puts_dirty_few_pages_in_the_large_store_layout() {
     let mut member = Member::new();
     member.put(1, 0..KEYS);
     let before = member.pages_of_puts(250);

@@ -1,17 +1,18 @@
-//! What threads share in the page layer, in many interleavings.
+//! Concurrency tests of the page layer under many thread interleavings.
 //!
-//! Goal: while one thread writes, publishes and writes out, others read, pin, bring pages in, drive them out and let checks
-//! expire; every reader sees one published state at a time, nobody panics or waits for ever, and the store is whole in the
-//! end. Method: the engine is built with shuttle's atomics and locks (`engine/src/sync.rs`). One thread runs at a time, and a
-//! seeded scheduler chooses at each of these operations who goes on: at random, or with few switches at chosen places, which
-//! finds what needs one thread to stand still while others get far. (crossbeam's epochs and the simulated disk are not
-//! rebuilt: each of their operations is one step.)
+//! Goal: one thread writes, publishes and checkpoints while others read, pin, load and evict pages and expire verifications. Every
+//! reader must see one published state at a time, no thread may panic or deadlock, and the store must be consistent at the end.
+//!
+//! Method: the engine is built with shuttle's atomics and locks (`engine/src/sync.rs`). One thread runs at a time, and a seeded
+//! scheduler picks the next at each such operation. It switches either at random or only at a few points, which finds bugs that
+//! need one thread to stall for long. Crossbeam's epochs and the simulated disk are not instrumented, so each of their operations
+//! is one step.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use interleaved_engine::btree::{Reader, Scrub, Store, StoreOptions, TreeId, View};
 use interleaved_engine::disk::{Operation, SimulatedDisk, SimulatedMedium};
 use interleaved_engine::pages::{
-    Outcome, SimulatedSource, Stop, WritePlan, create_page_file, drive,
+    Outcome, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
 };
 use interleaved_engine::{PlantedBug, plant};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
@@ -21,14 +22,14 @@ use std::sync::Arc;
 
 const KEYS: u32 = 120;
 const RANGE_BYTES: u64 = 2 << 20;
-/// One block of pages: less than the trees have.
+/// One block of pages, which is less than the trees need.
 const CACHE_BYTES: u64 = 64 << 10;
 
 fn path() -> &'static Path {
     Path::new("/pages")
 }
 
-/// A key of its own leaf, nearly: six records fill a page.
+/// A large record: six fill a leaf.
 fn record(number: u32, round: u8) -> ([u8; 4], [u8; 1200]) {
     (number.to_be_bytes(), [round; 1200])
 }
@@ -61,7 +62,7 @@ impl Writer {
                 offset,
                 length,
             };
-            drive::perform(&mut disk, operation).unwrap();
+            blocking::perform(&mut disk, operation).unwrap();
             store.space_granted(request);
         }
         Writer { disk, store, plan }
@@ -87,13 +88,13 @@ impl Writer {
 
     fn checkpoint(&mut self, applied: u64) {
         if let Some(mut job) = self.store.begin_checkpoint((applied, 1), self.plan) {
-            drive::run_job(&mut self.disk, &mut job);
+            blocking::run_job(&mut self.disk, &mut job);
             self.store.finish_write_out(job).unwrap();
         }
     }
 }
 
-/// The file with which each run begins: all records of round 0.
+/// The initial file for each run, with all records at round 0.
 fn file() -> Vec<u8> {
     let medium = SimulatedMedium::new();
     create_page_file(&mut medium.attach(), path(), [1, 2]).unwrap();
@@ -110,7 +111,7 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// The rounds of the records that `numbers` names, in one view.
+/// Reads the round of each record in `numbers` from one view.
 fn rounds(view: &impl View, numbers: &[u32]) -> Outcome<Vec<u8>> {
     let round = |number: &u32| {
         let found = view.get(TreeId::Keys, &number.to_be_bytes())?;
@@ -121,7 +122,7 @@ fn rounds(view: &impl View, numbers: &[u32]) -> Outcome<Vec<u8>> {
     numbers.iter().map(round).collect()
 }
 
-/// Reads pairs of records that are always changed together, from the newest root and from a pinned one.
+/// Reads pairs of records that always change together, from the newest root and from a pinned one.
 fn read(reader: &Reader) {
     let space = Arc::clone(reader.space());
     let pin = reader.pin();
@@ -136,7 +137,7 @@ fn read(reader: &Reader) {
     }
 }
 
-/// One run: a writer, two readers, and one who doubts everything.
+/// One run: a writer, two readers, and a thread that expires verifications.
 fn run(file: &[u8]) {
     let medium = SimulatedMedium::new();
     medium.write_file(path(), file);
@@ -179,7 +180,7 @@ fn explore(scheduler: impl Scheduler + 'static, file: &Arc<Vec<u8>>) {
     Runner::new(scheduler, config).run(move || run(&file));
 }
 
-/// A file made inside of a run, as the engine's atomics exist only there.
+/// Builds the file inside a shuttle run, because the engine's atomics work only there.
 fn made_file() -> Arc<Vec<u8>> {
     let made = Arc::new(std::sync::Mutex::new(Vec::new()));
     let to = Arc::clone(&made);
@@ -194,16 +195,16 @@ fn made_file() -> Arc<Vec<u8>> {
 }
 
 #[test]
-fn threads_that_switch_at_random() {
+fn random_schedules() {
     explore(RandomScheduler::new_from_seed(2, 100), &made_file());
 }
 
 #[test]
-fn threads_that_stand_still_while_others_go_on() {
+fn schedules_with_stalled_threads() {
     explore(PctScheduler::new_from_seed(3, 3, 200), &made_file());
 }
 
-/// The page that the writer copies has gone out since it looked at it.
+/// The planted bug: the page that the writer copies has been evicted since it was staged.
 #[test]
 fn a_planted_race_is_found() {
     let file = made_file();

@@ -1,4 +1,4 @@
-//! Memory that may be handed to a device: aligned to the block, reused from a pool.
+//! Block-aligned buffers for direct I/O, and a pool to reuse them.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -6,8 +6,7 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
-/// The unit of direct I/O: alignment of memory, offsets and lengths. Every device in use has logical
-/// blocks of 512 or 4,096 bytes.
+/// The alignment of memory, offsets and lengths for direct I/O. It covers devices with logical blocks of 512 or 4,096 bytes.
 pub const BLOCK_BYTES: usize = 4096;
 
 /// A block-aligned byte buffer whose capacity is a multiple of [`BLOCK_BYTES`]. All of its memory is
@@ -18,7 +17,7 @@ pub struct AlignedBuffer {
     length: usize,
 }
 
-// SAFETY: the buffer owns its memory alone, like a Vec<u8>.
+// SAFETY: the buffer has sole ownership of its memory, like a `Vec<u8>`.
 unsafe impl Send for AlignedBuffer {}
 // SAFETY: a shared reference gives read access only.
 unsafe impl Sync for AlignedBuffer {}
@@ -62,10 +61,10 @@ impl AlignedBuffer {
         self.capacity
     }
 
-    /// Sets the length. Bytes that come into view hold what they last held (zero if never written).
+    /// Sets the length. Newly exposed bytes keep their previous contents, or are zero if never written.
     ///
     /// # Panics
-    /// If `length` is above the capacity.
+    /// If `length` exceeds the capacity.
     pub fn set_length(&mut self, length: usize) {
         assert!(
             length <= self.capacity,
@@ -113,7 +112,7 @@ impl fmt::Debug for AlignedBuffer {
     }
 }
 
-/// Keeps returned buffers for reuse, by power-of-two size, up to a bound in bytes.
+/// A pool of buffers in power-of-two size classes, with a limit on its total size.
 #[derive(Debug)]
 pub struct BufferPool {
     /// Free buffers; class `n` holds capacities of `BLOCK_BYTES << n`.
@@ -133,8 +132,8 @@ impl BufferPool {
         }
     }
 
-    /// A buffer of length zero and a capacity of at least `capacity` bytes. Its memory holds
-    /// whatever was in it before: the caller overwrites all that it exposes.
+    /// Returns an empty buffer with at least `capacity` bytes of capacity. Its memory is not cleared, so the caller must overwrite
+    /// whatever it exposes.
     pub fn take(&mut self, capacity: usize) -> AlignedBuffer {
         let class = Self::class_of(capacity);
         let mut buffer = match self.classes.get_mut(class).and_then(Vec::pop) {
@@ -148,8 +147,7 @@ impl BufferPool {
         buffer
     }
 
-    /// Takes a buffer back. Beyond the bound, and for capacities that are no power of two, the memory
-    /// is freed.
+    /// Returns a buffer to the pool. It is freed if the pool is full or its capacity is not a power of two.
     pub fn give_back(&mut self, buffer: AlignedBuffer) {
         let capacity = buffer.capacity();
         if !capacity.is_power_of_two() || self.free_bytes + capacity > self.limit {

@@ -1,9 +1,9 @@
-//! What can go wrong on a disk.
+//! Disk I/O errors.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-/// What was being done when an error occurred; the verb of its message.
+/// The kind of operation that failed. It supplies the verb of the error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Opening or creating a file.
@@ -14,7 +14,7 @@ pub enum Action {
     Read,
     /// Writing.
     Write,
-    /// Flushing a file.
+    /// Fsyncing a file.
     Sync,
     /// Reserving space.
     Allocate,
@@ -24,7 +24,7 @@ pub enum Action {
     Rename,
     /// Removing a file.
     Remove,
-    /// Flushing a directory.
+    /// Fsyncing a directory.
     SyncDirectory,
     /// Creating a directory.
     CreateDirectory,
@@ -39,89 +39,89 @@ impl fmt::Display for Action {
             Self::Close => "close",
             Self::Read => "read",
             Self::Write => "write",
-            Self::Sync => "flush",
+            Self::Sync => "fsync",
             Self::Allocate => "reserve space in",
             Self::Truncate => "set the length of",
             Self::Rename => "rename",
             Self::Remove => "remove",
-            Self::SyncDirectory => "flush directory",
+            Self::SyncDirectory => "fsync directory",
             Self::CreateDirectory => "create directory",
             Self::List => "list directory",
         })
     }
 }
 
-/// An operation that failed.
+/// A failed disk operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// The device or the quota is full.
     #[error("cannot {action} {}: no space left on the device", path.display())]
     NoSpace {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// To which file.
+        /// The affected path.
         path: PathBuf,
     },
     /// The file or directory does not exist.
     #[error("cannot {action} {}: it does not exist", path.display())]
     NotFound {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// To which file.
+        /// The affected path.
         path: PathBuf,
     },
-    /// The file or directory exists already.
+    /// The file or directory already exists.
     #[error("cannot {action} {}: it already exists", path.display())]
     AlreadyExists {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// To which file.
+        /// The affected path.
         path: PathBuf,
     },
-    /// The file system cannot do this.
+    /// The file system does not support the operation.
     #[error("cannot {action} {}: the file system does not support it", path.display())]
     NotSupported {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// To which file.
+        /// The affected path.
         path: PathBuf,
     },
-    /// Any other refusal of the operating system.
+    /// Any other OS error.
     #[error("cannot {action} {}: {}", path.display(), io::Error::from_raw_os_error(*errno))]
     Failed {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// To which file.
+        /// The affected path.
         path: PathBuf,
-        /// The operating system's error number.
+        /// The OS error number.
         errno: i32,
     },
-    /// The handle names no open file of this disk: a fault of the caller.
+    /// The handle does not refer to an open file of this disk. This is a bug in the caller.
     #[error("cannot {action}: file handle {handle} is not open")]
     NotOpen {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
         /// The handle's number.
         handle: u32,
     },
-    /// A path that cannot be given to the operating system (it contains a zero byte).
+    /// The path contains a NUL byte.
     #[error("cannot {action} {}: the path contains a zero byte", path.display())]
     BadPath {
-        /// What was being done.
+        /// The failed operation.
         action: Action,
-        /// The path.
+        /// The invalid path.
         path: PathBuf,
     },
-    /// The kernel has refused the ring as a whole; nothing that was in flight is known to be done.
+    /// The io_uring itself has failed. The outcome of in-flight operations is unknown.
     #[error("io_uring failed: {}", io::Error::from_raw_os_error(*errno))]
     RingFailed {
-        /// The operating system's error number.
+        /// The OS error number.
         errno: i32,
     },
 }
 
 impl DiskError {
-    /// The error that an operating system's number stands for.
+    /// Converts an OS error number.
     #[must_use]
     pub fn from_errno(action: Action, path: &Path, errno: i32) -> Self {
         let path = path.to_path_buf();
@@ -138,14 +138,14 @@ impl DiskError {
         }
     }
 
-    /// Whether the medium could not be read at this place, while the device as such answers: a bad sector, or bytes that do
-    /// not match the checksum of the device or file system. Writing the place anew usually mends it.
+    /// Whether this is a media error on a working device: a bad sector, or a checksum mismatch in the device or file system.
+    /// Rewriting the block usually fixes it.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
         let Self::Failed { action, errno, .. } = self else {
             return false;
         };
-        // From direct reads (`blk_status_to_errno`), and from the page cache, which knows EIO alone.
+        // Direct reads return any of these (`blk_status_to_errno`). Buffered reads return only EIO.
         *action == Action::Read && [libc::ENODATA, libc::EILSEQ, libc::EIO].contains(errno)
     }
 

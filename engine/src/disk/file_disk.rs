@@ -1,47 +1,47 @@
-//! The real disk, by whichever way this host allows.
+//! The real disk, using io_uring or a thread pool.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use super::{Completion, Disk, Operation, ThreadDisk, UringDisk, UringUnavailable};
 
-/// How files are reached.
+/// The disk I/O backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Through an io_uring.
+    /// Asynchronous I/O with io_uring.
     Ring,
-    /// Through system calls, for which threads wait.
+    /// Blocking system calls on a thread pool.
     Threads,
 }
 
-/// There is no disk to be had.
+/// A disk I/O backend could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskUnavailable {
-    /// Not through a ring.
+    /// The io_uring backend is unavailable.
     #[error(transparent)]
     Ring(#[from] UringUnavailable),
-    /// Not through threads.
+    /// The thread pool could not be created.
     #[error(
         "failed to start the disk I/O threads: {0}. Check the limits on open files and processes"
     )]
     Threads(#[from] io::Error),
 }
 
-/// Files of the operating system. What each completion promises does not depend on the way.
+/// A disk backed by real files. Both backends give the same guarantees.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // There is one of them.
 pub enum FileDisk {
-    /// Through an io_uring.
+    /// The io_uring backend.
     Ring(UringDisk),
-    /// Through threads.
+    /// The thread pool backend.
     Threads(ThreadDisk),
 }
 
 impl FileDisk {
-    /// The disk by this way.
+    /// Creates a disk with the given backend.
     ///
     /// # Errors
-    /// Why that is impossible here, and what to do about it.
+    /// If the backend is unavailable. The message suggests a fix.
     pub fn new(access: Access) -> Result<Self, DiskUnavailable> {
         Ok(match access {
             Access::Ring => FileDisk::Ring(UringDisk::new()?),
@@ -49,23 +49,23 @@ impl FileDisk {
         })
     }
 
-    /// The disk by the better way of those that are open to this process.
+    /// Uses io_uring if the host allows it, and the thread pool otherwise.
     ///
     /// # Errors
-    /// The limits of this process are too low.
+    /// If the process's resource limits are too low.
     pub fn for_this_host() -> Result<Self, DiskUnavailable> {
         match UringDisk::new() {
             Ok(disk) => Ok(FileDisk::Ring(disk)),
-            Err(reason) if reason.is_lasting() => Self::new(Access::Threads),
+            Err(reason) if reason.is_permanent() => Self::new(Access::Threads),
             Err(reason) => Err(reason.into()),
         }
     }
 
-    /// Keeps these files open until the last operation has ended, even if the process is killed before. A lock on one of them
-    /// thus covers writes that are still on their way. To be called once.
+    /// Keeps these files open until the last operation completes, even if the process is killed first. A lock on one of them
+    /// therefore covers in-flight writes. Call it at most once.
     ///
     /// # Errors
-    /// The kernel refuses, for example because the process may not have so many files.
+    /// If the kernel refuses, for example because of the limit on open files.
     pub fn hold(&mut self, files: &[BorrowedFd<'_>]) -> Result<(), DiskUnavailable> {
         match self {
             FileDisk::Ring(disk) => disk.hold(files)?,
@@ -106,7 +106,7 @@ impl Disk for FileDisk {
 }
 
 impl AsFd for FileDisk {
-    /// Readable when there is something to reap.
+    /// A descriptor that is readable when completions are ready.
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
             FileDisk::Ring(disk) => disk.as_fd(),

@@ -1,4 +1,4 @@
-//! The real disk against real files, by each way.
+//! Tests of both backends against real files.
 #![allow(unsafe_code)]
 
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 
-/// Each of these tests runs by each way.
-macro_rules! by_each_way {
+/// Runs each listed test once per backend.
+macro_rules! for_each_backend {
     ($($test:ident,)*) => {
         mod ring {
             $(#[test] fn $test() { super::$test(super::Access::Ring); })*
@@ -19,23 +19,23 @@ macro_rules! by_each_way {
     };
 }
 
-by_each_way! {
+for_each_backend! {
     durable_direct_writes_are_read_back,
-    durable_writes_follow_writes_that_are_not,
-    buffered_files_take_any_length_and_short_reads_say_so,
-    names_are_made_changed_listed_and_removed,
+    durable_and_plain_writes_can_be_mixed,
+    buffered_io_allows_any_length_and_reports_short_reads,
+    files_are_created_renamed_listed_and_removed,
     errors_name_the_file_and_the_cause,
     a_full_device_is_reported_as_such,
-    a_file_system_without_direct_access_is_used_through_the_cache,
+    open_falls_back_to_buffered_io,
     far_more_operations_than_the_ring_holds_all_complete,
     the_descriptor_becomes_readable_with_a_completion,
     a_disk_dropped_with_operations_in_flight_waits_for_them,
     closing_a_file_in_use_lets_the_operation_finish,
-    a_file_system_that_cannot_reserve_space_is_filled_with_zeros,
-    files_that_are_held_stay_open_until_the_disk_is_gone,
+    allocate_writes_zeros_without_fallocate,
+    held_files_stay_open_until_the_disk_is_dropped,
 }
 
-/// Runs one operation to its end.
+/// Runs one operation to completion.
 fn run(disk: &mut FileDisk, operation: Operation) -> Completion {
     disk.submit(7, operation);
     let mut completions = Vec::new();
@@ -67,10 +67,10 @@ fn open(disk: &mut FileDisk, path: &Path, options: OpenOptions) -> (FileHandle, 
     }
 }
 
-fn setup(way: Access) -> (FileDisk, tempfile::TempDir, PathBuf) {
+fn setup(access: Access) -> (FileDisk, tempfile::TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");
-    (FileDisk::new(way).unwrap(), directory, path)
+    (FileDisk::new(access).unwrap(), directory, path)
 }
 
 fn pattern(length: usize, seed: u8) -> AlignedBuffer {
@@ -82,8 +82,8 @@ fn pattern(length: usize, seed: u8) -> AlignedBuffer {
     buffer
 }
 
-fn durable_direct_writes_are_read_back(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn durable_direct_writes_are_read_back(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let options = OpenOptions::read_write().create_new().direct();
     let (file, length, _) = open(&mut disk, &path, options);
     assert_eq!(length, 0);
@@ -123,14 +123,14 @@ fn durable_direct_writes_are_read_back(way: Access) {
     assert_eq!(open(&mut disk, &path, OpenOptions::default()).1, 65536);
 }
 
-/// What lies between durable writes decides whether they need a flush of their own; they are durable in each case, and so is what
-/// grows the file.
-fn durable_writes_follow_writes_that_are_not(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+/// Whether a durable write needs a separate fsync depends on the writes before it. It must be durable either way, also when it
+/// extends the file.
+fn durable_and_plain_writes_can_be_mixed(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let options = OpenOptions::read_write().create_new().direct();
     let (file, ..) = open(&mut disk, &path, options);
     let mut expected = vec![0; 12 * BLOCK_BYTES];
-    // The first dozen makes the file longer, the second overwrites it.
+    // The first 12 writes extend the file, and the next 12 overwrite it.
     for number in 0..24_u8 {
         let start = usize::from(number % 12) * BLOCK_BYTES;
         let (offset, buffer) = (start as u64, pattern(BLOCK_BYTES, number * 2 + 1));
@@ -158,8 +158,8 @@ fn durable_writes_follow_writes_that_are_not(way: Access) {
     assert_eq!(fs::read(&path).unwrap(), expected);
 }
 
-fn buffered_files_take_any_length_and_short_reads_say_so(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn buffered_io_allows_any_length_and_reports_short_reads(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let (file, ..) = open(&mut disk, &path, OpenOptions::read_write().create());
     succeed(
         &mut disk,
@@ -203,8 +203,8 @@ fn buffered_files_take_any_length_and_short_reads_say_so(way: Access) {
     assert_eq!(succeed(&mut disk, empty), Outcome::Durable);
 }
 
-fn names_are_made_changed_listed_and_removed(way: Access) {
-    let (mut disk, directory, path) = setup(way);
+fn files_are_created_renamed_listed_and_removed(access: Access) {
+    let (mut disk, directory, path) = setup(access);
     let sub = directory.path().join("sub");
     succeed(&mut disk, Operation::CreateDirectory { path: sub.clone() });
     let (file, ..) = open(&mut disk, &path, OpenOptions::read_write().create_new());
@@ -235,8 +235,8 @@ fn names_are_made_changed_listed_and_removed(way: Access) {
     assert_eq!(succeed(&mut disk, list()), listed(&[]));
 }
 
-fn errors_name_the_file_and_the_cause(way: Access) {
-    let (mut disk, directory, path) = setup(way);
+fn errors_name_the_file_and_the_cause(access: Access) {
+    let (mut disk, directory, path) = setup(access);
     let missing = Operation::Open {
         path: path.clone(),
         options: OpenOptions::default(),
@@ -285,14 +285,11 @@ fn errors_name_the_file_and_the_cause(way: Access) {
         completion.result,
         Err(DiskError::NotOpen { handle: 99, .. })
     ));
-    assert!(
-        completion.buffer.is_some(),
-        "the buffer comes back in every case"
-    );
+    assert!(completion.buffer.is_some(), "the buffer is always returned");
 }
 
-fn a_full_device_is_reported_as_such(way: Access) {
-    let mut disk = FileDisk::new(way).unwrap();
+fn a_full_device_is_reported_as_such(access: Access) {
+    let mut disk = FileDisk::new(access).unwrap();
     let (file, ..) = open(&mut disk, Path::new("/dev/full"), OpenOptions::read_write());
     let write = Operation::Write {
         file,
@@ -302,8 +299,8 @@ fn a_full_device_is_reported_as_such(way: Access) {
     assert!(run(&mut disk, write).result.unwrap_err().is_no_space());
 }
 
-fn a_file_system_without_direct_access_is_used_through_the_cache(way: Access) {
-    let mut disk = FileDisk::new(way).unwrap();
+fn open_falls_back_to_buffered_io(access: Access) {
+    let mut disk = FileDisk::new(access).unwrap();
     let options = OpenOptions::default().direct();
     let (file, _, direct) = open(&mut disk, Path::new("/proc/version"), options);
     assert!(!direct, "procfs refuses O_DIRECT");
@@ -318,11 +315,11 @@ fn a_file_system_without_direct_access_is_used_through_the_cache(way: Access) {
     ));
 }
 
-fn far_more_operations_than_the_ring_holds_all_complete(way: Access) {
+fn far_more_operations_than_the_ring_holds_all_complete(access: Access) {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = match way {
+    let mut disk = match access {
         Access::Ring => FileDisk::Ring(UringDisk::with_entries(2).unwrap()),
-        Access::Threads => FileDisk::new(way).unwrap(),
+        Access::Threads => FileDisk::new(access).unwrap(),
     };
     let path = directory.path().join("file");
     let (file, ..) = open(
@@ -374,8 +371,8 @@ fn far_more_operations_than_the_ring_holds_all_complete(way: Access) {
     }
 }
 
-fn the_descriptor_becomes_readable_with_a_completion(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn the_descriptor_becomes_readable_with_a_completion(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let (file, ..) = open(&mut disk, &path, OpenOptions::read_write().create_new());
     let readable = |disk: &FileDisk, timeout| {
         let mut poll = libc::pollfd {
@@ -404,8 +401,8 @@ fn the_descriptor_becomes_readable_with_a_completion(way: Access) {
     assert_eq!(completions[0].result, Ok(Outcome::Durable));
 }
 
-fn a_disk_dropped_with_operations_in_flight_waits_for_them(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn a_disk_dropped_with_operations_in_flight_waits_for_them(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let (file, ..) = open(&mut disk, &path, OpenOptions::read_write().create_new());
     for token in 0..50 {
         let buffer = pattern(16 * BLOCK_BYTES, 5);
@@ -422,8 +419,8 @@ fn a_disk_dropped_with_operations_in_flight_waits_for_them(way: Access) {
     assert_eq!(std::fs::metadata(&path).unwrap().len(), 50 << 16);
 }
 
-fn closing_a_file_in_use_lets_the_operation_finish(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn closing_a_file_in_use_lets_the_operation_finish(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let (file, ..) = open(&mut disk, &path, OpenOptions::read_write().create_new());
     disk.submit(
         1,
@@ -448,8 +445,7 @@ fn closing_a_file_in_use_lets_the_operation_finish(way: Access) {
     assert!(matches!(sync.result, Err(DiskError::NotOpen { .. })));
 }
 
-/// Installs, for the calling thread alone, a seccomp filter under which `io_uring_setup` gives
-/// `errno`, as a container's profile does.
+/// Installs a seccomp filter on the calling thread that makes `io_uring_setup` fail with `errno`, like a container's profile.
 fn forbid_io_uring(errno: i32) {
     let refuse = libc::SECCOMP_RET_ERRNO | errno as u32;
     let code = |code: u32| code as u16;
@@ -483,7 +479,7 @@ fn forbid_io_uring(errno: i32) {
         len: filter.len() as u16,
         filter: filter.as_ptr().cast_mut(),
     };
-    // SAFETY: the first call takes plain numbers; the second a program that outlives the call.
+    // SAFETY: the first call takes only integers, and the second a filter program that outlives the call.
     unsafe {
         assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
         let mode = libc::SECCOMP_MODE_FILTER;
@@ -499,7 +495,7 @@ fn a_container_without_io_uring_gets_a_message_with_the_remedy() {
     for (errno, text) in [(libc::EPERM, "forbidden"), (libc::ENOSYS, "not available")] {
         let refused = std::thread::spawn(move || {
             forbid_io_uring(errno);
-            // Whoever leaves the way open gets the other one, which works.
+            // Automatic selection falls back to the thread pool.
             let mut disk = FileDisk::for_this_host().unwrap();
             assert!(matches!(disk, FileDisk::Threads(_)));
             let options = OpenOptions::default();
@@ -514,20 +510,20 @@ fn a_container_without_io_uring_gets_a_message_with_the_remedy() {
     }
 }
 
-fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros(way: Access) {
-    let place = tempfile::tempdir().unwrap();
+fn allocate_writes_zeros_without_fallocate(access: Access) {
+    let directory = tempfile::tempdir().unwrap();
     let mount = |program: &str, arguments: &[&str]| {
         let run = std::process::Command::new(program)
             .args(arguments)
-            .arg(place.path())
+            .arg(directory.path())
             .output();
         run.is_ok_and(|output| output.status.success())
     };
     if !mount("mount", &["-t", "ramfs", "ramfs"]) {
-        return println!("skipped: a file system in memory cannot be mounted here");
+        return println!("skipped: cannot mount ramfs");
     }
-    let mut disk = FileDisk::new(way).unwrap();
-    let path = place.path().join("file");
+    let mut disk = FileDisk::new(access).unwrap();
+    let path = directory.path().join("file");
     let (file, _, _) = open(&mut disk, &path, OpenOptions::read_write().create_new());
     let buffer = pattern(BLOCK_BYTES, 3);
     let offset = 0;
@@ -554,8 +550,8 @@ fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros(way: Access) {
     assert!(zeros.iter().all(|byte| *byte == 0));
 }
 
-fn files_that_are_held_stay_open_until_the_disk_is_gone(way: Access) {
-    let (mut disk, _directory, path) = setup(way);
+fn held_files_stay_open_until_the_disk_is_dropped(access: Access) {
+    let (mut disk, _directory, path) = setup(access);
     let lock = fs::File::create(&path).unwrap();
     lock.lock().unwrap();
     disk.hold(&[lock.as_fd()]).unwrap();

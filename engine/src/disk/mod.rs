@@ -1,28 +1,24 @@
-//! Asynchronous access to files: every read, write and directory change of the engine goes through
-//! the small trait [`Disk`].
+//! Asynchronous file I/O. The engine's reads, writes and directory changes go through the [`Disk`] trait.
 //!
-//! A caller submits [`Operation`]s, each under a token of its own choice, and later collects the
-//! [`Completion`]s. There is no runtime and no callback; only [`Disk::wait`] blocks. These
-//! implementations exist:
+//! A caller submits [`Operation`]s, each with a token of its choice, and later collects the [`Completion`]s. There is no runtime
+//! and no callback; only [`Disk::wait`] blocks. The implementations are:
 //!
-//! - [`FileDisk`]: Linux files, through an io_uring of its own ([`UringDisk`]) or, where that is
-//!   forbidden, through threads that wait for system calls ([`ThreadDisk`]);
-//! - [`SimulatedDisk`]: a deterministic disk in memory that loses, tears, reorders, corrupts and
-//!   refuses what the simulator tells it to.
+//! - [`FileDisk`]: real files, using a dedicated io_uring ([`UringDisk`]) or, where that is forbidden, a thread pool
+//!   ([`ThreadDisk`]);
+//! - [`SimulatedDisk`]: a deterministic in-memory disk that can lose, tear, reorder, corrupt and fail operations.
 //!
-//! # What a completion promises
+//! # Completion guarantees
 //!
-//! | operation | once it has completed |
+//! | Operation | Guarantee on completion |
 //! |---|---|
-//! | `Write` | later reads see the bytes; a crash may still lose or tear them |
-//! | `Sync` | every write of that file that had *completed* before the `Sync` was submitted survives a crash |
-//! | `WriteDurable` | the bytes, and what `Sync` promises, survive a crash |
-//! | `Open` with `create`, `CreateDirectory`, `Rename`, `Remove` | visible at once; survives a crash only after `SyncDirectory` of the parent |
+//! | `Write` | Later reads see the bytes. A crash may still lose or tear them. |
+//! | `Sync` | Every write to that file that *completed* before the `Sync` was submitted is durable. |
+//! | `WriteDurable` | The bytes are durable, and the guarantee of `Sync` applies. |
+//! | `Open` with `create`, `CreateDirectory`, `Rename`, `Remove` | Visible at once, but durable only after `SyncDirectory` of the parent. |
 //!
-//! Operations that are in flight at the same time have no order among each other: who needs an order
-//! waits for the completion. A failed `Sync` or `WriteDurable` must never be repeated on the same
-//! bytes: the kernel may have dropped the pages and would then report success for nothing (Rebello
-//! et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). The caller stops.
+//! Concurrent operations are unordered; to order two, wait for the first to complete. A failed `Sync` or `WriteDurable` must not be
+//! retried with another fsync: the kernel may have dropped the dirty pages and would report a false success (Rebello et al., "Can
+//! Applications Recover from fsync Failures?", USENIX ATC 2020). The caller must stop or rewrite the data.
 
 mod buffer;
 mod error;
@@ -39,36 +35,36 @@ mod uring;
 
 use std::path::PathBuf;
 
+#[allow(deprecated)]
+pub use crate::deprecated::disk::LEAST_LINUX;
 pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
 pub use optional_fsync::OptionalFsync;
 pub use simulated::{SimulatedDisk, SimulatedMedium};
 pub use threads::ThreadDisk;
-pub use uring::{LEAST_LINUX, UringDisk, UringUnavailable};
+pub use uring::{MINIMUM_LINUX_VERSION, UringDisk, UringUnavailable};
 
-/// A file that a [`Disk`] has opened. It is meaningful only to the disk that gave it out, and is
-/// never given out twice by the same disk.
+/// A file opened by a [`Disk`]. The handle is valid only for that disk, which never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileHandle(pub(crate) u32);
 
-/// How a file is opened. The default opens an existing file for reading, through the page cache.
+/// Options for opening a file. The default opens an existing file for buffered reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OpenOptions {
-    /// The file may be written.
+    /// Allow writing.
     pub write: bool,
-    /// The file is created if it does not exist. Implies nothing about its directory's durability.
+    /// Create the file if it does not exist. The directory entry is not made durable.
     pub create: bool,
-    /// The file is created, and it is an error ([`DiskError::AlreadyExists`]) if it exists.
+    /// Create the file, and fail with [`DiskError::AlreadyExists`] if it exists.
     pub create_new: bool,
-    /// Bypass the page cache (`O_DIRECT`). Offsets and lengths of reads and writes must then be
-    /// multiples of [`BLOCK_BYTES`]. A file system that refuses this is used through the page cache
-    /// instead; [`Outcome::Opened`] says so.
+    /// Bypass the page cache (`O_DIRECT`). Offsets and lengths must then be multiples of [`BLOCK_BYTES`]. If the file system lacks
+    /// direct I/O, the file falls back to buffered I/O, which [`Outcome::Opened`] reports.
     pub direct: bool,
 }
 
 impl OpenOptions {
-    /// Reading and writing an existing file.
+    /// Opens an existing file for reading and writing.
     #[must_use]
     pub const fn read_write() -> Self {
         Self {
@@ -79,21 +75,21 @@ impl OpenOptions {
         }
     }
 
-    /// The same options, past the page cache.
+    /// Adds `O_DIRECT`.
     #[must_use]
     pub const fn direct(mut self) -> Self {
         self.direct = true;
         self
     }
 
-    /// The same options, for a file that must not exist yet.
+    /// Creates the file, which must not exist yet.
     #[must_use]
     pub const fn create_new(mut self) -> Self {
         self.create_new = true;
         self
     }
 
-    /// The same options; a missing file is created.
+    /// Creates the file if it is missing.
     #[must_use]
     pub const fn create(mut self) -> Self {
         self.create = true;
@@ -101,168 +97,161 @@ impl OpenOptions {
     }
 }
 
-/// One thing to be done on the disk.
+/// A disk operation.
 #[derive(Debug)]
 pub enum Operation {
-    /// Opens (and, if asked, creates) a file. Answers [`Outcome::Opened`].
+    /// Opens or creates a file. Returns [`Outcome::Opened`].
     Open {
-        /// The file.
+        /// The file to open.
         path: PathBuf,
-        /// How.
+        /// The open options.
         options: OpenOptions,
     },
-    /// Closes a file. Operations of that file still in flight must have completed before.
+    /// Closes a file. Its other operations must have completed.
     Close {
-        /// The file.
+        /// The file to close.
         file: FileHandle,
     },
-    /// Reads `buffer.len()` bytes at `offset`. Answers [`Outcome::Read`]; fewer bytes only at the end
-    /// of the file. The buffer returns with the completion, its bytes after the count unspecified.
+    /// Reads `buffer.len()` bytes at `offset`, or fewer at the end of the file. Returns [`Outcome::Read`]. The completion returns
+    /// the buffer; bytes beyond the reported length are unspecified.
     Read {
-        /// The file.
+        /// The file to read.
         file: FileHandle,
-        /// Where to begin, in bytes.
+        /// The byte offset.
         offset: u64,
-        /// What to fill.
+        /// The destination buffer.
         buffer: AlignedBuffer,
     },
-    /// Writes all of `buffer` at `offset`; a short write is completed by the disk.
+    /// Writes all of `buffer` at `offset`. Short writes are continued automatically.
     Write {
-        /// The file.
+        /// The file to write.
         file: FileHandle,
-        /// Where to begin, in bytes.
+        /// The byte offset.
         offset: u64,
-        /// The bytes; they return with the completion, unchanged.
+        /// The data. The completion returns the buffer unchanged.
         buffer: AlignedBuffer,
     },
-    /// `Write`, then `Sync`, started by one call. It completes when the sync has succeeded. (Where nothing else waits for a sync,
-    /// the write alone may be all that it takes.)
+    /// A `Write` followed by a `Sync`, as one operation. If the file has no other unsynced writes, it may use a single `RWF_DSYNC`
+    /// write instead.
     WriteDurable {
-        /// The file.
+        /// The file to write.
         file: FileHandle,
-        /// Where to begin, in bytes.
+        /// The byte offset.
         offset: u64,
-        /// The bytes; they return with the completion, unchanged.
+        /// The data. The completion returns the buffer unchanged.
         buffer: AlignedBuffer,
     },
     /// Makes the completed writes of a file, and its length, durable (`fdatasync`).
     Sync {
-        /// The file.
+        /// The file to sync.
         file: FileHandle,
     },
-    /// Reserves space, so that writes in the range cannot meet a full disk, and extends the file
-    /// with zeros up to the end of the range. Where the file system cannot reserve, zeros are written
-    /// behind the end of the file, and the answer is [`Outcome::Zeroed`].
+    /// Preallocates a range (`fallocate`), so that writes to it cannot hit a full disk, and extends the file to cover it. If the
+    /// file system cannot preallocate, the file is extended by writing zeros and the result is [`Outcome::Zeroed`].
     Allocate {
-        /// The file.
+        /// The file to allocate space for.
         file: FileHandle,
-        /// First byte of the range.
+        /// The byte offset of the range.
         offset: u64,
-        /// Bytes in the range.
+        /// The length of the range in bytes.
         length: u64,
     },
     /// Sets the length of a file.
     Truncate {
-        /// The file.
+        /// The file to resize.
         file: FileHandle,
         /// The new length in bytes.
         length: u64,
     },
-    /// Renames a file; one that has the new name is replaced, in one step.
+    /// Renames a file, atomically replacing any file with the new name.
     Rename {
-        /// The present name.
+        /// The current name.
         from: PathBuf,
         /// The new name, in the same file system.
         to: PathBuf,
     },
-    /// Removes the name of a file.
+    /// Unlinks a file.
     Remove {
-        /// The file.
+        /// The file to unlink.
         path: PathBuf,
     },
     /// Makes creations, renames and removals inside a directory durable.
     SyncDirectory {
-        /// The directory.
+        /// The directory to fsync.
         path: PathBuf,
     },
-    /// Creates a directory, readable by its owner alone.
+    /// Creates a directory that only its owner can access.
     CreateDirectory {
         /// The directory; its parent must exist.
         path: PathBuf,
     },
-    /// Lists a directory. Answers [`Outcome::Listed`]. The kernel has no asynchronous form of this,
-    /// so it may block: it is for start-up.
+    /// Lists a directory. Returns [`Outcome::Listed`]. The kernel has no asynchronous version, so it may block and is meant for
+    /// startup.
     List {
-        /// The directory.
+        /// The directory to list.
         path: PathBuf,
     },
 }
 
-/// What came of an operation that succeeded.
+/// The result of a successful operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Of `Open`.
+    /// The result of `Open`.
     Opened {
-        /// The file, for further operations.
+        /// The handle for further operations.
         file: FileHandle,
-        /// Its length in bytes.
+        /// The file's length in bytes.
         length: u64,
-        /// Whether the page cache is bypassed: false if that was not asked for, or was refused by
-        /// the file system.
+        /// Whether direct I/O is in use. False if it was not requested or is not supported.
         direct: bool,
     },
-    /// Of `Read`.
+    /// The result of `Read`.
     Read {
-        /// Bytes read; fewer than asked for only at the end of the file.
+        /// Bytes read. A short read means the end of the file.
         length: usize,
     },
-    /// Of `WriteDurable`: the bytes are on stable storage.
+    /// The result of `WriteDurable`: the bytes are on stable storage.
     Durable,
-    /// Of `Allocate`, where the file system cannot reserve: what was behind the end of the file has been
-    /// written with zeros.
+    /// The result of `Allocate` if the file system cannot preallocate: the file was extended by writing zeros.
     Zeroed,
-    /// Of `List`.
+    /// The result of `List`.
     Listed(Vec<DirectoryEntry>),
-    /// Of every other operation.
+    /// The result of any other operation.
     Done,
 }
 
-/// One name in a directory.
+/// An entry of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirectoryEntry {
-    /// The name inside the directory. Names that are not UTF-8 are shown with replacement
-    /// characters; the engine makes no such names.
+    /// The file name. Invalid UTF-8, which the engine never creates, is shown with replacement characters.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether the entry is a directory.
     pub is_directory: bool,
 }
 
-/// The end of one operation.
+/// The completion of one operation.
 #[derive(Debug)]
 pub struct Completion {
-    /// The token given at submission.
+    /// The token passed to [`Disk::submit`].
     pub token: u64,
-    /// What came of it.
+    /// The operation's result.
     pub result: Result<Outcome, DiskError>,
     /// The buffer of a read or write.
     pub buffer: Option<AlignedBuffer>,
 }
 
-/// Asynchronous access to files. See the module for what each completion promises.
+/// Asynchronous file I/O. See the module documentation for the guarantees of each completion.
 pub trait Disk {
-    /// Starts an operation (or queues it, if the kernel takes no more at the moment). Its completion
-    /// carries `token`; tokens need not be unique for the disk's sake.
+    /// Starts an operation, or queues it if the kernel is busy. Its completion carries `token`, which need not be unique.
     fn submit(&mut self, token: u64, operation: Operation);
 
-    /// Appends the completions that are there to `into`, in the order in which they came. Never
-    /// blocks.
+    /// Appends the available completions to `into`, in completion order. Never blocks.
     fn reap(&mut self, into: &mut Vec<Completion>);
 
-    /// Like [`Disk::reap`], but blocks until there is at least one completion. Returns at once if
-    /// nothing is outstanding. For start-up, tests and threads that may block; a reactor waits for
-    /// the disk's descriptor instead.
+    /// Like [`Disk::reap`], but blocks until there is at least one completion. Returns at once if nothing is outstanding. It is for
+    /// startup, tests and threads that may block; a reactor polls the disk's descriptor instead.
     fn wait(&mut self, into: &mut Vec<Completion>);
 
-    /// Operations submitted whose completion has not been handed out yet.
+    /// Number of submitted operations whose completion has not been returned yet.
     fn outstanding(&self) -> usize;
 }

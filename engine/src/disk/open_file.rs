@@ -1,4 +1,4 @@
-//! A file in use, and what both ways to the disk do alike with names and open files.
+//! Open files and path helpers shared by the io_uring and thread pool backends.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -10,11 +10,11 @@ use std::{fs, io};
 
 use super::{Action, DirectoryEntry, DiskError, FileHandle, OpenOptions, Outcome};
 
-/// Permissions of files and directories made by the engine: for their owner alone.
+/// Files and directories that the engine creates are accessible only to their owner.
 pub(super) const FILE_MODE: libc::mode_t = 0o600;
 pub(super) const DIRECTORY_MODE: libc::mode_t = 0o700;
 
-/// A file in use. The descriptor stays open until the last operation that uses it has ended.
+/// An open file. The descriptor stays open until the last operation that uses it completes.
 #[derive(Debug, Clone)]
 pub(super) struct OpenFile {
     pub(super) file: Arc<File>,
@@ -23,7 +23,7 @@ pub(super) struct OpenFile {
     pub(super) direct: bool,
 }
 
-/// The flags to open a file with, past the page cache if `direct`.
+/// The `open` flags for `options`, with `O_DIRECT` if `direct`.
 pub(super) fn open_flags(options: OpenOptions, direct: bool) -> libc::c_int {
     let mut flags = libc::O_CLOEXEC;
     flags |= if options.write {
@@ -34,8 +34,8 @@ pub(super) fn open_flags(options: OpenOptions, direct: bool) -> libc::c_int {
     if options.create || options.create_new {
         flags |= libc::O_CREAT;
     }
-    // A file system that refuses O_DIRECT may have made the file before it refused, so the second
-    // attempt must not insist on a new one. Had it existed before, the first would have said so.
+    // A file system may create the file before rejecting O_DIRECT, so the retry must not use O_EXCL. If the file had already
+    // existed, the first attempt would have reported it.
     if options.create_new && direct == options.direct {
         flags |= libc::O_EXCL;
     }
@@ -45,7 +45,7 @@ pub(super) fn open_flags(options: OpenOptions, direct: bool) -> libc::c_int {
     flags
 }
 
-/// The open file that a handle stands for.
+/// Looks up the open file for a handle.
 pub(super) fn find(
     files: &BTreeMap<u32, OpenFile>,
     action: Action,
@@ -58,7 +58,7 @@ pub(super) fn find(
     })
 }
 
-/// A path in both forms that are needed of it.
+/// Converts a path to a shared path, for error messages, and a C string, for the kernel.
 pub(super) fn name(action: Action, path: PathBuf) -> Result<(Arc<Path>, CString), DiskError> {
     match CString::new(path.as_os_str().as_bytes()) {
         Ok(name) => Ok((Arc::from(path), name)),
@@ -66,7 +66,7 @@ pub(super) fn name(action: Action, path: PathBuf) -> Result<(Arc<Path>, CString)
     }
 }
 
-/// What an error of the standard library stands for.
+/// Converts an [`io::Error`].
 pub(super) fn failure(action: Action, path: &Path, error: &io::Error) -> DiskError {
     DiskError::from_errno(action, path, error.raw_os_error().unwrap_or(libc::EIO))
 }

@@ -1,4 +1,4 @@
-//! A disk that can be told not to wait for stable storage, for `--unsafe-no-fsync`.
+//! A disk wrapper that can skip fsync, for `--unsafe-no-fsync`.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -24,7 +24,7 @@ impl<D: Disk> OptionalFsync<D> {
         }
     }
 
-    /// Gives up durability. Files that are opened afterwards do not use direct I/O.
+    /// Disables fsync. Files opened afterwards do not use direct I/O.
     pub fn disable(&mut self) {
         self.is_disabled = true;
     }

@@ -1,5 +1,5 @@
-//! A reservation of space. Where the file system knows none (NFS before 4.2, 9p, ext4 without extents, some FUSE file
-//! systems), what is behind the end of the file is filled with zeros, piece by piece.
+//! The state of an `Allocate` operation. Where `fallocate` is unsupported (NFS before 4.2, 9p, ext4 without extents, some FUSE file
+//! systems), the file is extended by writing zeros in chunks.
 
 use std::io;
 
@@ -7,15 +7,15 @@ use super::open_file::OpenFile;
 use super::transfer::{Direction, Transfer};
 use super::{AlignedBuffer, BLOCK_BYTES};
 
-/// Zeros are written in pieces of this size.
-const PIECE_BYTES: u64 = 1 << 20;
+/// Size of each write of zeros.
+const CHUNK_BYTES: u64 = 1 << 20;
 
-/// One `Allocate` under way.
+/// An `Allocate` in progress.
 #[derive(Debug)]
 pub(super) struct Reservation {
     pub(super) offset: u64,
     pub(super) length: u64,
-    /// The piece of zeros being written, once the file system has refused to reserve.
+    /// The current write of zeros, if `fallocate` is unsupported.
     pub(super) zeros: Option<Transfer>,
 }
 
@@ -28,8 +28,8 @@ impl Reservation {
         }
     }
 
-    /// Prepares the next piece of zeros. Whether there is one.
-    pub(super) fn go_on(&mut self, file: &OpenFile) -> io::Result<bool> {
+    /// Prepares the next chunk of zeros. Returns false if none is left.
+    pub(super) fn next_chunk(&mut self, file: &OpenFile) -> io::Result<bool> {
         let start = match &self.zeros {
             Some(written) => written.offset + written.buffer.len() as u64,
             None => {
@@ -38,13 +38,13 @@ impl Reservation {
             }
         };
         let left = (self.offset + self.length).saturating_sub(start);
-        let piece = AlignedBuffer::zeroed(left.min(PIECE_BYTES) as usize);
+        let piece = AlignedBuffer::zeroed(left.min(CHUNK_BYTES) as usize);
         self.zeros = Some(Transfer::new(piece, start, Direction::Write, file.direct));
         Ok(left > 0)
     }
 }
 
-/// Whether an answer to `fallocate` says that the file system cannot reserve.
-pub(super) fn is_unable(answer: i32) -> bool {
-    [libc::EOPNOTSUPP, libc::ENOSYS].contains(&-answer)
+/// Whether this result of `fallocate` means that the file system does not support it.
+pub(super) fn is_unsupported(result: i32) -> bool {
+    [libc::EOPNOTSUPP, libc::ENOSYS].contains(&-result)
 }

@@ -1,5 +1,5 @@
-//! The progress of one read or write, free of any system call, so that every answer of the kernel
-//! can be tried on it. All ways to the disk go by it.
+//! The state machine of one read or write, shared by both backends. It makes no system calls, so it can be tested with every result
+//! that the kernel may return.
 
 mod unflushed;
 
@@ -9,53 +9,53 @@ use super::{Action, AlignedBuffer, BLOCK_BYTES, Outcome};
 
 pub(super) use unflushed::{Effect, Unflushed};
 
-/// Which way the bytes go, and how far.
+/// The kind of transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// From the file.
+    /// A read.
     Read,
-    /// To the file.
+    /// A write.
     Write,
-    /// To the file and to stable storage.
+    /// A write that must reach stable storage.
     WriteDurable,
 }
 
-/// What has to be asked of the kernel next. Both parts together are linked: the flush starts when
-/// the move has moved everything, and is cancelled otherwise.
+/// The next request for the kernel. If it has both a write and an fsync, they are linked: the fsync starts after a complete write
+/// and is cancelled otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Request {
-    /// Move the bytes from here to the end of the buffer.
+    /// Transfer the buffer from this offset to its end.
     pub(super) from: Option<usize>,
-    /// Then flush the file.
+    /// Then fsync the file.
     pub(super) flush: bool,
-    /// No flush: the bytes are to be durable when the move is answered (`RWF_DSYNC`).
-    pub(super) through: bool,
+    /// Use `RWF_DSYNC` instead of an fsync.
+    pub(super) dsync: bool,
 }
 
-/// Where a transfer stands after an answer.
+/// The state of a transfer after a result.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Ask for [`Transfer::request`] again.
+    /// Submit the next [`Transfer::request`].
     Again,
-    /// All that can be moved has been moved (and flushed, if asked).
+    /// The transfer is complete, including any fsync.
     Done,
     /// It failed with this error number.
     Failed(Action, i32),
 }
 
-/// One read or write under way.
+/// A read or write in progress.
 #[derive(Debug)]
 pub(super) struct Transfer {
     pub(super) buffer: AlignedBuffer,
     pub(super) offset: u64,
     direction: Direction,
-    /// Whether the page cache is bypassed, so that only whole blocks can be moved.
+    /// The file uses direct I/O, so only whole blocks can be transferred.
     direct: bool,
     moved: usize,
-    /// A flush that started after the last byte was written has returned success, or one write was durable by itself.
+    /// The data is durable: an fsync that started after the last write has succeeded, or an `RWF_DSYNC` write has.
     flushed: bool,
-    /// The next write is to be durable by itself.
-    through: bool,
+    /// The next write uses `RWF_DSYNC`.
+    dsync: bool,
 }
 
 impl Transfer {
@@ -72,22 +72,22 @@ impl Transfer {
             direct,
             moved: 0,
             flushed: false,
-            through: false,
+            dsync: false,
         }
     }
 
-    /// Has a durable write do without a flush, if it can all be written at once. Only where nothing else of the file waits for
-    /// one: [`Unflushed::is_empty`].
-    pub(super) fn write_through(&mut self) {
+    /// Makes a durable direct write try `RWF_DSYNC` instead of a separate fsync. Allowed only if the file has no unsynced changes;
+    /// see [`Unflushed::is_empty`].
+    pub(super) fn use_dsync(&mut self) {
         let is_durable = self.direction == Direction::WriteDurable;
-        self.through = is_durable && self.direct && !self.buffer.is_empty();
+        self.dsync = is_durable && self.direct && !self.buffer.is_empty();
     }
 
     pub(super) fn direction(&self) -> Direction {
         self.direction
     }
 
-    /// What the caller is told when all is done. A write that is not durable is never said to be.
+    /// The outcome of a finished transfer. It never reports a write as durable unless it is.
     pub(super) fn outcome(&self) -> Outcome {
         match self.direction {
             Direction::Read => Outcome::Read { length: self.moved },
@@ -99,25 +99,24 @@ impl Transfer {
         }
     }
 
-    /// What to ask of the kernel.
+    /// The next request for the kernel.
     pub(super) fn request(&self) -> Request {
         Request {
             from: (self.moved < self.buffer.len()).then_some(self.moved),
-            flush: self.direction == Direction::WriteDurable && !self.through,
-            through: self.through,
+            flush: self.direction == Direction::WriteDurable && !self.dsync,
+            dsync: self.dsync,
         }
     }
 
-    /// Takes the kernel's answers to the last request; each is a byte count, zero, or a negative
-    /// error number.
-    pub(super) fn answer(&mut self, moved: Option<i32>, flushed: Option<i32>) -> Progress {
-        // Tried once: after a short write, or one that was refused, a flush covers everything.
-        let through = mem::take(&mut self.through) && moved.is_some();
+    /// Handles the results of the last request. Each is a byte count, zero, or a negative error number.
+    pub(super) fn on_result(&mut self, moved: Option<i32>, flushed: Option<i32>) -> Progress {
+        // `RWF_DSYNC` is tried only once. After a short or rejected write, an fsync covers everything.
+        let dsync = mem::take(&mut self.dsync) && moved.is_some();
         if let Some(result) = moved {
-            if through && [-libc::EOPNOTSUPP, -libc::EINVAL].contains(&result) {
+            if dsync && [-libc::EOPNOTSUPP, -libc::EINVAL].contains(&result) {
                 return Progress::Again;
             }
-            match self.take_move(result) {
+            match self.on_io_result(result) {
                 Progress::Done => {}
                 other => return other,
             }
@@ -125,7 +124,7 @@ impl Transfer {
         if self.direction != Direction::WriteDurable {
             return Progress::Done;
         }
-        if through {
+        if dsync {
             self.flushed = true;
             return Progress::Done;
         }
@@ -134,15 +133,15 @@ impl Transfer {
                 self.flushed = true;
                 Progress::Done
             }
-            // Cancelled or interrupted before it began: not a failed flush, so it may be asked again.
+            // The fsync was cancelled or interrupted before it started. It did not fail, so it may be retried.
             Some(code) if is_transient(code) || code == -libc::ECANCELED => Progress::Again,
             Some(code) if code < 0 => Progress::Failed(Action::Sync, -code),
             Some(_) | None => Progress::Failed(Action::Sync, libc::EIO),
         }
     }
 
-    /// `Done` here means that nothing is left to move.
-    fn take_move(&mut self, result: i32) -> Progress {
+    /// Handles the result of the read or write. `Done` means that no bytes are left to transfer.
+    fn on_io_result(&mut self, result: i32) -> Progress {
         let action = if self.direction == Direction::Read {
             Action::Read
         } else {
@@ -161,7 +160,7 @@ impl Transfer {
         let reached = self.moved + count;
         if self.direction == Direction::Read {
             self.moved = reached;
-            // Direct reads end inside a block only at the end of the file.
+            // A direct read stops within a block only at the end of the file.
             let at_end = count == 0 || (self.direct && !reached.is_multiple_of(BLOCK_BYTES));
             return if at_end || reached == self.buffer.len() {
                 Progress::Done
@@ -185,11 +184,11 @@ impl Transfer {
         Progress::Again
     }
 
-    /// States, in release builds too, that this transfer may be reported as durable.
+    /// Asserts, in release builds too, that this transfer is durable.
     fn assert_durable(&self) {
         assert!(
             self.flushed && self.moved == self.buffer.len(),
-            "a write must not be reported durable before its flush has returned success \
+            "a write must not be reported durable before its fsync has succeeded \
              ({} of {} bytes written, flushed: {})",
             self.moved,
             self.buffer.len(),
@@ -198,7 +197,7 @@ impl Transfer {
     }
 }
 
-/// Whether the kernel did nothing and may simply be asked again.
+/// Whether the call did nothing and can be retried.
 pub(super) fn is_transient(code: i32) -> bool {
     code == -libc::EINTR || code == -libc::EAGAIN
 }
@@ -212,19 +211,19 @@ mod transfer_test {
     }
 
     #[test]
-    fn a_short_write_goes_on_where_it_stopped_and_flushes_at_the_end() {
+    fn a_short_write_resumes_and_fsyncs_at_the_end() {
         let mut transfer = write(3 * BLOCK_BYTES, Direction::WriteDurable, true);
         assert_eq!(
             transfer.request(),
             Request {
                 from: Some(0),
                 flush: true,
-                through: false
+                dsync: false
             }
         );
-        // One block and a half: direct I/O goes on from a whole block. The linked flush is cancelled.
+        // After a block and a half, direct I/O resumes at the block boundary. The linked fsync is cancelled.
         assert_eq!(
-            transfer.answer(Some(6144), Some(-libc::ECANCELED)),
+            transfer.on_result(Some(6144), Some(-libc::ECANCELED)),
             Progress::Again
         );
         assert_eq!(
@@ -232,36 +231,36 @@ mod transfer_test {
             Request {
                 from: Some(BLOCK_BYTES),
                 flush: true,
-                through: false
+                dsync: false
             }
         );
         assert_eq!(
-            transfer.answer(Some(2 * BLOCK_BYTES as i32), Some(0)),
+            transfer.on_result(Some(2 * BLOCK_BYTES as i32), Some(0)),
             Progress::Done
         );
         transfer.assert_durable();
     }
 
     #[test]
-    fn a_flush_that_ran_beside_a_short_write_does_not_count() {
+    fn an_fsync_after_a_short_write_does_not_count() {
         let mut transfer = write(2 * BLOCK_BYTES, Direction::WriteDurable, false);
-        assert_eq!(transfer.answer(Some(100), Some(0)), Progress::Again);
+        assert_eq!(transfer.on_result(Some(100), Some(0)), Progress::Again);
         assert_eq!(
             transfer.request(),
             Request {
                 from: Some(100),
                 flush: true,
-                through: false
+                dsync: false
             }
         );
         assert!(!transfer.flushed);
     }
 
     #[test]
-    fn a_cancelled_flush_after_a_whole_write_is_asked_for_alone() {
+    fn a_cancelled_fsync_after_a_full_write_is_retried_alone() {
         let mut transfer = write(BLOCK_BYTES, Direction::WriteDurable, true);
         assert_eq!(
-            transfer.answer(Some(4096), Some(-libc::ECANCELED)),
+            transfer.on_result(Some(4096), Some(-libc::ECANCELED)),
             Progress::Again
         );
         assert_eq!(
@@ -269,72 +268,75 @@ mod transfer_test {
             Request {
                 from: None,
                 flush: true,
-                through: false
+                dsync: false
             }
         );
-        assert_eq!(transfer.answer(None, Some(-libc::EINTR)), Progress::Again);
-        assert_eq!(transfer.answer(None, Some(0)), Progress::Done);
+        assert_eq!(
+            transfer.on_result(None, Some(-libc::EINTR)),
+            Progress::Again
+        );
+        assert_eq!(transfer.on_result(None, Some(0)), Progress::Done);
         transfer.assert_durable();
     }
 
-    fn write_through() -> Transfer {
+    fn use_dsync() -> Transfer {
         let mut transfer = write(2 * BLOCK_BYTES, Direction::WriteDurable, true);
-        transfer.write_through();
+        transfer.use_dsync();
         let request = Request {
             from: Some(0),
             flush: false,
-            through: true,
+            dsync: true,
         };
         assert_eq!(transfer.request(), request);
         transfer
     }
 
     #[test]
-    fn one_write_is_durable_by_itself() {
-        let mut transfer = write_through();
-        assert_eq!(transfer.answer(Some(8192), None), Progress::Done);
+    fn a_dsync_write_needs_no_fsync() {
+        let mut transfer = use_dsync();
+        assert_eq!(transfer.on_result(Some(8192), None), Progress::Done);
         assert_eq!(transfer.outcome(), Outcome::Durable);
-        let progress = write_through().answer(Some(-libc::EIO), None);
+        let progress = use_dsync().on_result(Some(-libc::EIO), None);
         assert_eq!(progress, Progress::Failed(Action::Write, libc::EIO));
     }
 
     #[test]
-    fn what_is_not_written_at_once_is_flushed() {
-        let answers = [
+    fn an_incomplete_dsync_write_falls_back_to_fsync() {
+        let results = [
             (4096, BLOCK_BYTES),
             (-libc::EINTR, 0),
             (-libc::EOPNOTSUPP, 0),
             (-libc::EINVAL, 0),
         ];
-        for (answer, from) in answers {
-            let mut transfer = write_through();
-            assert_eq!(transfer.answer(Some(answer), None), Progress::Again);
+        for (result, from) in results {
+            let mut transfer = use_dsync();
+            assert_eq!(transfer.on_result(Some(result), None), Progress::Again);
             let request = Request {
                 from: Some(from),
                 flush: true,
-                through: false,
+                dsync: false,
             };
-            assert_eq!(transfer.request(), request, "{answer}");
+            assert_eq!(transfer.request(), request, "{result}");
         }
     }
 
     #[test]
-    fn only_durable_writes_past_the_cache_go_through() {
+    fn only_durable_direct_writes_use_dsync() {
         for (direction, direct) in [
             (Direction::Read, true),
             (Direction::Write, true),
             (Direction::WriteDurable, false),
         ] {
             let mut transfer = write(BLOCK_BYTES, direction, direct);
-            transfer.write_through();
-            assert!(!transfer.request().through, "{direction:?}");
+            transfer.use_dsync();
+            assert!(!transfer.request().dsync, "{direction:?}");
         }
     }
 
     #[test]
     fn a_failed_flush_is_final() {
         let mut transfer = write(BLOCK_BYTES, Direction::WriteDurable, true);
-        let progress = transfer.answer(Some(4096), Some(-libc::EIO));
+        let progress = transfer.on_result(Some(4096), Some(-libc::EIO));
         assert_eq!(progress, Progress::Failed(Action::Sync, libc::EIO));
     }
 
@@ -343,18 +345,24 @@ mod transfer_test {
     fn an_unflushed_write_is_never_durable() {
         let mut transfer = write(BLOCK_BYTES, Direction::WriteDurable, true);
         assert_eq!(
-            transfer.answer(Some(4096), Some(-libc::EAGAIN)),
+            transfer.on_result(Some(4096), Some(-libc::EAGAIN)),
             Progress::Again
         );
         transfer.assert_durable();
     }
 
     #[test]
-    fn interruptions_are_repeated_and_errors_are_not() {
+    fn interruptions_are_retried_and_errors_are_not() {
         let mut transfer = write(BLOCK_BYTES, Direction::Write, true);
-        assert_eq!(transfer.answer(Some(-libc::EINTR), None), Progress::Again);
-        assert_eq!(transfer.answer(Some(-libc::EAGAIN), None), Progress::Again);
-        let progress = transfer.answer(Some(-libc::EIO), None);
+        assert_eq!(
+            transfer.on_result(Some(-libc::EINTR), None),
+            Progress::Again
+        );
+        assert_eq!(
+            transfer.on_result(Some(-libc::EAGAIN), None),
+            Progress::Again
+        );
+        let progress = transfer.on_result(Some(-libc::EIO), None);
         assert_eq!(progress, Progress::Failed(Action::Write, libc::EIO));
     }
 
@@ -362,7 +370,7 @@ mod transfer_test {
     fn a_write_that_makes_no_progress_fails_rather_than_spins() {
         for accepted in [0, 100, 4095] {
             let mut transfer = write(BLOCK_BYTES, Direction::Write, true);
-            let progress = transfer.answer(Some(accepted), None);
+            let progress = transfer.on_result(Some(accepted), None);
             assert_eq!(
                 progress,
                 Progress::Failed(Action::Write, libc::EIO),
@@ -374,11 +382,11 @@ mod transfer_test {
     #[test]
     fn a_read_ends_at_the_end_of_the_file() {
         let mut buffered = write(BLOCK_BYTES, Direction::Read, false);
-        assert_eq!(buffered.answer(Some(100), None), Progress::Again);
-        assert_eq!(buffered.answer(Some(0), None), Progress::Done);
+        assert_eq!(buffered.on_result(Some(100), None), Progress::Again);
+        assert_eq!(buffered.on_result(Some(0), None), Progress::Done);
         assert_eq!(buffered.outcome(), Outcome::Read { length: 100 });
         let mut direct = write(BLOCK_BYTES, Direction::Read, true);
-        assert_eq!(direct.answer(Some(100), None), Progress::Done);
+        assert_eq!(direct.on_result(Some(100), None), Progress::Done);
         assert_eq!(direct.outcome(), Outcome::Read { length: 100 });
     }
 }

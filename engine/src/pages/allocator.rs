@@ -1,9 +1,14 @@
-//! Which page numbers are free.
+//! The page allocator: tracks which page numbers are free.
 //!
-//! A number is in one of these states: *used* (reachable from the working root, or of fixed purpose),
-//! *in limbo* (no longer used, but a reader or a pin may see it), *kept* (in the image that one of the two
-//! meta pages describes, or in the one being written) or *free*. Only a free number is given out: so
-//! the page of a checkpoint is not overwritten before two further ones are complete.
+//! A page is in one of four states:
+//!
+//! - *used*: reachable from the working root, or a fixed page (see `zone`);
+//! - *in limbo*: no longer used, but possibly visible to a reader or a pin;
+//! - *kept*: part of the checkpoint in either meta page, or of the one being written;
+//! - *free*.
+//!
+//! Only free pages are allocated, so a checkpoint's pages are not overwritten until two later checkpoints are complete. In this
+//! module, a checkpoint's *image* is the bitmap of its used pages.
 
 use super::bitmap::Bitmap;
 use super::identity::PageNumber;
@@ -11,40 +16,40 @@ use super::zone;
 use crate::planted::{PlantedBug, is_planted};
 use std::sync::Arc;
 
-/// How many runs of free pages are looked at before a run of several pages goes to the file's end.
-const RUN_EFFORT: u32 = 1024;
+/// Free extents examined before a multi-page run is allocated at the end of the file instead.
+const RUN_SEARCH_LIMIT: u32 = 1024;
 
-/// The states of all page numbers.
+/// The state of every page number.
 #[derive(Debug)]
 pub(crate) struct Allocator {
     free: Bitmap,
     used: Bitmap,
     /// Used or in limbo.
     owned: Bitmap,
-    /// The image of the last checkpoint, of the one before, and of the one being written.
+    /// Images of the last checkpoint, the previous one, and the one being written.
     current: Arc<Bitmap>,
     previous: Arc<Bitmap>,
     in_flight: Option<Arc<Bitmap>>,
-    /// Numbers from here on have never been given out.
+    /// High-water mark: pages from here on have never been allocated.
     end: u32,
-    /// Numbers below this have room in the file.
+    /// Pages below this have file space.
     allocated: u32,
-    /// How many of the numbers from `end` to `allocated` are of fixed purpose.
-    fixed_ahead: u32,
-    /// Numbers from here on do not exist.
+    /// Number of fixed pages between `end` and `allocated`.
+    fixed_past_end: u32,
+    /// Upper bound on page numbers (exclusive).
     limit: u32,
-    /// Where the search for a free number goes on.
+    /// Where the next search for a free page starts.
     cursor: u32,
-    /// Give out the lowest free number, to make the file shorter.
+    /// Allocate the lowest free page first, so that the file can shrink.
     lowest_first: bool,
-    /// Where the search for places of several pages begins then.
+    /// Where the search for multi-page runs starts while `lowest_first` is set.
     runs_from: u32,
-    /// The disk has refused to make the file longer: they are looked for everywhere before there are none.
+    /// Growing the file has failed before, so a run allocation searches the whole bitmap before it fails.
     was_refused: bool,
 }
 
 impl Allocator {
-    /// Nothing used, numbers up to `limit`, of which those below `allocated` have room.
+    /// An empty allocator for pages below `limit`, with file space for those below `allocated`.
     pub(crate) fn new(limit: u32, allocated: u32) -> Allocator {
         let none = Arc::new(Bitmap::default());
         let mut allocator = Allocator {
@@ -56,18 +61,18 @@ impl Allocator {
             in_flight: None,
             end: 0,
             allocated: allocated.min(limit),
-            fixed_ahead: 0,
+            fixed_past_end: 0,
             limit,
             cursor: 0,
             lowest_first: false,
             runs_from: 0,
             was_refused: false,
         };
-        allocator.count_ahead();
+        allocator.recount_fixed_pages();
         allocator
     }
 
-    /// The state after opening: the images of the newest checkpoint and of the one before it.
+    /// Restores the state from the images of the newest checkpoint and the previous one.
     pub(crate) fn open(limit: u32, allocated: u32, current: Bitmap, previous: Bitmap) -> Allocator {
         let mut allocator = Allocator::new(limit, allocated);
         allocator.end = current
@@ -89,16 +94,16 @@ impl Allocator {
         for index in 0..(allocator.end as usize).div_ceil(64) {
             allocator.refresh_word(index, u64::MAX);
         }
-        allocator.count_ahead();
+        allocator.recount_fixed_pages();
         allocator
     }
 
-    /// To be called whenever `end` or `allocated` has changed.
-    fn count_ahead(&mut self) {
-        self.fixed_ahead = zone::fixed_between(self.end, self.allocated);
+    /// Must be called whenever `end` or `allocated` changes.
+    fn recount_fixed_pages(&mut self) {
+        self.fixed_past_end = zone::fixed_between(self.end, self.allocated);
     }
 
-    /// Recomputes which of `candidates` in a word are free.
+    /// Marks as free those `candidates` in word `index` that are neither owned nor kept.
     fn refresh_word(&mut self, index: usize, candidates: u64) {
         let flight = self.in_flight.as_ref().map_or(0, |image| image.word(index));
         let mut kept = self.current.word(index) | self.previous.word(index) | flight;
@@ -120,22 +125,22 @@ impl Allocator {
         }
     }
 
-    /// Pages that can be given out one by one without growing the file.
-    pub(crate) fn room(&self) -> u64 {
-        self.free.count() + u64::from(self.room_at_end())
+    /// Single pages that can be allocated without growing the file.
+    pub(crate) fn available(&self) -> u64 {
+        self.free.count() + u64::from(self.available_at_end())
     }
 
-    /// Pages beyond the end that can be given out without growing the file.
-    pub(crate) fn room_at_end(&self) -> u32 {
-        self.allocated.saturating_sub(self.end) - self.fixed_ahead
+    /// Pages past the high-water mark that can be allocated without growing the file.
+    pub(crate) fn available_at_end(&self) -> u32 {
+        self.allocated.saturating_sub(self.end) - self.fixed_past_end
     }
 
-    /// Pages in use, those of fixed purpose included.
+    /// Used pages, including fixed pages.
     pub(crate) fn used(&self) -> u64 {
         self.used.count()
     }
 
-    /// Pages of fixed purpose among the used ones.
+    /// Fixed pages among the used ones.
     pub(crate) fn fixed(&self) -> u64 {
         let zones = self.end.div_ceil(zone::ZONE_PAGES);
         (0..zones)
@@ -143,49 +148,49 @@ impl Allocator {
             .sum()
     }
 
-    /// The used pages as they are now: what a checkpoint of the working root would keep.
+    /// A copy of the used-page bitmap: the image for a checkpoint of the working root.
     pub(crate) fn used_image(&self) -> Bitmap {
         self.used.clone()
     }
 
-    /// Numbers from here on have never been given out (or were given back by [`Allocator::cut`]).
+    /// High-water mark: pages from here on were never allocated, or were released by [`Allocator::cut`].
     pub(crate) fn end(&self) -> u32 {
         self.end
     }
 
-    /// Pages with room in the file.
+    /// Pages that have file space.
     pub(crate) fn allocated(&self) -> u32 {
         self.allocated
     }
 
-    /// Numbers from here on do not exist.
+    /// Upper bound on page numbers (exclusive).
     pub(crate) fn limit(&self) -> u32 {
         self.limit
     }
 
-    /// The file has grown to `pages` pages.
+    /// Records that the file has grown to `pages` pages.
     pub(crate) fn grow_to(&mut self, pages: u32) {
         self.allocated = self.allocated.max(pages.min(self.limit));
-        self.count_ahead();
+        self.recount_fixed_pages();
     }
 
-    /// Free pages before the end.
+    /// Free pages below the high-water mark.
     pub(crate) fn scattered(&self) -> u64 {
         self.free.count()
     }
 
-    /// The place that `count` adjacent pages would be given before the end, while the lowest are given out first.
+    /// Where a run of `count` pages would be allocated below the high-water mark in lowest-first mode.
     pub(crate) fn lowest(&self, count: u32) -> Option<u32> {
         let from = if count == 1 { 0 } else { self.runs_from };
-        self.free.next_run(from, count, RUN_EFFORT)
+        self.free.next_run(from, count, RUN_SEARCH_LIMIT)
     }
 
-    /// Whether the lowest free numbers are given out first; those of several pages from `runs_from` on.
+    /// Turns lowest-first allocation on or off. In that mode, the search for multi-page runs starts at `runs_from`.
     pub(crate) fn set_lowest_first(&mut self, lowest_first: bool, runs_from: u32) {
         (self.lowest_first, self.runs_from) = (lowest_first, runs_from);
     }
 
-    /// A free page; it is used now.
+    /// Allocates one page.
     pub(crate) fn take(&mut self) -> Option<PageNumber> {
         let from = if self.lowest_first { 0 } else { self.cursor };
         let found = self.free.next(from).or_else(|| self.free.next(0));
@@ -202,19 +207,20 @@ impl Allocator {
         Some(PageNumber(page))
     }
 
-    /// `count` adjacent free pages; they are used now.
+    /// Allocates `count` contiguous pages.
     pub(crate) fn take_run(&mut self, count: u32) -> Option<PageNumber> {
         if count == 1 {
             return self.take();
         }
-        let from = match self.lowest_first {
-            true => self.runs_from,
-            false => self.cursor,
+        let from = if self.lowest_first {
+            self.runs_from
+        } else {
+            self.cursor
         };
         let found = self
             .free
-            .next_run(from, count, RUN_EFFORT)
-            .or_else(|| self.free.next_run(0, count, RUN_EFFORT));
+            .next_run(from, count, RUN_SEARCH_LIMIT)
+            .or_else(|| self.free.next_run(0, count, RUN_SEARCH_LIMIT));
         let mut first = found.or_else(|| self.extend(count));
         if first.is_none() && self.was_refused {
             first = self.free.next_run(0, count, u32::MAX);
@@ -229,17 +235,17 @@ impl Allocator {
         Some(PageNumber(first))
     }
 
-    /// The disk has refused to make the file longer. That is remembered: a disk that was full once may be so again.
+    /// Records that growing the file failed. The flag is never cleared, because the disk may fill up again.
     pub(crate) fn note_refusal(&mut self) {
         self.was_refused = true;
     }
 
-    /// Whether the disk ever has.
+    /// Whether growing the file has ever failed.
     pub(crate) fn was_refused(&self) -> bool {
         self.was_refused
     }
 
-    /// Whether places of all these lengths can be taken now, one after the other.
+    /// Whether runs of all these lengths could be allocated now, in this order.
     pub(crate) fn has_runs(&mut self, lengths: &[u32]) -> bool {
         let mut taken = Vec::with_capacity(lengths.len());
         for &count in lengths {
@@ -255,10 +261,10 @@ impl Allocator {
         taken.len() == lengths.len()
     }
 
-    /// Moves the end on by `count` adjacent pages for trees; pages passed over become free.
+    /// Allocates `count` contiguous pages by raising the high-water mark. Skipped pages become free.
     fn extend(&mut self, count: u32) -> Option<u32> {
         let mut first = self.end;
-        // A run does not reach over the fixed pages at a zone's beginning.
+        // A run must not span the fixed pages at the start of a zone.
         let last_zone = zone::zone_of(first.checked_add(count)? - 1);
         if zone::is_fixed(first) || last_zone != zone::zone_of(first) {
             first = last_zone * zone::ZONE_PAGES + zone::fixed_pages(last_zone);
@@ -276,13 +282,13 @@ impl Allocator {
             }
         }
         self.end = end;
-        if self.fixed_ahead > 0 {
-            self.count_ahead();
+        if self.fixed_past_end > 0 {
+            self.recount_fixed_pages();
         }
         Some(first)
     }
 
-    /// The working root no longer reaches these pages; readers may.
+    /// Moves pages to limbo: the working root no longer reaches them, but readers may.
     pub(crate) fn retire(&mut self, first: PageNumber, count: u32) {
         for page in first.0..first.0 + count {
             let was_used = self.used.remove(page);
@@ -290,7 +296,7 @@ impl Allocator {
         }
     }
 
-    /// Nobody can reach these retired pages; those that no checkpoint keeps become free.
+    /// Releases retired pages that no reader can reach. Those that no checkpoint keeps become free.
     pub(crate) fn release(&mut self, first: PageNumber, count: u32) {
         for page in first.0..first.0 + count {
             assert!(
@@ -303,13 +309,13 @@ impl Allocator {
         }
     }
 
-    /// A checkpoint begins to write the image `image`.
+    /// Keeps the pages of `image` while its checkpoint is being written.
     pub(crate) fn begin_image(&mut self, image: Arc<Bitmap>) {
         assert!(self.in_flight.is_none(), "one checkpoint at a time");
         self.in_flight = Some(image);
     }
 
-    /// The image being written has become the newest on disk; what only the oldest held becomes free.
+    /// Makes the in-flight image the current one, and frees the pages that only the oldest image kept.
     pub(crate) fn finish_image(&mut self) {
         let Some(newest) = self.in_flight.take() else {
             unreachable!("finish_image follows begin_image")
@@ -328,14 +334,14 @@ impl Allocator {
         &self.current
     }
 
-    /// Ends the file at `pages` pages, all of which it needs or keeps as room.
+    /// Records that the file is being truncated to `pages` pages.
     pub(crate) fn end_file_at(&mut self, pages: u32) {
-        assert!(self.end <= pages, "numbers that were given out stay");
+        assert!(self.end <= pages, "allocated pages are never truncated");
         self.allocated = self.allocated.min(pages);
-        self.count_ahead();
+        self.recount_fixed_pages();
     }
 
-    /// Gives back the free pages at the end; answers how many pages the file still needs.
+    /// Lowers the high-water mark past trailing free pages. Returns the number of pages that the file still needs.
     pub(crate) fn cut(&mut self) -> u32 {
         while let Some(last) = self.end.checked_sub(1) {
             let zone = zone::zone_of(last);
@@ -347,7 +353,7 @@ impl Allocator {
             }
             self.end = last;
         }
-        self.count_ahead();
+        self.recount_fixed_pages();
         self.cursor = self.cursor.min(self.end);
         let images = [&self.current, &self.previous]
             .into_iter()
@@ -362,28 +368,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_room_for_as_many_pages_as_can_be_taken() {
+    fn available_matches_the_number_of_allocatable_pages() {
         for beyond in 0..10 {
             let mut allocator = Allocator::new(2 * zone::ZONE_PAGES, zone::ZONE_PAGES + beyond);
-            let room = allocator.room();
-            assert!(room > 0);
+            let available = allocator.available();
+            assert!(available > 0);
             let mut taken = 0;
             while allocator.take().is_some() {
                 taken += 1;
             }
             assert_eq!(
-                (taken, allocator.room()),
-                (room, 0),
+                (taken, allocator.available()),
+                (available, 0),
                 "{beyond} pages beyond"
             );
         }
     }
 
-    /// A full allocator with free pages that lie apart, more than are usually looked at, and two that lie together behind them.
+    /// A full allocator with more isolated free pages than the search limit, followed by two adjacent free pages.
     fn scattered() -> Allocator {
-        let mut allocator = Allocator::new(zone::ZONE_PAGES, 4 * RUN_EFFORT);
+        let mut allocator = Allocator::new(zone::ZONE_PAGES, 4 * RUN_SEARCH_LIMIT);
         let taken: Vec<_> = std::iter::from_fn(|| allocator.take()).collect();
-        let apart = taken.iter().step_by(2).take(RUN_EFFORT as usize + 10);
+        let apart = taken.iter().step_by(2).take(RUN_SEARCH_LIMIT as usize + 10);
         for &page in apart.chain(&taken[taken.len() - 2..]) {
             allocator.retire(page, 1);
             allocator.release(page, 1);
@@ -392,15 +398,19 @@ mod tests {
     }
 
     #[test]
-    fn adjacent_pages_are_looked_for_everywhere_once_the_disk_has_refused() {
+    fn run_search_is_exhaustive_after_file_growth_fails() {
         let mut allocator = scattered();
-        let room = allocator.room();
-        assert_eq!(allocator.take_run(2), None, "the file is to grow");
+        let available = allocator.available();
+        assert_eq!(allocator.take_run(2), None, "the file should grow instead");
         allocator.note_refusal();
         assert!(!allocator.has_runs(&[2, 2]) && !allocator.has_runs(&[3]));
         assert!(allocator.has_runs(&[2]) && allocator.has_runs(&[2]));
-        assert_eq!(allocator.room(), room, "nothing was kept");
+        assert_eq!(
+            allocator.available(),
+            available,
+            "has_runs allocates nothing"
+        );
         assert!(allocator.take_run(2).is_some());
-        assert_eq!(allocator.room(), room - 2);
+        assert_eq!(allocator.available(), available - 2);
     }
 }

@@ -1,40 +1,40 @@
-//! A set of page numbers, one bit each, with counts that make it quick to search.
+//! A bitmap of page numbers, with population counts per group of words so that searches can skip empty regions.
 
-/// Words whose members are counted together.
+/// Words per population count.
 const GROUP_WORDS: usize = 64;
 
-/// A growing set of page numbers.
+/// A growable set of page numbers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bitmap {
     words: Vec<u64>,
-    /// Members in each group of words.
+    /// Set bits in each group of words.
     groups: Vec<u32>,
     count: u64,
 }
 
 impl Bitmap {
-    /// Members.
+    /// Number of pages in the set.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The word at `index`: the members from `index * 64`.
+    /// The word at `index`, which covers the 64 pages from `index * 64`.
     pub(crate) fn word(&self, index: usize) -> u64 {
         self.words.get(index).copied().unwrap_or(0)
     }
 
-    /// Words that may hold members.
+    /// Length in words.
     pub(crate) fn words(&self) -> usize {
         self.words.len()
     }
 
-    /// Whether `page` is a member.
+    /// Whether `page` is in the set.
     #[inline]
     pub(crate) fn contains(&self, page: u32) -> bool {
         self.word(page as usize / 64) >> (page % 64) & 1 == 1
     }
 
-    /// Makes all members of `bits` in the word at `index` members.
+    /// Replaces the word at `index` with `bits`.
     pub(crate) fn set_word(&mut self, index: usize, bits: u64) {
         if index >= self.words.len() {
             if bits == 0 {
@@ -49,7 +49,7 @@ impl Bitmap {
         self.count = self.count - u64::from(old.count_ones()) + u64::from(bits.count_ones());
     }
 
-    /// Adds `page`; whether it was not a member.
+    /// Adds `page`. Returns whether it was absent.
     #[inline]
     pub(crate) fn insert(&mut self, page: u32) -> bool {
         let index = page as usize / 64;
@@ -58,7 +58,7 @@ impl Bitmap {
         old >> (page % 64) & 1 == 0
     }
 
-    /// Removes `page`; whether it was a member.
+    /// Removes `page`. Returns whether it was present.
     #[inline]
     pub(crate) fn remove(&mut self, page: u32) -> bool {
         let index = page as usize / 64;
@@ -67,7 +67,7 @@ impl Bitmap {
         old >> (page % 64) & 1 == 1
     }
 
-    /// Removes all members of `others`.
+    /// Removes all pages in `others`.
     pub(crate) fn remove_all(&mut self, others: &Bitmap) {
         for (index, bits) in others.words.iter().enumerate() {
             if *bits != 0 {
@@ -76,7 +76,7 @@ impl Bitmap {
         }
     }
 
-    /// The first member at or after `from`.
+    /// The lowest page in the set at or after `from`.
     pub(crate) fn next(&self, from: u32) -> Option<u32> {
         let mut index = from as usize / 64;
         let mut word = self.word(index) & (u64::MAX << (from % 64));
@@ -100,14 +100,13 @@ impl Bitmap {
         }
     }
 
-    /// The last member.
+    /// The highest page in the set.
     pub(crate) fn last(&self) -> Option<u32> {
         let index = self.words.iter().rposition(|word| *word != 0)?;
         Some(index as u32 * 64 + 63 - self.words[index].leading_zeros())
     }
 
-    /// The first of `length` adjacent members at or after `from`, looking at no more than
-    /// `effort` candidates.
+    /// The start of the first run of `length` consecutive pages at or after `from`. Examines at most `effort` candidates.
     pub(crate) fn next_run(&self, from: u32, length: u32, effort: u32) -> Option<u32> {
         let mut start = self.next(from)?;
         for _ in 0..effort {
@@ -120,7 +119,7 @@ impl Bitmap {
         None
     }
 
-    /// The end of the members adjacent to `start`, a member; no further than needed for `length`.
+    /// The end of the run of set bits that begins at `start`. Stops early once the run has `length` pages.
     fn run_end(&self, start: u32, length: u32) -> u32 {
         let mut end = start;
         while end - start < length {

@@ -1,4 +1,4 @@
-//! Cells: what the pages of a tree hold.
+//! Cell encoding: the entries of B+tree pages.
 //!
 //! A reference (24 bytes):
 //!
@@ -9,42 +9,41 @@
 //!  16  u64  checksum
 //! ```
 //!
-//! Inner cell: flags u8, reference to the child, key, and if `LONG_KEY` a reference to a run. The key of the
-//! first cell means nothing: everything below the second cell's key is under the first.
+//! Inner cell: flags u8, child reference, key and, with `LONG_KEY`, a reference to the run that holds the whole key. The first
+//! cell's key is ignored: its child holds every key below the second cell's key.
 //!
-//! Leaf cell: flags u8, bytes of the key here u16, bytes of the inline part u16, key, inline part, then
-//! if `LONG_KEY` a reference to the run that holds the whole key, then if `BLOB_RUN` a reference to the
-//! run that holds the blob, or if `BLOB_HERE` the blob itself up to the end of the cell. The key here is
-//! what follows the stem of the leaf.
+//! Leaf cell: flags u8, stored key length u16, inline length u16, key, inline part. With `LONG_KEY`, a reference to the run that
+//! holds the whole key follows. Last comes a reference to the blob's run (`BLOB_RUN`), or the blob itself up to the end of the cell
+//! (`BLOB_HERE`). The stored key omits the leaf's key prefix.
 
 use super::header::HEADER_BYTES;
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
 
-/// Bytes of an encoded reference.
+/// Size of an encoded reference.
 pub(crate) const REFERENCE_BYTES: usize = 24;
-/// Bytes of a slot.
+/// Size of a slot.
 pub(crate) const SLOT_BYTES: usize = 8;
-/// Where an inner cell's key begins.
+/// Offset of the key in an inner cell.
 pub(crate) const INNER_KEY: usize = 1 + REFERENCE_BYTES;
-/// Where a leaf cell's key begins.
+/// Offset of the key in a leaf cell.
 pub(crate) const LEAF_KEY: usize = 5;
 
-/// The cell holds only the beginning of its key.
+/// Flag: the cell holds only the start of its key.
 pub(crate) const LONG_KEY: u8 = 1;
-/// The blob lies in the leaf.
+/// Flag: the blob is stored in the cell.
 pub(crate) const BLOB_HERE: u8 = 2;
-/// The blob lies in a run of its own.
+/// Flag: the blob is stored in its own run.
 pub(crate) const BLOB_RUN: u8 = 4;
 
-/// Bytes of a page for slots and cells.
+/// Bytes available for slots and cells in a page.
 pub(crate) const CAPACITY: usize = PAGE_BYTES - HEADER_BYTES;
-/// The longest cell: two of them, with their slots, always fit into one page, so a page always splits in two.
+/// Maximum cell size. Two such cells and their slots fit in one page, so a split never needs more than two pages.
 pub(crate) const CELL_LIMIT: usize = CAPACITY / 2 - SLOT_BYTES;
 
-/// Bytes of a long key that its cell and the stem of its page hold.
+/// Bytes of a long key that are stored in the page, counting the page's key prefix.
 pub(crate) const LONG_KEY_HERE: usize = 256;
-/// The longest common prefix that is made use of, with the stem. The heads behind it then lie in what every
-/// cell holds of its key, so they sort like the whole keys.
+/// Maximum of key prefix length plus head offset. It keeps the slot heads within the stored part of every key, so heads sort like
+/// the whole keys.
 pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_HERE - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;
@@ -87,17 +86,17 @@ pub(crate) fn encode_reference(reference: &Reference) -> [u8; REFERENCE_BYTES] {
     bytes
 }
 
-/// A run as a reference's amount tells it.
+/// The size of a run, as encoded in a reference's amount.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct RunShape {
-    /// Bytes of the contents.
+    /// Content length in bytes.
     pub(crate) length: u32,
-    /// Pages of the run.
+    /// Number of pages.
     pub(crate) pages: u16,
 }
 
 impl RunShape {
-    /// The shape in the amount of a reference.
+    /// Decodes the amount of a reference to a run.
     pub(crate) fn of(reference: &Reference) -> RunShape {
         RunShape {
             length: reference.amount as u32,
@@ -105,18 +104,18 @@ impl RunShape {
         }
     }
 
-    /// The amount of a reference to a run of this shape.
+    /// Encodes the shape as a reference's amount.
     pub(crate) fn amount(self) -> u64 {
         u64::from(self.pages) << 32 | u64::from(self.length)
     }
 }
 
-/// A key as a cell holds it.
+/// A key as stored in a cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CellKey<'a> {
-    /// The key, or if there is a run, how it begins.
+    /// The key, or only its start if `run` is set.
     pub(crate) here: &'a [u8],
-    /// Where the whole of a long key lies.
+    /// The run that holds the whole of a long key.
     pub(crate) run: Option<Reference>,
 }
 
@@ -141,7 +140,7 @@ pub(crate) struct InnerCell<'a> {
 }
 
 impl<'a> InnerCell<'a> {
-    /// Takes a cell apart; `None` if it contradicts itself.
+    /// Parses a cell. Returns `None` if it is malformed.
     #[inline]
     pub(crate) fn parse(cell: &'a [u8]) -> Option<InnerCell<'a>> {
         let (flags, rest) = cell.split_first()?;
@@ -178,11 +177,11 @@ impl<'a> InnerCell<'a> {
 /// The blob of a leaf cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CellBlob<'a> {
-    /// There is none.
+    /// No blob.
     None,
-    /// It lies in the cell.
+    /// The blob is stored in the cell.
     Here(&'a [u8]),
-    /// It lies in a run.
+    /// The blob is stored in a run.
     Run(Reference),
 }
 
@@ -195,7 +194,7 @@ pub(crate) struct LeafCell<'a> {
 }
 
 impl<'a> LeafCell<'a> {
-    /// Takes a cell apart; `None` if it contradicts itself.
+    /// Parses a cell. Returns `None` if it is malformed.
     #[inline]
     pub(crate) fn parse(cell: &'a [u8]) -> Option<LeafCell<'a>> {
         let (head, rest) = cell.split_first_chunk::<LEAF_KEY>()?;

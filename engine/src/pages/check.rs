@@ -1,7 +1,7 @@
 #![allow(unsafe_code)]
-//! Comparing pages of the file with what their parents know of them.
+//! Verification of pages from the file against the checksums in their parents.
 
-use super::fault::{Damage, DamageKind, PageFault};
+use super::fault::{Corruption, CorruptionKind, PageFault};
 use super::fill::is_filled;
 use super::header;
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
@@ -11,24 +11,23 @@ use super::validate::validate_tree_page;
 use crate::sync::Ordering;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-/// What a further look at a page in memory has shown.
+/// The result of verifying a resident page again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Comparison {
-    /// It is what its parent knows.
+pub(super) enum Recheck {
+    /// The checksum still matches.
     Same,
-    /// The operating system no longer has it in memory.
+    /// The kernel has evicted the page from the page cache.
     Dropped,
-    /// It is something else.
+    /// The checksum no longer matches.
     Changed,
 }
 
 impl PageSpace {
-    /// Checks what was brought in for `fault`, thoroughly: it may be used without a further look at its structure.
+    /// Verifies the checksum and structure of the pages loaded for `fault`, so that later users can trust their layout.
     ///
-    /// What is looked at is a copy. A fault may be so old that its page was freed, given out again and is being written now:
-    /// then its bytes change between two looks. Or the file was cut before it: so `paging` must be locked, or the page could go
-    /// while it is looked at.
-    pub(super) fn check(&self, fault: &PageFault) -> Result<(), Damage> {
+    /// It works on a copy: a stale fault may name a page that has been reallocated and is being written, so its bytes can change
+    /// between two reads. The caller must hold the `paging` lock, or the file could be truncated during the check.
+    pub(super) fn check(&self, fault: &PageFault) -> Result<(), Corruption> {
         let mut first = [0; PAGE_BYTES];
         self.copy_first(fault, &mut first)?;
         match fault.count {
@@ -37,19 +36,26 @@ impl PageSpace {
         }
     }
 
-    /// Copies the first page of what was brought in for `fault`, while `paging` is locked.
-    pub(super) fn copy_first(&self, fault: &PageFault, into: &mut PageBytes) -> Result<(), Damage> {
+    /// Copies the first page loaded for `fault`. The caller must hold the `paging` lock.
+    pub(super) fn copy_first(
+        &self,
+        fault: &PageFault,
+        into: &mut PageBytes,
+    ) -> Result<(), Corruption> {
         let end = fault.page.0.saturating_add(fault.count);
         if end > self.cut_at.load(Ordering::Acquire) {
-            return Err(Damage::malformed(fault.page, "behind the end of the file"));
+            return Err(Corruption::malformed(
+                fault.page,
+                "past the end of the file",
+            ));
         }
         if !self.copy_mapped(fault.page, into) {
-            return Err(Damage::malformed(fault.page, "outside the mapping"));
+            return Err(Corruption::malformed(fault.page, "outside the mapping"));
         }
         Ok(())
     }
 
-    /// The checksum of a run that begins with `first`.
+    /// The checksum of a run whose first page has been copied to `first`.
     fn hash_run(&self, fault: &PageFault, first: &PageBytes) -> u64 {
         let mut hasher = Xxh3::new();
         hasher.update(first);
@@ -61,7 +67,7 @@ impl PageSpace {
         hasher.digest()
     }
 
-    /// Copies a page that has just been populated, which may be written at the same time. False if there is none.
+    /// Copies a page that was just populated and may be written concurrently. Returns false if it is outside the source.
     fn copy_mapped(&self, page: PageNumber, into: &mut PageBytes) -> bool {
         let Some(source) = &self.source else {
             return false;
@@ -69,8 +75,8 @@ impl PageSpace {
         if page.0 >= source.pages() {
             return false;
         }
-        // SAFETY: inside the source's range, which is readable where it has been populated. No reference is made to memory
-        // that may change; whatever mixture of old and new bytes is copied, any bytes are a page.
+        // SAFETY: the page is inside the source's range, which is readable where populated. No reference to the changing memory is
+        // created, and any mix of old and new bytes is a valid `PageBytes`.
         unsafe {
             let start = source.base().as_ptr().add(page.0 as usize * PAGE_BYTES);
             std::ptr::copy_nonoverlapping(start, into.as_mut_ptr(), PAGE_BYTES);
@@ -78,32 +84,32 @@ impl PageSpace {
         true
     }
 
-    /// Compares a resident page or run, which the caller's root reaches, once more. If it is not the same, it has to be brought
-    /// in again.
-    pub(super) fn compare_again(&self, fault: &PageFault) -> Comparison {
+    /// Verifies a resident page or run that is reachable from the caller's root. Unless it is unchanged, it is marked as not
+    /// resident and must be loaded again.
+    pub(super) fn verify_again(&self, fault: &PageFault) -> Recheck {
         let is_same = || {
             let bytes = self.mapped(fault.page, fault.count as usize)?;
             compare(fault, xxh3_64(bytes), bytes.first_chunk()?).ok()
         };
-        // To read it here would keep the caller waiting for the disk.
+        // Reading an evicted page here would block the caller on disk I/O.
         let found = if self.is_dropped(fault.page, fault.count) {
-            Comparison::Dropped
+            Recheck::Dropped
         } else if is_same().is_some() {
             self.note_read(fault);
-            return Comparison::Same;
+            return Recheck::Same;
         } else {
-            Comparison::Changed
+            Recheck::Changed
         };
         self.residency.clear_run(fault.page, fault.count);
         found
     }
 
-    /// Whether the operating system says that it lacks a page or run, and has not said otherwise since comparisons expired.
+    /// Whether the kernel has evicted a page or run. A page found in the page cache counts as cached until checks next expire.
     pub(super) fn is_dropped(&self, page: PageNumber, count: u32) -> bool {
         let Some(source) = &self.source else {
             return true;
         };
-        if !self.tells_cached.load(Ordering::Relaxed) {
+        if !self.can_query_cache.load(Ordering::Relaxed) {
             return false;
         }
         if count > 1 {
@@ -113,69 +119,69 @@ impl PageSpace {
         !self.residency.is_cached(page, look)
     }
 
-    /// These pages were read just now. If the source knows that it has them, it is believed when it lacks others.
+    /// Probes the source with pages that were just read. If it reports them as cached, its cache queries work and are trusted from
+    /// now on.
     pub(super) fn note_read(&self, fault: &PageFault) {
-        if !self.tells_cached.load(Ordering::Relaxed)
+        if !self.can_query_cache.load(Ordering::Relaxed)
             && let Some(source) = &self.source
             && source.is_cached(fault.page, fault.count)
         {
-            self.tells_cached.store(true, Ordering::Relaxed);
+            self.can_query_cache.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Finds out what is wrong with resident pages that were not as their parents know them. What the operating system has
-    /// only dropped is not read again.
-    pub(crate) fn find_damage(&self, faults: &[PageFault]) -> Result<(), Damage> {
-        if self.tells_cached.load(Ordering::Relaxed) {
+    /// Diagnoses resident pages that failed verification. Pages that the kernel merely evicted are not read again.
+    pub(crate) fn find_corruption(&self, faults: &[PageFault]) -> Result<(), Corruption> {
+        if self.can_query_cache.load(Ordering::Relaxed) {
             self.bring_in_cached(faults).map(drop)
         } else {
             self.bring_in(faults)
         }
     }
 
-    /// From now on every page is compared with its checksum before it is used again: once, until this is called the next
-    /// time. See [`super::residency`] for why. To be called at a steady pace.
+    /// Expires all verifications, so that each page's checksum is verified again on its next access. Call it periodically;
+    /// [`super::residency`] explains why.
     pub fn expire_checks(&self) {
         self.residency.expire_checks();
     }
 }
 
-/// Checks the copy of a single page thoroughly.
-pub(super) fn check_page(fault: &PageFault, page: &PageBytes) -> Result<(), Damage> {
+/// Verifies the checksum and structure of a copy of a single page.
+pub(super) fn check_page(fault: &PageFault, page: &PageBytes) -> Result<(), Corruption> {
     compare(fault, xxh3_64(page), page)?;
     if header::is_tree_page(page) {
-        validate_tree_page(page).map_err(|what| Damage::malformed(fault.page, what))?;
-        // Whoever followed it would wait for ever for a write-out that completes it.
+        validate_tree_page(page).map_err(|what| Corruption::malformed(fault.page, what))?;
+        // A reader that followed an unfilled reference would wait forever for a write-out to fill it.
         if !is_filled(page) {
-            return Err(Damage::malformed(
+            return Err(Corruption::malformed(
                 fault.page,
-                "a reference was never completed",
+                "reference without a checksum",
             ));
         }
     }
     Ok(())
 }
 
-/// Compares the checksum `found` of a page or run that begins with `page` with what its parent knows.
-pub(super) fn compare(fault: &PageFault, found: u64, page: &PageBytes) -> Result<(), Damage> {
+/// Compares `found`, the checksum of the page or run that starts with `page`, with the parent's.
+pub(super) fn compare(fault: &PageFault, found: u64, page: &PageBytes) -> Result<(), Corruption> {
     let (number, generation) = (header::number(page), header::generation(page));
     if found == fault.checksum && generation == fault.generation {
         return Ok(());
     }
-    // A lost or misdirected write leaves a whole page, but another one.
+    // A lost or misdirected write leaves an intact page with the wrong number or generation.
     let kind = if number != fault.page || generation != fault.generation {
-        DamageKind::Misplaced {
+        CorruptionKind::Misplaced {
             page: number,
             generation,
             expected: fault.generation,
         }
     } else {
         let (expected, generation) = (fault.checksum, fault.generation);
-        DamageKind::Checksum {
+        CorruptionKind::Checksum {
             expected,
             found,
             generation,
         }
     };
-    Err(Damage::new(fault.page, kind))
+    Err(Corruption::new(fault.page, kind))
 }

@@ -1,48 +1,48 @@
-//! Writing changed pages to the file.
+//! The checkpoint job: writes dirty pages to the page file.
 //!
-//! A [`CheckpointJob`] writes the images of one published state: children before parents, so that each parent is
-//! written with the checksums of its children; then the map of used pages; then all is made durable; and
-//! last the meta page, durably too. A crash at any point before leaves the checkpoint before as it
-//! was, because only free pages have been written.
+//! A [`CheckpointJob`] writes the pages of one published state, children before parents, so that each parent contains its
+//! children's checksums. It then writes the used-page map, fsyncs, and finally writes the meta page durably. A crash before that
+//! leaves the previous checkpoint intact, because only free pages have been written.
 //!
-//! The job does no I/O by itself: it submits operations to any [`Disk`] and is told of their completion,
-//! on any thread. Its host decides how much it may write at a time.
+//! The job performs no I/O itself. It submits operations to a [`Disk`] and is handed their completions, on any thread. The caller
+//! paces it by limiting the bytes written per step.
 
 use super::fill::fill_references;
 use super::frozen::Frozen;
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
 use super::meta::Meta;
-use super::used_map::{FixedPage, Places};
+use super::used_map::{FixedPage, MapLocations};
 use super::written::WrittenPages;
 use crate::disk::{AlignedBuffer, BufferPool, Completion, Disk, DiskError, FileHandle, Operation};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of adjacent pages that are written together.
+/// Maximum size of a write that combines adjacent pages.
 const WRITE_BYTES: usize = 256 << 10;
-/// Writes in flight at most.
+/// Maximum writes in flight.
 const WRITES_IN_FLIGHT: usize = 4;
-/// And of a job in a hurry. Where free pages lie scattered a write has few of them, and its host's turns bound how many there are.
-const WRITES_IN_A_HURRY: usize = 24;
-/// Free buffers that a job keeps.
-const POOL_BYTES: usize = WRITES_IN_A_HURRY * WRITE_BYTES;
+/// Maximum writes in flight after [`CheckpointJob::hurry`]. In a fragmented file each write is small, and the job can only submit
+/// new ones once per turn of its caller.
+const HURRIED_WRITES_IN_FLIGHT: usize = 24;
+/// Size limit of the job's buffer pool.
+const POOL_BYTES: usize = HURRIED_WRITES_IN_FLIGHT * WRITE_BYTES;
 
-/// Images that are looked up in one step: a fraction of a millisecond.
+/// Page images looked up per step. This takes a fraction of a millisecond.
 const IMAGES_PER_STEP: usize = 1024;
 
 /// What a job needs next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Progress {
-    /// Give it the completions of what it has submitted.
+    /// The job is waiting for completions of its operations.
     Waiting,
-    /// It has used up what it was allowed: call [`CheckpointJob::step`] again when more may be written.
+    /// The job has used its byte allowance. Call [`CheckpointJob::step`] again when it may write more.
     Paced,
-    /// All is done, or has failed: give it back to the store.
+    /// The job has succeeded or failed. Return it to the store.
     Finished,
 }
 
-/// What a job is doing.
+/// The phases of a job, in order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Phase {
     Gathering,
@@ -53,59 +53,58 @@ enum Phase {
     Done,
 }
 
-/// The parts of a job that make it a checkpoint, and not only a write-out of pages.
+/// The parts that a checkpoint has and a plain write-out lacks.
 #[derive(Debug)]
 pub(super) struct CheckpointParts {
     pub(super) meta: Meta,
-    /// The meta page to be overwritten.
+    /// The meta page to overwrite.
     pub(super) slot: u32,
-    pub(super) places: Places,
+    pub(super) locations: MapLocations,
     pub(super) fixed_pages: Vec<FixedPage>,
 }
 
-/// A checkpoint, or a write-out of pages without one, under way.
+/// A running checkpoint, or a write-out of pages without a checkpoint.
 #[derive(Debug)]
 pub struct CheckpointJob {
     pub(super) frozen: Frozen,
     pub(super) generation: Generation,
     pub(super) checkpoint: Option<Box<CheckpointParts>>,
-    /// It writes all images that there were at its beginning.
+    /// The job writes all pages that were dirty when it started.
     pub(super) is_whole: bool,
-    /// What is known of clean pages to which images refer without checksum.
+    /// Checksums from earlier write-outs, for unfilled references to clean pages.
     pub(super) known: Vec<Arc<WrittenPages>>,
-    /// Checksums of what was written, and of what was taken from `known`.
+    /// Checksums of the pages written, and of those looked up in `known`.
     pub(super) written: WrittenPages,
     file: FileHandle,
     token: u64,
     sync_bytes: u64,
     phase: Phase,
-    /// The next image or fixed page.
+    /// Index of the next image or fixed page to write.
     next: usize,
     in_flight: usize,
-    most_in_flight: usize,
-    /// A sync is under way; nothing else is.
+    max_in_flight: usize,
+    /// An fsync is in flight. No other operation is.
     is_syncing: bool,
     unsynced: u64,
-    /// What step may still write.
+    /// Bytes that the current step may still write.
     allowance: u64,
     pub(super) written_bytes: u64,
     buffers: BufferPool,
     pub(super) failure: Option<DiskError>,
-    /// The store has taken `written`.
+    /// The store has taken over `written`.
     pub(super) is_noted: bool,
-    /// Images, from the last to be written on, that the store has made clean.
+    /// Number of images that the store has marked clean, counted from the last one written.
     pub(super) cleaned: usize,
 }
 
-/// How a job writes.
+/// I/O parameters of a job.
 #[derive(Clone, Copy, Debug)]
 pub struct WritePlan {
     /// The page file, opened for writing.
     pub file: FileHandle,
-    /// The token of all operations of the job. The host passes their completions to it.
+    /// The token for all of the job's operations. The caller routes their completions to the job.
     pub token: u64,
-    /// After so many bytes what has been written is made durable, so that a flush of the log
-    /// never has to wait for a long one of the page file.
+    /// The job fsyncs after writing this many bytes, so that a WAL fsync never waits behind a long fsync of the page file.
     pub sync_bytes: u64,
 }
 
@@ -131,7 +130,7 @@ impl CheckpointJob {
             phase: Phase::Gathering,
             next: 0,
             in_flight: 0,
-            most_in_flight: WRITES_IN_FLIGHT,
+            max_in_flight: WRITES_IN_FLIGHT,
             is_syncing: false,
             unsynced: 0,
             allowance: 0,
@@ -143,7 +142,7 @@ impl CheckpointJob {
         }
     }
 
-    /// Bytes that the job has to write in all.
+    /// Total bytes that the job writes.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         let fixed = self
@@ -159,23 +158,23 @@ impl CheckpointJob {
         self.written_bytes
     }
 
-    /// Whether it makes a checkpoint, and does not only write pages out.
+    /// Whether this is a checkpoint rather than a plain write-out.
     #[must_use]
     pub fn is_checkpoint(&self) -> bool {
         self.checkpoint.is_some()
     }
 
-    /// From now on it makes durable what it has written after so many bytes, instead of those that its plan says.
+    /// Overrides [`WritePlan::sync_bytes`] for the rest of the job.
     pub fn sync_after(&mut self, bytes: u64) {
         self.sync_bytes = bytes.max(1);
     }
 
-    /// From now on it gives the disk more writes at once, at the expense of whoever else uses it.
+    /// Allows more writes in flight, at the expense of other users of the disk.
     pub fn hurry(&mut self) {
-        self.most_in_flight = WRITES_IN_A_HURRY;
+        self.max_in_flight = HURRIED_WRITES_IN_FLIGHT;
     }
 
-    /// Goes on: submits writes of about `bytes` more bytes, and what has to follow them.
+    /// Advances the job: submits about `bytes` bytes of writes, and any fsync that is due.
     pub fn step(&mut self, disk: &mut impl Disk, bytes: u64) -> Progress {
         self.allowance = bytes;
         loop {
@@ -190,7 +189,7 @@ impl CheckpointJob {
                 Phase::Pages | Phase::FixedPages if self.is_phase_over() => self.next_phase(),
                 Phase::Pages | Phase::FixedPages => {
                     let needs_sync = self.unsynced >= self.sync_bytes;
-                    if self.is_syncing || self.in_flight >= self.most_in_flight {
+                    if self.is_syncing || self.in_flight >= self.max_in_flight {
                         return Progress::Waiting;
                     }
                     if !needs_sync && self.allowance == 0 {
@@ -264,7 +263,7 @@ impl CheckpointJob {
         disk.submit(self.token, Operation::Sync { file: self.file });
     }
 
-    /// The next images, as far as they are adjacent and of one level.
+    /// Copies the next images into one write buffer, as long as their pages are adjacent.
     fn gather_pages(&mut self) -> (PageNumber, AlignedBuffer) {
         let first = self.frozen.pages()[self.next];
         let least = usize::from(first.pages) * PAGE_BYTES;
@@ -285,7 +284,7 @@ impl CheckpointJob {
         (first.page, buffer)
     }
 
-    /// Puts the next image, as it has to be in the file, into `target`, and notes its checksum.
+    /// Copies the next image into `target` in its on-disk form, and records its checksum.
     fn finish_page(&mut self, target: &mut [u8]) {
         target.copy_from_slice(self.frozen.bytes(self.next));
         let Some(page) = target.first_chunk_mut::<PAGE_BYTES>() else {
@@ -299,7 +298,7 @@ impl CheckpointJob {
         let number = header::number(page);
         assert!(
             number == self.frozen.pages()[self.next].page,
-            "a page knows its number"
+            "the header holds the page's number"
         );
         self.written
             .insert(number, (xxh3_64(target), self.generation));
@@ -345,37 +344,40 @@ impl CheckpointJob {
         );
     }
 
-    /// Whether the job has ended because the disk was full. The room for what a checkpoint writes is made sure of before; but
-    /// on some file systems overwriting takes new room, too.
+    /// Whether the job stopped because the disk was full. File space is preallocated, but on copy-on-write file systems an
+    /// overwrite needs new space too.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         let failure = self.failure.as_ref();
         self.in_flight == 0 && failure.is_some_and(DiskError::is_no_space)
     }
 
-    /// Writes everything once more, from the beginning, after the disk was full: after a failed flush nobody knows what of
-    /// it has arrived. The bytes are the same, so it does no harm where they have.
+    /// Restarts the job after the disk was full. After a failed fsync it is unknown which writes reached the disk, so all are
+    /// repeated. That is harmless, because the bytes are the same.
     pub fn begin_again(&mut self) {
-        assert!(self.is_out_of_space(), "only a full disk is tried again");
+        assert!(
+            self.is_out_of_space(),
+            "a job is retried only after a full disk"
+        );
         assert!(
             !self.is_noted && self.cleaned == 0,
-            "the store has taken nothing back"
+            "no page has been marked clean yet"
         );
         self.failure = None;
-        // The images were gathered before the first write, and stay.
+        // The images were gathered before the first write and are still valid.
         self.phase = Phase::Pages;
         self.next = 0;
         self.is_syncing = false;
         self.unsynced = 0;
     }
 
-    /// Writes nothing more. When [`CheckpointJob::step`] says that it is finished, nothing is in flight, and the job may
-    /// be dropped together with the store.
+    /// Stops writing. Once [`CheckpointJob::step`] returns [`Progress::Finished`], nothing is in flight and the job may be dropped
+    /// together with the store.
     pub fn abandon(&mut self) {
         self.phase = Phase::Done;
     }
 
-    /// Takes note of a completed operation of this job.
+    /// Handles the completion of one of the job's operations.
     pub fn on_completion(&mut self, completion: Completion) {
         assert!(
             completion.token == self.token && self.in_flight > 0,
@@ -386,14 +388,15 @@ impl CheckpointJob {
             self.buffers.give_back(buffer);
         }
         if let Err(error) = completion.result {
-            // Nothing is repeated by itself: after a failure nobody knows what is on the disk. The worst one counts.
+            // No automatic retry: after a failure the disk's contents are unknown. Any other error takes precedence over a full
+            // disk.
             if self.failure.as_ref().is_none_or(DiskError::is_no_space) {
                 self.failure = Some(error);
             }
             return;
         }
         if matches!(self.phase, Phase::FinalSync | Phase::Meta) && self.in_flight == 0 {
-            // Only the sync, or the meta page, was under way.
+            // The operation that completed was the final fsync or the meta page write.
             if self.is_syncing || self.phase == Phase::Meta {
                 self.next_phase();
             }
@@ -402,19 +405,19 @@ impl CheckpointJob {
     }
 }
 
-/// Completes a reference, from what this job has written or from what was known before.
+/// Fills in a reference's checksum and generation, from this job's writes or from earlier write-outs.
 fn fill(reference: &mut Reference, written: &mut WrittenPages, known: &[Arc<WrittenPages>]) {
     let page = reference.page;
     let found = written.get(&page).copied().or_else(|| {
         let found = known.iter().find_map(|map| map.get(&page).copied());
         if let Some(found) = found {
-            // For the next job: an image copied meanwhile may still miss it.
+            // Keep it for the next job: a copy of this page made in the meantime may still lack it.
             written.insert(page, found);
         }
         found
     });
     let Some((checksum, generation)) = found else {
-        unreachable!("page {page} is neither dirty nor was it written lately")
+        unreachable!("page {page} is neither dirty nor recently written")
     };
     (reference.checksum, reference.generation) = (checksum, generation);
 }

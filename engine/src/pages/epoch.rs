@@ -1,15 +1,15 @@
 #![allow(unsafe_code)]
-//! Epochs: how the writer learns that no reader can still see what it has removed.
+//! Epoch-based reclamation: tells the writer when no reader can still see a removed page.
 //!
-//! Epoch-based reclamation (Fraser, "Practical lock-freedom", 2004) by crossbeam, with one collector per
-//! store, so that a store driven by a single thread behaves the same in every run.
+//! It uses crossbeam's implementation of Fraser, "Practical lock-freedom" (2004). Each store has its own collector, so that a store
+//! driven by a single thread is deterministic.
 
 use crate::sync::{AtomicU64, Ordering};
 use crossbeam_epoch::{Atomic, Collector, Guard, LocalHandle, Owned};
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-/// The collector of a store.
+/// A store's epoch collector.
 #[derive(Debug)]
 pub(crate) struct Epochs {
     collector: Collector,
@@ -22,9 +22,9 @@ impl Epochs {
         }
     }
 
-    /// A seat for one more thread.
-    pub(crate) fn seat(&self) -> Seat {
-        Seat {
+    /// Registers a participant for another thread.
+    pub(crate) fn participant(&self) -> Participant {
+        Participant {
             held: OnceCell::new(),
             handle: self.collector.register(),
             passed: Arc::default(),
@@ -32,34 +32,34 @@ impl Epochs {
     }
 }
 
-/// A participant.
-pub(crate) struct Seat {
-    // Dropped before the handle.
+/// One thread's registration with the collector.
+pub(crate) struct Participant {
+    // Must be dropped before `handle`.
     held: OnceCell<Guard>,
     handle: LocalHandle,
-    /// The last of this seat's tickets all of whose epochs have ended.
+    /// The highest ticket whose grace period has ended.
     passed: Arc<AtomicU64>,
 }
 
-// SAFETY: handle and guard have no tie to a thread, only to each other: crossbeam keeps all state of a
-// participant in the `Local` they point to, and its unsynchronised part is touched only through them.
-// They move together, and guards handed out by `pin` borrow the seat, so it cannot move meanwhile.
-unsafe impl Send for Seat {}
+// SAFETY: the handle and guard are tied to each other, not to a thread. Crossbeam keeps a participant's state in the `Local` that
+// they point to, and its unsynchronized part is accessed only through them. They move together, and guards returned by `pin` borrow
+// the participant, so it cannot move while one exists.
+unsafe impl Send for Participant {}
 
-impl std::fmt::Debug for Seat {
+impl std::fmt::Debug for Participant {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
-            .debug_struct("Seat")
+            .debug_struct("Participant")
             .field("held", &self.held.get().is_some())
             .finish()
     }
 }
 
-/// A guard that cannot outlive its seat.
+/// An epoch guard that cannot outlive its participant.
 #[derive(Debug)]
 pub(crate) struct EpochGuard<'a> {
     guard: Guard,
-    seat: std::marker::PhantomData<&'a Seat>,
+    participant: std::marker::PhantomData<&'a Participant>,
 }
 
 impl EpochGuard<'_> {
@@ -68,34 +68,34 @@ impl EpochGuard<'_> {
     }
 }
 
-impl Seat {
-    /// Begins an epoch that ends when the answer is dropped.
+impl Participant {
+    /// Pins the current epoch until the guard is dropped.
     pub(crate) fn pin(&self) -> EpochGuard<'_> {
         EpochGuard {
             guard: self.handle.pin(),
-            seat: std::marker::PhantomData,
+            participant: std::marker::PhantomData,
         }
     }
 
-    /// Begins an epoch that lasts until [`Seat::release`]; does nothing if one has begun.
+    /// Pins the current epoch until [`Participant::release`]. Does nothing if it is already held.
     #[inline]
     pub(crate) fn hold(&self) -> &Guard {
         self.held.get_or_init(|| self.handle.pin())
     }
 
-    /// Ends the epoch that [`Seat::hold`] began.
+    /// Unpins the epoch pinned by [`Participant::hold`].
     pub(crate) fn release(&mut self) {
         self.held.take();
     }
 
-    /// The highest ticket of [`Seat::mark`] that has passed.
+    /// The highest ticket from [`Participant::mark`] whose grace period has ended.
     pub(crate) fn passed(&self) -> u64 {
         self.passed.load(Ordering::Acquire)
     }
 
-    /// Lets [`Seat::passed`] reach `ticket` once every epoch that is on now has ended.
+    /// Raises [`Participant::passed`] to `ticket` once all current guards are dropped.
     ///
-    /// Needs up to three further calls (of anyone's) to come through, as crossbeam advances by one epoch at a time.
+    /// This takes up to three more calls, by any participant, because crossbeam advances one epoch at a time.
     pub(crate) fn mark(&self, ticket: u64) {
         let passed = Arc::clone(&self.passed);
         self.after_epoch(move || {
@@ -103,7 +103,7 @@ impl Seat {
         });
     }
 
-    /// Has `act` done, on any thread, once every epoch that is on now has ended.
+    /// Runs `act`, on any thread, once all current guards are dropped.
     pub(crate) fn after_epoch(&self, act: impl FnOnce() + Send + 'static) {
         let guard = self.handle.pin();
         guard.defer(act);
@@ -111,7 +111,7 @@ impl Seat {
     }
 }
 
-/// A value that is replaced as a whole and read without locks.
+/// A value that is replaced atomically and read without locks.
 #[derive(Debug)]
 pub(crate) struct EpochCell<T> {
     value: Atomic<T>,
@@ -124,12 +124,12 @@ impl<T: Send + Sync + 'static> EpochCell<T> {
         }
     }
 
-    /// The present value.
+    /// The current value.
     #[inline]
     pub(crate) fn load<'g>(&self, guard: &'g Guard) -> &'g T {
         let shared = self.value.load(Ordering::Acquire, guard);
-        // SAFETY: never null, and a replaced value is destroyed only after the epochs that could
-        // have loaded it.
+        // SAFETY: the pointer is never null, and a replaced value is destroyed only after all guards that could have loaded it are
+        // dropped.
         unsafe { shared.deref() }
     }
 

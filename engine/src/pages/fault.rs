@@ -1,40 +1,40 @@
-//! Why an operation on pages stops before it is done.
+//! Reasons why a page operation stops early: page faults, corruption and lack of space.
 
 use super::TreeId;
 use super::identity::{Generation, PageNumber};
 use thiserror::Error;
 
-/// What every operation on the trees answers.
+/// The result of a tree operation.
 pub type Outcome<T> = Result<T, Stop>;
 
-/// Why an operation did not complete. It has changed nothing and can be called again.
+/// Why an operation did not complete. It has changed nothing and can be retried.
 #[derive(Debug, Error)]
 pub enum Stop {
-    /// Pages that are not in memory: have them brought in, then call again.
+    /// Pages are not in memory. Load them, then retry.
     ///
-    /// The first is needed, further ones are likely to be needed next.
-    #[error("{} pages must be brought in", .0.len())]
+    /// The first one is required; the others are likely to be needed next.
+    #[error("{} pages must be loaded", .0.len())]
     NeedPages(Vec<PageFault>),
-    /// The file does not hold what was written. Never a wrong answer instead.
+    /// The page file is corrupt. Corrupt data is never returned.
     #[error(transparent)]
-    Damage(Box<Damage>),
-    /// No room for an operation that grows the store.
+    Damage(Box<Corruption>),
+    /// There is no space for an operation that grows the store.
     #[error(transparent)]
     NoSpace(NoSpace),
-    /// Records contradict each other or cannot be read, though their pages are what was written.
+    /// Records are malformed or inconsistent, although their pages have valid checksums.
     #[error(transparent)]
     BadRecord(Box<BadRecord>),
 }
 
-/// A record that says what no writer could have written.
+/// A record that no correct writer could have produced.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("record {key:02x?} of tree {tree:?} is corrupt: {what}")]
 pub struct BadRecord {
-    /// The tree.
+    /// The tree that contains the record.
     pub tree: TreeId,
-    /// The record's key, or the beginning of a long one.
+    /// The record's key, truncated if it is long.
     pub key: Vec<u8>,
-    /// What is wrong with it.
+    /// Description of the problem.
     pub what: &'static str,
 }
 
@@ -44,100 +44,100 @@ impl From<BadRecord> for Stop {
     }
 }
 
-/// A page (or a run of pages) that an operation needs and that is not in memory.
+/// A page or run that an operation needs but that is not in memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PageFault {
     /// First page.
     pub page: PageNumber,
-    /// Pages in the run; 1 for a page of a tree.
+    /// Number of pages; 1 for a tree page.
     pub count: u32,
-    /// xxh3-64 that the parent holds for it.
+    /// The XXH3-64 checksum stored in the parent.
     pub checksum: u64,
-    /// Checkpoint that wrote it, as the parent knows it. [`Generation::NONE`] when the asking view
-    /// is too old to know (it outlived a checkpoint): the operation must be repeated on a new view.
+    /// The checkpoint that wrote the page, according to the parent. It is [`Generation::NONE`] if the view has outlived a
+    /// checkpoint and no longer knows; the operation must then be retried on a new view.
     pub generation: Generation,
-    /// Write-outs begun when the fault was described: tells a stale fault from damage.
+    /// Number of write-outs started when the fault was created. It distinguishes a stale fault from corruption.
     pub write_out: u64,
 }
 
-/// The file holds something else than what was written there.
+/// A page whose contents differ from what was written.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("page {page} at offset {offset} of the page file is corrupt: {kind}")]
-pub struct Damage {
-    /// The damaged page.
+pub struct Corruption {
+    /// The corrupt page.
     pub page: PageNumber,
-    /// Its first byte's offset in the file.
+    /// The page's byte offset in the file.
     pub offset: u64,
-    /// What is wrong with it.
-    pub kind: DamageKind,
+    /// How the page is corrupt.
+    pub kind: CorruptionKind,
 }
 
-/// What is wrong with a damaged page.
+/// The ways in which a page can be corrupt.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-pub enum DamageKind {
-    /// The bytes are not those that the parent's checksum was computed over.
+pub enum CorruptionKind {
+    /// The page does not match the checksum in its parent.
     #[error("checksum {found:016x} instead of {expected:016x} (generation {generation})")]
     Checksum {
-        /// What the parent holds.
+        /// The checksum in the parent.
         expected: u64,
-        /// What the bytes give.
+        /// The checksum of the bytes read.
         found: u64,
         /// The checkpoint that wrote the page, according to the parent.
         generation: Generation,
     },
-    /// The page is an older or another one than its parent refers to.
+    /// The page is an older version or a different page than its parent refers to.
     #[error("it is page {page} of generation {generation}, expected generation {expected}")]
     Misplaced {
         /// The number in the page's own header.
         page: PageNumber,
         /// The generation in the page's own header.
         generation: Generation,
-        /// The generation that the parent holds.
+        /// The generation in the parent.
         expected: Generation,
     },
-    /// The page lies beyond the end of the file.
-    #[error("the file ends before it, at {length} bytes")]
+    /// The page is past the end of the file.
+    #[error("it is past the end of the file ({length} bytes)")]
     BeyondEnd {
         /// Length of the file in bytes.
         length: u64,
     },
-    /// The operating system could not read it.
+    /// The read failed.
     #[error("read failed: {0}")]
     Unreadable(String),
-    /// Its checksum is right or not known, but its contents contradict themselves or the tree.
+    /// The checksum is valid or unknown, but the contents are inconsistent, internally or with the tree.
     #[error("{0}")]
     Malformed(&'static str),
 }
 
-impl Damage {
-    /// Damage of the page `page`.
+impl Corruption {
+    /// Reports corruption of `page`.
     #[must_use]
-    pub fn new(page: PageNumber, kind: DamageKind) -> Self {
-        Damage {
+    pub fn new(page: PageNumber, kind: CorruptionKind) -> Self {
+        Corruption {
             page,
             offset: page.offset(),
             kind,
         }
     }
 
-    /// A page whose contents contradict themselves.
+    /// Reports a page with inconsistent contents.
     #[must_use]
     pub fn malformed(page: PageNumber, what: &'static str) -> Self {
-        Damage::new(page, DamageKind::Malformed(what))
+        Corruption::new(page, CorruptionKind::Malformed(what))
     }
 }
 
-impl From<Damage> for Stop {
-    fn from(damage: Damage) -> Self {
+impl From<Corruption> for Stop {
+    fn from(damage: Corruption) -> Self {
         Stop::Damage(Box::new(damage))
     }
 }
 
-/// No free page is left that an operation that grows the store may take.
+/// No free pages are left for operations that grow the store.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("no space: {free_bytes} bytes free, {reserve_bytes} kept in reserve")]
 pub struct NoSpace {
-    /// Bytes of allocated and unused pages.
+    /// Bytes of unused pages that have file space.
     pub free_bytes: u64,
     /// Bytes that only deletes, compaction and truncation may use.
     pub reserve_bytes: u64,

@@ -1,4 +1,4 @@
-//! Filling in the checksums of what a page refers to.
+//! Fills in the checksums of a tree page's references before the page is written.
 
 use super::cell::{
     BLOB_RUN, INNER_KEY, LEAF_KEY, LONG_KEY, REFERENCE_BYTES, decode_reference, encode_reference,
@@ -6,15 +6,15 @@ use super::cell::{
 use super::identity::{PageBytes, Reference};
 use super::node::Node;
 
-/// Lets `fill` complete every reference of a tree page that is not filled.
+/// Calls `fill` on every unfilled reference in a tree page.
 pub(crate) fn fill_references(page: &mut PageBytes, mut fill: impl FnMut(&mut Reference)) {
-    let mut places = [0; 2];
+    let mut offsets = [0; 2];
     let count = Node::new(page).map_or(0, |node| node.count());
     for index in 0..count {
-        let found = reference_offsets(page, index, &mut places);
-        for at in &places[..found] {
+        let found = reference_offsets(page, index, &mut offsets);
+        for at in &offsets[..found] {
             let Some(bytes) = page[*at..].first_chunk::<REFERENCE_BYTES>() else {
-                unreachable!("cells of a page made here lie inside it")
+                unreachable!("the cells of a valid page are within bounds")
             };
             let mut reference = decode_reference(bytes);
             if !reference.is_filled() {
@@ -25,30 +25,30 @@ pub(crate) fn fill_references(page: &mut PageBytes, mut fill: impl FnMut(&mut Re
     }
 }
 
-/// Whether all references of a valid tree page are filled, as they are in every page of the file.
+/// Whether all references in a valid tree page are filled, as they must be in the file.
 pub(crate) fn is_filled(page: &PageBytes) -> bool {
-    let mut places = [0; 2];
+    let mut offsets = [0; 2];
     let count = Node::new(page).map_or(0, |node| node.count());
     (0..count).all(|index| {
-        let found = reference_offsets(page, index, &mut places);
-        places[..found].iter().all(|at| {
+        let found = reference_offsets(page, index, &mut offsets);
+        offsets[..found].iter().all(|at| {
             let bytes = page[*at..].first_chunk::<REFERENCE_BYTES>();
             bytes.is_some_and(|bytes| decode_reference(bytes).is_filled())
         })
     })
 }
 
-/// Offset and value of each reference of a valid tree page that names a run.
+/// The offset and value of each reference to a run in a valid tree page.
 pub(crate) fn run_references(page: &PageBytes) -> Vec<(usize, Reference)> {
-    let (mut places, mut runs) = ([0; 2], Vec::new());
+    let (mut offsets, mut runs) = ([0; 2], Vec::new());
     let Some(node) = Node::new(page) else {
         return runs;
     };
-    // The first reference of an inner cell is that to the child.
+    // An inner cell's first reference is to its child.
     let skipped = usize::from(node.level() > 0);
     for index in 0..node.count() {
-        let found = reference_offsets(page, index, &mut places);
-        for at in places.iter().take(found).skip(skipped) {
+        let found = reference_offsets(page, index, &mut offsets);
+        for at in offsets.iter().take(found).skip(skipped) {
             if let Some(bytes) = page[*at..].first_chunk::<REFERENCE_BYTES>() {
                 runs.push((*at, decode_reference(bytes)));
             }
@@ -57,7 +57,7 @@ pub(crate) fn run_references(page: &PageBytes) -> Vec<(usize, Reference)> {
     runs
 }
 
-/// The offsets in the page of the references in cell `index`; how many there are.
+/// Stores the page offsets of the references in cell `index` in `into`, and returns their number.
 fn reference_offsets(page: &PageBytes, index: usize, into: &mut [usize; 2]) -> usize {
     let Some(node) = Node::new(page) else {
         return 0;

@@ -1,5 +1,5 @@
 #![allow(unsafe_code)]
-//! The images that a write-out writes.
+//! The immutable set of page images that a write-out writes.
 
 use super::bitmap::Bitmap;
 use super::header;
@@ -8,44 +8,43 @@ use super::space::PageSpace;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-/// An image that does not change and is not freed until the write-out is finished.
+/// An image that is neither modified nor freed until the write-out finishes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrozenPage {
     pub(super) page: PageNumber,
     pub(super) pages: u16,
-    /// Kind or level.
+    /// The header's kind byte: a tree level or a run kind.
     pub(super) kind: u8,
     address: NonNull<u8>,
 }
 
-/// Places in the order of writing: runs, leaves, inner pages by their levels.
+/// Number of ranks in the write order: runs, then leaves, then inner pages by level.
 const RANKS: usize = header::LEVEL_LIMIT as usize + 2;
 
 /// The images of one write-out.
 ///
-/// They are looked up some at a time ([`Frozen::gather`]): there may be tens of thousands, and clients wait meanwhile.
+/// [`Frozen::gather`] looks them up in slices, because there may be tens of thousands and clients wait while it runs.
 #[derive(Debug)]
 pub(super) struct Frozen {
-    /// In the order of writing, once all are gathered.
+    /// The images in write order, once all are gathered.
     pages: Vec<FrozenPage>,
-    /// Those gathered so far, by their rank.
+    /// The images gathered so far, by rank.
     ranks: [Vec<FrozenPage>; RANKS],
-    /// The numbers of all pages.
+    /// All page numbers to write.
     numbers: Bitmap,
-    /// The next number to be looked up.
+    /// The next page number to look up.
     next: Option<u32>,
-    // Owns the images, also those in limbo; so they stay even if the store is dropped meanwhile.
+    // Owns the images, including those in limbo, so they stay valid even if the store is dropped.
     space: Arc<PageSpace>,
 }
 
-// SAFETY: the images behind the addresses are immutable (their stamp is sealed) and stay where they are: the store
-// keeps them in its table until it is given back the write-out, and the table lives as long as the space, of which
-// this holds a share.
+// SAFETY: the images are immutable, because their stamp is sealed, and they do not move. The store keeps them in its table until
+// the job is returned, and `space` keeps the table alive.
 unsafe impl Send for Frozen {}
 
 impl FrozenPage {
     /// # Safety
-    /// `address` is that of the image of `page` with `pages` pages, born at or before a sealed stamp.
+    /// `address` must point to the image of `page`, with `pages` pages, born at or before a sealed stamp.
     pub(super) unsafe fn new(page: PageNumber, pages: u16, address: NonNull<u8>) -> FrozenPage {
         // SAFETY: the image has at least one page, by the caller's contract.
         let kind = header::kind(unsafe { address.cast::<PageBytes>().as_ref() });
@@ -57,7 +56,7 @@ impl FrozenPage {
         }
     }
 
-    /// Where it comes in the order of writing: children before parents.
+    /// Rank in the write order: children before parents.
     fn rank(&self) -> usize {
         if self.kind > header::LEVEL_LIMIT {
             0
@@ -69,8 +68,8 @@ impl FrozenPage {
 
 impl Frozen {
     /// # Safety
-    /// Each of these pages has an image in the table of `space`, born at or before a sealed stamp, that stays there as long
-    /// as this lives.
+    /// Each page in `numbers` must have an image in the table of `space`. It must be born at or before a sealed stamp and stay in
+    /// the table while this value lives.
     pub(super) unsafe fn new(numbers: Bitmap, space: Arc<PageSpace>) -> Frozen {
         Frozen {
             pages: Vec::new(),
@@ -81,14 +80,14 @@ impl Frozen {
         }
     }
 
-    /// Pages in all images.
+    /// Total pages in all images.
     pub(super) fn count(&self) -> u64 {
         self.numbers.count()
     }
 
-    /// Looks up to `limit` further images up. True when that was all.
+    /// Looks up at most `limit` more images. Returns true when all are gathered.
     pub(super) fn gather(&mut self, limit: usize) -> bool {
-        // SAFETY: a guard keeps images and chunks that leave the table. These stay in it, see `Frozen::new`.
+        // SAFETY: a guard only protects images and chunks that leave the table. These do not; see `Frozen::new`.
         let guard = unsafe { crossbeam_epoch::unprotected() };
         for _ in 0..limit {
             let Some(number) = self.next else {
@@ -99,7 +98,7 @@ impl Frozen {
                 unreachable!("dirty page {number} has an image")
             };
             let count = found.pages() as u16;
-            // SAFETY: an image of the table, and nothing older than the sealed stamp is changed.
+            // SAFETY: the image is in the table, and images up to the sealed stamp are immutable.
             let page = unsafe { FrozenPage::new(PageNumber(number), count, found.address()) };
             self.ranks[page.rank()].push(page);
             self.next = number

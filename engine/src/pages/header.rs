@@ -1,38 +1,38 @@
-//! The header that every page begins with.
+//! The page header.
 //!
-//! All numbers are little-endian. Bytes of a tree page (leaf or inner):
+//! All integers are little-endian. Layout of a tree page (leaf or inner):
 //!
 //! ```text
-//!   0  u32  page number: where the page belongs
+//!   0  u32  page number
 //!   4  u8   kind: 0 leaf, 1..=15 inner page of that level, 0xF0.. see the constants
 //!   5  u8   tree
-//!   6  u16  cells
+//!   6  u16  number of cells
 //!   8  u64  generation: the checkpoint that wrote the page (zero in memory until then)
-//!  16  u64  born: the stamp of the batch that made the page
-//!  24  u16  where the cells begin; they reach to the stem
-//!  26  u16  bytes among the cells that belong to no cell
-//!  28  u8   bytes that all keys of the page begin with, behind the stem
-//!  29  u8   bytes of the stem (leaf only; see the module `stem`)
-//!  30  u16  live records (leaf only)
-//!  32       slots, then free space, then cells, then the stem
+//!  16  u64  born: the stamp of the batch that created the page
+//!  24  u16  start of the cell area, which extends to the key prefix
+//!  26  u16  unused bytes within the cell area
+//!  28  u8   head offset: bytes that all keys share after the key prefix
+//!  29  u8   length of the key prefix (leaves only; see the module `key_prefix`)
+//!  30  u16  live records (leaves only)
+//!  32       slots, free space, cells, key prefix
 //! ```
 //!
-//! The first page of an overflow run has the same first 24 bytes, with the number of pages of the run
-//! in place of the cells, and then:
+//! The first page of an overflow run has the same first 24 bytes, with the run's page count instead of the number of cells,
+//! followed by:
 //!
 //! ```text
-//!  24  u32  length of the contents in bytes
+//!  24  u32  content length in bytes
 //!  28  u8   level of the page that owns the run
-//!  29  u8   bytes of the hint
-//!  30  u8   1 if the hint is the whole key of the owner
+//!  29  u8   length of the hint
+//!  30  u8   1 if the hint is the owner's whole key
 //!  31  u8   zero
-//!  32       hint: how the owner's key begins; zeros to a multiple of 8; contents
+//!  32       hint (the start of the owner's key), zero padding to a multiple of 8, contents
 //! ```
 
 use super::TreeId;
 use super::identity::{Generation, PageBytes, PageNumber};
 
-/// Bytes of the header.
+/// Size of the header.
 pub(crate) const HEADER_BYTES: usize = 32;
 
 /// The highest level an inner page can have.
@@ -41,9 +41,9 @@ pub(crate) const LEVEL_LIMIT: u8 = 15;
 pub(crate) const KIND_BLOB: u8 = 0xF0;
 /// Kind of the first page of a run that holds a long key.
 pub(crate) const KIND_KEY: u8 = 0xF1;
-/// Kind of a page of the map of used pages.
+/// Kind of a page of the used-page map.
 pub(crate) const KIND_USED_MAP: u8 = 0xF2;
-/// Kind of a page that refers to pages of the map.
+/// Kind of a directory page, which refers to map pages.
 pub(crate) const KIND_DIRECTORY: u8 = 0xF3;
 /// Kind of the two meta pages.
 pub(crate) const KIND_META: u8 = 0xF4;
@@ -76,11 +76,11 @@ field!(
     kind, set_kind, u8, 4
 );
 field!(
-    /// Number of the tree.
+    /// The tree's ID.
     tree, set_tree, u8, 5
 );
 field!(
-    /// Cells of a tree page.
+    /// Number of cells in a tree page.
     cells, set_cells, u16, 6
 );
 field!(
@@ -88,7 +88,7 @@ field!(
     generation_raw, set_generation_raw, u64, 8
 );
 field!(
-    /// Stamp of the batch that made the page.
+    /// Stamp of the batch that created the page.
     born, set_born, u64, 16
 );
 field!(
@@ -96,19 +96,19 @@ field!(
     cells_start, set_cells_start, u16, 24
 );
 field!(
-    /// Bytes among the cells that no cell uses.
+    /// Unused bytes within the cell area.
     garbage, set_garbage, u16, 26
 );
 field!(
-    /// Bytes that all keys of the page begin with, behind the stem.
-    prefix, set_prefix, u8, 28
+    /// Bytes that all keys share after the key prefix. Slot heads start at this offset.
+    head_offset, set_head_offset, u8, 28
 );
 field!(
-    /// Bytes of a leaf's stem.
-    stem, set_stem, u8, 29
+    /// Length of a leaf's key prefix.
+    key_prefix, set_key_prefix, u8, 29
 );
 field!(
-    /// Live records of a leaf.
+    /// Number of live records in a leaf.
     live, set_live, u16, 30
 );
 field!(
@@ -120,7 +120,7 @@ field!(
     run_owner_level, set_run_owner_level, u8, 28
 );
 field!(
-    /// Bytes of a run's hint.
+    /// Length of a run's hint.
     run_hint, set_run_hint, u8, 29
 );
 field!(
@@ -138,12 +138,13 @@ pub(crate) fn generation(page: &PageBytes) -> Generation {
     Generation(generation_raw(page))
 }
 
-/// Whether the page will hardly change again: it is part of a run, or a leaf of history, which grows at its end.
+/// Whether the page is *settled*, that is, unlikely to change again: it is part of a run, or a leaf of the append-only `revisions`
+/// tree.
 pub(crate) fn is_settled(page: &PageBytes) -> bool {
     !is_tree_page(page) || (kind(page) == 0 && tree(page) == TreeId::Revisions as u8)
 }
 
-/// Whether the page is of a tree at all.
+/// Whether the page is a leaf or an inner page.
 pub(crate) fn is_tree_page(page: &PageBytes) -> bool {
     kind(page) <= LEVEL_LIMIT
 }

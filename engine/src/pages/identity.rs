@@ -1,8 +1,8 @@
-//! Names of pages and of the checkpoints that wrote them.
+//! Page numbers, checkpoint generations and references between pages.
 
 use std::fmt;
 
-/// Bytes of one page, in memory and in the file.
+/// The page size, in memory and in the file.
 pub const PAGE_BYTES: usize = 8192;
 
 const _: () = assert!(PAGE_BYTES.is_multiple_of(4096) && PAGE_BYTES <= 32768);
@@ -10,10 +10,9 @@ const _: () = assert!(PAGE_BYTES.is_multiple_of(4096) && PAGE_BYTES <= 32768);
 /// The bytes of one page.
 pub type PageBytes = [u8; PAGE_BYTES];
 
-/// The number of a page: its place in the file, counted in pages from zero.
+/// A page's zero-based index in the file.
 ///
-/// Page 0 and 1 are the meta pages, so no tree page ever has number zero and
-/// [`PageNumber::NONE`] can mean "no page".
+/// Pages 0 and 1 are the meta pages, so no tree page has number zero and [`PageNumber::NONE`] can mean "no page".
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct PageNumber(pub u32);
 
@@ -34,7 +33,7 @@ impl fmt::Display for PageNumber {
     }
 }
 
-/// The number of the checkpoint that wrote a page; zero while no checkpoint has.
+/// The number of the checkpoint that wrote a page, or zero if it is unwritten.
 ///
 /// Stored in 48 bits.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -51,17 +50,16 @@ impl fmt::Display for Generation {
     }
 }
 
-/// What a parent knows of a page below it (a child, or a run of overflow pages).
+/// A parent's pointer to a child page or an overflow run.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Reference {
     /// First page.
     pub page: PageNumber,
-    /// xxh3-64 over all its bytes in the file; meaningless while `generation` is
-    /// [`Generation::NONE`].
+    /// XXH3-64 of all its bytes in the file. Not valid while `generation` is [`Generation::NONE`].
     pub checksum: u64,
-    /// Checkpoint that wrote it, or [`Generation::NONE`] while that is not known here.
+    /// The checkpoint that wrote it, or [`Generation::NONE`] until the reference is filled.
     pub generation: Generation,
-    /// Live records below (a child) or length in bytes (a run). At most 48 bits.
+    /// For a child, the live records in its subtree; for a run, its size. At most 48 bits.
     pub amount: u64,
 }
 

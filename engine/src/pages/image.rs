@@ -1,15 +1,15 @@
 #![allow(unsafe_code)]
-//! Page images: owned, aligned memory of one page or of a contiguous run of pages.
+//! Page images: owned, aligned buffers for one page or a contiguous run of pages.
 
 use super::identity::{PAGE_BYTES, PageBytes};
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
-/// Images begin on a page of the operating system. The server's allocator then gives them no more than their size, and a quarter
-/// more with any smaller alignment.
+/// Images are aligned to an OS page. With that alignment the server's allocator has no overhead; with any smaller one it uses a
+/// quarter more memory.
 const ALIGNMENT: usize = 4096;
 
-/// The memory of `pages` adjacent pages.
+/// The buffer for `pages` contiguous pages.
 #[derive(Debug)]
 pub(crate) struct Image {
     bytes: NonNull<u8>,
@@ -18,7 +18,7 @@ pub(crate) struct Image {
 
 // SAFETY: an image owns its memory and has no interior mutability.
 unsafe impl Send for Image {}
-// SAFETY: as above; shared access is reading only.
+// SAFETY: as above; shared access is read-only.
 unsafe impl Sync for Image {}
 
 fn layout(pages: u16) -> Layout {
@@ -49,12 +49,12 @@ impl Image {
         let Some(bytes) = NonNull::new(bytes) else {
             handle_alloc_error(layout)
         };
-        // SAFETY: new memory of the length of a page, all of which this initialises.
+        // SAFETY: the allocation is new and one page long, and the copy initializes all of it.
         unsafe { std::ptr::copy_nonoverlapping(page.as_ptr(), bytes.as_ptr(), PAGE_BYTES) };
         Image { bytes, pages: 1 }
     }
 
-    /// Pages in the image.
+    /// Number of pages in the image.
     pub(crate) fn pages(&self) -> u16 {
         self.pages
     }
@@ -78,17 +78,17 @@ impl Image {
         unsafe { &mut *self.bytes.as_ptr().cast::<PageBytes>() }
     }
 
-    /// Gives up ownership; [`Image::from_raw`] takes it back.
+    /// Converts the image into raw parts, for [`Image::from_raw`].
     pub(crate) fn into_raw(self) -> (NonNull<u8>, u16) {
         let parts = (self.bytes, self.pages);
         std::mem::forget(self);
         parts
     }
 
-    /// The image that was given up.
+    /// Rebuilds an image from raw parts.
     ///
     /// # Safety
-    /// The parts come from one call of [`Image::into_raw`], and are used once.
+    /// The parts must come from one call of [`Image::into_raw`] and be used only once.
     pub(crate) unsafe fn from_raw(bytes: NonNull<u8>, pages: u16) -> Image {
         Image { bytes, pages }
     }
@@ -101,7 +101,7 @@ impl Drop for Image {
     }
 }
 
-/// Single-page images kept for reuse, up to a bound; the rest goes back to the allocator.
+/// A bounded pool of single-page images for reuse.
 #[derive(Debug)]
 pub(crate) struct ImagePool {
     free: Vec<Image>,
@@ -117,7 +117,7 @@ impl ImagePool {
         }
     }
 
-    /// An image with the bytes of `page`.
+    /// Returns a copy of `page`.
     pub(crate) fn copy_of(&mut self, page: &PageBytes) -> Image {
         match self.free.pop() {
             Some(mut image) => {
@@ -128,7 +128,7 @@ impl ImagePool {
         }
     }
 
-    /// An image of zeros.
+    /// Returns a zeroed image.
     pub(crate) fn zeroed(&mut self) -> Image {
         match self.free.pop() {
             Some(mut image) => {
@@ -139,7 +139,7 @@ impl ImagePool {
         }
     }
 
-    /// Takes an image that nobody refers to any more.
+    /// Returns an unreferenced image to the pool, or frees it.
     pub(crate) fn give_back(&mut self, image: Image) {
         if image.pages() == 1 && self.free.len() < self.limit {
             self.free.push(image);

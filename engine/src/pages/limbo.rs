@@ -1,47 +1,46 @@
-//! Pages that the working root no longer reaches, while somebody may still see them.
+//! Limbo: pages that the working root no longer reaches but that readers may still see.
 //!
-//! A page is seen by the roots whose stamps lie in `born..freed`. It waits first for an epoch of all
-//! short readers, then for the pins in that interval. A pin that was held for long lets go of any number of pages at once;
-//! so they are taken back some at a time.
+//! A page is visible to the roots with stamps in `born..freed`. It waits first for a grace period of the short readers, then for
+//! the pins in that interval. Dropping a long-lived pin can release any number of pages, so they are reclaimed in slices.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use super::pins::Pins;
-use super::twins::Ancestor;
+use super::recycle::ChainVersion;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A page or run that was freed.
+/// A freed page or run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Freed {
     pub(crate) page: PageNumber,
     pub(crate) count: u32,
-    /// The first stamp whose root may have it.
+    /// The first stamp whose root may reach it.
     pub(crate) born: u64,
-    /// The first stamp whose root no longer has it.
+    /// The first stamp whose root no longer reaches it.
     pub(crate) freed: u64,
-    /// What it is to the page that has taken its place.
-    pub(crate) ancestor: Option<Ancestor>,
+    /// Its position in a version chain, so that its buffer can be recycled.
+    pub(crate) chain_version: Option<ChainVersion>,
 }
 
-/// What waits.
+/// The freed pages that cannot be reused yet.
 #[derive(Debug, Default)]
 pub(crate) struct Limbo {
-    /// Waiting for an epoch of the readers: ticket and pages.
+    /// Pages waiting for a grace period, with its ticket.
     epochs: VecDeque<(u64, Vec<Freed>)>,
-    /// Waiting for a pin: by one of the pinned stamps that see them.
+    /// Pages waiting for a pin, keyed by one of the pinned stamps that see them.
     pinned: BTreeMap<u64, Vec<Freed>>,
-    /// What they waited for has passed; something else may hold them still.
+    /// Pages whose grace period or pin has ended. Another pin may still hold them.
     passed: Vec<Vec<Freed>>,
     pins_version: u64,
     pages: u64,
 }
 
 impl Limbo {
-    /// Bytes of all pages that wait.
+    /// Total bytes in limbo.
     pub(crate) fn bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Bytes that wait for the pinned root `stamp`.
+    /// Bytes held by the pinned root `stamp`.
     pub(crate) fn bytes_of_pin(&self, stamp: u64) -> u64 {
         let pages = |freed: &Vec<Freed>| {
             freed
@@ -52,7 +51,7 @@ impl Limbo {
         self.pinned.get(&stamp).map_or(0, pages) * PAGE_BYTES as u64
     }
 
-    /// Adds pages that short readers may see until the epoch `ticket` has passed.
+    /// Adds pages that short readers may see until the grace period of `ticket` ends.
     pub(crate) fn wait_for_epoch(&mut self, ticket: u64, freed: Vec<Freed>) {
         self.pages += freed
             .iter()
@@ -61,7 +60,7 @@ impl Limbo {
         self.epochs.push_back((ticket, freed));
     }
 
-    /// Adds a page that only pinned roots may see, or answers that none does.
+    /// Adds a page that only pinned roots can see. Returns false, without adding it, if none does.
     pub(crate) fn wait_for_pin(&mut self, freed: Freed, pins: &Pins) -> bool {
         let waits = self.hold(freed, pins);
         if waits {
@@ -80,8 +79,8 @@ impl Limbo {
         }
     }
 
-    /// Hands over to `release` what nobody can see any more, given the last ticket that has passed, looking at up to
-    /// `limit` pages and runs.
+    /// Calls `release` for pages that no reader can see any more. `passed` is the last ticket whose grace period has ended.
+    /// Examines at most `limit` pages and runs.
     pub(crate) fn collect(
         &mut self,
         passed: u64,
@@ -95,7 +94,7 @@ impl Limbo {
             .is_some_and(|(ticket, _)| *ticket <= passed)
         {
             let Some((_, freed)) = self.epochs.pop_front() else {
-                unreachable!("the front was just looked at")
+                unreachable!("the queue is not empty")
             };
             self.passed.push(freed);
         }
@@ -131,7 +130,7 @@ impl Limbo {
         None
     }
 
-    /// Whether there is more to take back.
+    /// Whether more pages are ready to be reclaimed.
     pub(crate) fn is_behind(&self) -> bool {
         !self.passed.is_empty()
     }
@@ -142,15 +141,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_pin_gives_its_pages_back_some_at_a_time() {
+    fn pages_of_a_long_pin_are_released_in_slices() {
         let (mut limbo, mut pins) = (Limbo::default(), Pins::default());
         let (long, short) = (pins.add(5, 0), pins.add(7, 0));
         let page = |page| Freed {
-            ancestor: None,
+            chain_version: None,
             page: PageNumber(page),
             count: 1,
             born: 1,
-            // The younger pin sees half of them.
+            // The newer pin sees half of them.
             freed: if page % 2 == 0 { 6 } else { 8 },
         };
         limbo.wait_for_epoch(1, (0..1000).map(page).collect());

@@ -1,29 +1,29 @@
-//! Which lines of a page were changed.
+//! Tracks which cache lines of a page were modified, so that a recycled buffer needs only those copied.
 
 use super::header::HEADER_BYTES;
 use super::identity::{PAGE_BYTES, PageBytes};
 use std::ops::{Deref, Range};
 
-/// Bytes that processors load together.
+/// Size of a CPU cache line.
 pub(super) const LINE_BYTES: usize = 64;
 
 const _: () = assert!(PAGE_BYTES / LINE_BYTES == u128::BITS as usize && HEADER_BYTES <= LINE_BYTES);
 
-/// Some lines of a page, a bit for each.
+/// A set of cache lines of a page, one bit each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Lines(u128);
 
 impl Lines {
-    /// That of the header, in which any two images differ.
+    /// The header's line, in which any two versions of a page differ.
     pub(super) const HEADER: Lines = Lines(1);
     pub(super) const ALL: Lines = Lines(u128::MAX);
 
-    /// These and the other ones.
+    /// The union of both sets.
     pub(super) fn with(self, other: Lines) -> Lines {
         Lines(self.0 | other.0)
     }
 
-    /// Those that hold any of these bytes.
+    /// The lines that overlap this byte range.
     fn of(bytes: &Range<usize>) -> Lines {
         if bytes.is_empty() {
             return Lines(0);
@@ -32,7 +32,7 @@ impl Lines {
         Lines(u128::MAX << first & u128::MAX >> (u128::BITS as usize - 1 - last))
     }
 
-    /// Copies these lines alone.
+    /// Copies only these lines.
     pub(super) fn copy(self, from: &PageBytes, to: &mut PageBytes) {
         if self == Lines::ALL {
             return to.copy_from_slice(from);
@@ -47,11 +47,11 @@ impl Lines {
     }
 }
 
-/// A page that can be changed only so that its changed lines are known.
+/// A mutable page that records which cache lines are modified.
 #[derive(Debug)]
 pub(crate) struct TrackedPage<'a> {
     page: &'a mut PageBytes,
-    /// `None` if nobody wants to know. The header's is always among them.
+    /// `None` if tracking is off. The set always includes the header's line.
     changed: Option<&'a mut Lines>,
 }
 
@@ -60,13 +60,13 @@ impl<'a> TrackedPage<'a> {
         TrackedPage { page, changed }
     }
 
-    /// The header, to be changed.
+    /// Mutable access to the header.
     #[inline]
     pub(crate) fn header(&mut self) -> &mut [u8] {
         &mut self.page[..HEADER_BYTES]
     }
 
-    /// Some bytes, to be changed.
+    /// Mutable access to a byte range, which is marked as modified.
     #[inline]
     pub(crate) fn bytes(&mut self, range: Range<usize>) -> &mut [u8] {
         let bytes = &mut self.page[range.clone()];
@@ -76,7 +76,7 @@ impl<'a> TrackedPage<'a> {
         bytes
     }
 
-    /// Moves some bytes, so that they begin at `to`.
+    /// Moves the bytes in `from` to offset `to`.
     pub(crate) fn shift(&mut self, from: Range<usize>, to: usize) {
         self.bytes(to..to + from.len());
         self.page.copy_within(from, to);
@@ -84,7 +84,7 @@ impl<'a> TrackedPage<'a> {
 }
 
 impl<'a> From<&'a mut PageBytes> for TrackedPage<'a> {
-    /// A page of which nobody wants to know what changes.
+    /// Wraps a page without tracking.
     fn from(page: &'a mut PageBytes) -> Self {
         TrackedPage::new(page, None)
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lines_with_changed_bytes_are_copied_and_no_others() {
+    fn only_modified_lines_are_copied() {
         let edges = [0, 1, 63, 64, 65, 4095, 4096, PAGE_BYTES - 1, PAGE_BYTES];
         for (start, end) in edges.iter().flat_map(|a| edges.map(|b| (*a, b))) {
             if start > end {
@@ -116,9 +116,10 @@ mod tests {
             let mut copy = [0; PAGE_BYTES];
             changed.copy(&page, &mut copy);
             for (line, copied) in page.chunks(LINE_BYTES).zip(copy.chunks(LINE_BYTES)) {
-                let wanted = match line.contains(&2) {
-                    true => line,
-                    false => &[0; LINE_BYTES],
+                let wanted = if line.contains(&2) {
+                    line
+                } else {
+                    &[0; LINE_BYTES]
                 };
                 assert_eq!(copied, wanted, "{start}..{end}");
             }

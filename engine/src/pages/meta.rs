@@ -1,55 +1,55 @@
-//! The two meta pages, used in turn: where a checkpoint begins.
+//! The two meta pages. Checkpoints write them alternately, and each holds one checkpoint's roots.
 //!
 //! ```text
-//!     0  header: number 0 or 1, kind META, generation of the checkpoint, born: stamp of its root
+//!     0  header: number 0 or 1, kind META, the checkpoint's generation, born: stamp of its root
 //!    32  8 bytes  "reevepgs"
 //!    40  u32  format version
-//!    44  u32  bytes of a page
+//!    44  u32  page size
 //!    48  u64  features that a reader must understand: bit 0, the tree `dead` or `facts` is not empty; bit 1, leaves may
 //!               have a common key prefix; bit 2, values may be packed
 //!    56  u32  cipher; 0: none
 //!    60  u32  zero
-//!    64  2 u64  identity: cluster and member
+//!    64  2 u64  identity: cluster ID and member ID
 //!    80  u64  applied index
 //!    88  u64  applied term
-//!    96  u64  pages that the file has at least
-//!   104  u32  directories
+//!    96  u64  minimum file length in pages
+//!   104  u32  number of directories
 //!   108  zeros
 //!   128  16 tree roots of 32 bytes: reference (24), level u8, zeros
 //!   640  zeros
-//!  1024  places of the directories, 16 bytes each
+//!  1024  locations of the directories, 16 bytes each
 //!        zeros
-//!   -8   u64  xxh3-64 over all bytes before
+//!    -8  u64  XXH3-64 of all preceding bytes
 //! ```
 //!
-//! A place: checksum u64, generation u48, which of the three copies u8, 1 if there is one u8.
+//! A location: checksum u64, generation u48, copy u8 (0 to 2), present u8 (0 or 1).
 
 use super::cell::{REFERENCE_BYTES, decode_reference, encode_reference};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
-use super::zone::{PLACE_BYTES, PLACES};
+use super::zone::{COPIES, LOCATION_BYTES};
 use super::{TreeId, header};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: [u8; 8] = *b"reevepgs";
-/// The version of the file's layout.
+/// The version of the file format.
 pub const FORMAT_VERSION: u32 = 1;
-/// The trees that the first release knows. It would drop the roots of the others.
+/// Number of trees that the first release knows. It would drop the roots of the others.
 const FIRST_RELEASE_TREES: usize = TreeId::Dead as usize;
-/// One of those others is in use. They share a bit because every release that accepts it knows both.
+/// Feature bit: one of the later trees is in use. They share a bit because every release that accepts it knows both.
 const LATER_TREES: u64 = 1;
-/// Leaves may have a common key prefix, which the first release would take for corruption.
-const STEMS: u64 = 2;
-/// Values may be compressed and cut into pieces.
+/// Feature bit: leaves may have a key prefix, which the first release would report as corruption.
+const KEY_PREFIXES: u64 = 2;
+/// Feature bit: values may be compressed and split into pieces.
 const PACKED_VALUES: u64 = 4;
-const KNOWN_FEATURES: u64 = LATER_TREES | STEMS | PACKED_VALUES;
+const KNOWN_FEATURES: u64 = LATER_TREES | KEY_PREFIXES | PACKED_VALUES;
 const _: () = assert!(TreeId::COUNT == 9, "a new tree needs a new feature bit");
-/// Roots of trees that a meta page has room for.
+/// Maximum tree roots in a meta page.
 pub(crate) const ROOT_LIMIT: usize = 16;
-/// Directories that a meta page has room for.
+/// Maximum directories in a meta page.
 const DIRECTORY_LIMIT: usize = 256;
 
-/// Stamps and generations are kept in 48 bits; a file that is not damaged is far from that.
+/// Stamps and generations are stored in 48 bits. Only a corrupt file comes close to that.
 const NUMBER_LIMIT: u64 = 1 << 47;
 
 const AT_MAGIC: usize = 32;
@@ -63,41 +63,41 @@ const AT_PAGES: usize = 96;
 const AT_DIRECTORIES: usize = 104;
 const AT_ROOTS: usize = 128;
 const ROOT_BYTES: usize = 32;
-const AT_PLACES: usize = 1024;
+const AT_LOCATIONS: usize = 1024;
 const AT_CHECKSUM: usize = PAGE_BYTES - 8;
 
-const _: () = assert!(AT_ROOTS + ROOT_LIMIT * ROOT_BYTES <= AT_PLACES);
-const _: () = assert!(AT_PLACES + DIRECTORY_LIMIT * PLACE_BYTES <= AT_CHECKSUM);
+const _: () = assert!(AT_ROOTS + ROOT_LIMIT * ROOT_BYTES <= AT_LOCATIONS);
+const _: () = assert!(AT_LOCATIONS + DIRECTORY_LIMIT * LOCATION_BYTES <= AT_CHECKSUM);
 
-/// Where the newest copy of a page with three places is, and what it holds.
+/// Which of the three copies of a map or directory page is current, with its checksum.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Place {
-    pub(crate) place: u8,
+pub(crate) struct MapLocation {
+    pub(crate) copy: u8,
     pub(crate) checksum: u64,
     pub(crate) generation: Generation,
 }
 
-/// Encodes a place, or that there is none.
-pub(crate) fn encode_place(place: Option<&Place>) -> [u8; PLACE_BYTES] {
-    let mut bytes = [0; PLACE_BYTES];
-    if let Some(place) = place {
-        bytes[..8].copy_from_slice(&place.checksum.to_le_bytes());
-        bytes[8..14].copy_from_slice(&place.generation.0.to_le_bytes()[..6]);
-        bytes[14] = place.place;
+/// Encodes an optional location.
+pub(crate) fn encode_location(location: Option<&MapLocation>) -> [u8; LOCATION_BYTES] {
+    let mut bytes = [0; LOCATION_BYTES];
+    if let Some(location) = location {
+        bytes[..8].copy_from_slice(&location.checksum.to_le_bytes());
+        bytes[8..14].copy_from_slice(&location.generation.0.to_le_bytes()[..6]);
+        bytes[14] = location.copy;
         bytes[15] = 1;
     }
     bytes
 }
 
-/// Decodes a place; the outer `None` is an impossible one.
-pub(crate) fn decode_place(bytes: &[u8; PLACE_BYTES]) -> Option<Option<Place>> {
+/// Decodes an optional location. The outer `None` means that the encoding is invalid.
+pub(crate) fn decode_location(bytes: &[u8; LOCATION_BYTES]) -> Option<Option<MapLocation>> {
     let (mut checksum, mut generation) = ([0; 8], [0; 8]);
     checksum.copy_from_slice(&bytes[..8]);
     generation[..6].copy_from_slice(&bytes[8..14]);
     match (bytes[15], bytes[14]) {
         (0, 0) => Some(None),
-        (1, place) if place < PLACES => Some(Some(Place {
-            place,
+        (1, copy) if copy < COPIES => Some(Some(MapLocation {
+            copy,
             checksum: u64::from_le_bytes(checksum),
             generation: Generation(u64::from_le_bytes(generation)),
         })),
@@ -105,64 +105,62 @@ pub(crate) fn decode_place(bytes: &[u8; PLACE_BYTES]) -> Option<Option<Place>> {
     }
 }
 
-/// What a checkpoint says of itself.
+/// Identifies a checkpoint and its position in the Raft log.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct CheckpointSummary {
-    /// Its number.
+    /// The checkpoint's number.
     pub generation: Generation,
-    /// The index of the last log entry that it contains.
+    /// The index of the last Raft entry that it includes.
     pub applied_index: u64,
     /// The term of that entry.
     pub applied_term: u64,
-    /// Cluster and member.
+    /// Cluster ID and member ID.
     pub identity: [u64; 2],
 }
 
-/// A meta page, decoded.
+/// A decoded meta page.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Meta {
     pub(crate) summary: CheckpointSummary,
     /// The stamp of its root.
     pub(crate) stamp: u64,
-    /// Pages that the file has at least.
+    /// Minimum file length in pages.
     pub(crate) pages: u64,
     /// Root and level of each tree.
     pub(crate) roots: [(Reference, u8); ROOT_LIMIT],
-    /// Leaves may have stems.
+    /// Leaves may have key prefixes.
     pub(crate) has_stems: bool,
     /// Values may be packed.
     pub(crate) has_packed_values: bool,
-    pub(crate) directories: Vec<Option<Place>>,
+    pub(crate) directories: Vec<Option<MapLocation>>,
 }
 
-/// Why a meta page is no use.
+/// Why a meta page is unusable.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum MetaError {
-    /// The bytes do not fit their checksum: torn by a crash, or rotten.
+    /// The checksum does not match, because of a torn write or bit rot.
     #[error("checksum mismatch")]
     Checksum,
-    /// The medium does not give it.
+    /// The disk cannot read the page.
     #[error("{0}")]
     Unreadable(String),
-    /// It is not a page file, or the page is another.
+    /// The file is not a page file, or this is a different page.
     #[error("not a meta page")]
     NotMeta,
-    /// It was written by a later version.
-    #[error(
-        "format version {version}, features {features:#x} and cipher {cipher} are not all known to this version"
-    )]
+    /// The page was written by a newer release.
+    #[error("unsupported format: version {version}, features {features:#x}, cipher {cipher}")]
     Unknown {
-        /// The format's version.
+        /// The format version.
         version: u32,
-        /// Features that must be understood.
+        /// The required feature bits.
         features: u64,
-        /// The cipher.
+        /// The cipher ID.
         cipher: u32,
     },
-    /// Its pages have another size.
-    #[error("pages of {0} bytes")]
+    /// The file uses a different page size.
+    #[error("unsupported page size of {0} bytes")]
     PageBytes(u32),
-    /// It contradicts itself.
+    /// The contents are inconsistent.
     #[error("inconsistent meta page: {0}")]
     Malformed(&'static str),
 }
@@ -180,11 +178,11 @@ fn u32_at(page: &PageBytes, at: usize) -> u32 {
 }
 
 impl Meta {
-    /// Fills `page`, which is zeros, as meta page `slot` (0 or 1).
+    /// Encodes meta page `slot` (0 or 1) into the zeroed `page`.
     pub(crate) fn encode(&self, slot: u32, page: &mut PageBytes) {
         assert!(
             slot < 2 && self.directories.len() <= DIRECTORY_LIMIT,
-            "the page range ends before"
+            "slot and directory count are within bounds"
         );
         header::set_number_raw(page, slot);
         header::set_kind(page, header::KIND_META);
@@ -197,7 +195,7 @@ impl Meta {
         let has_later_trees = is_any_used(&self.roots[FIRST_RELEASE_TREES..]);
         let feature = |is_used, bit| if is_used { bit } else { 0 };
         let features = feature(has_later_trees, LATER_TREES)
-            | feature(self.has_stems, STEMS)
+            | feature(self.has_stems, KEY_PREFIXES)
             | feature(self.has_packed_values, PACKED_VALUES);
         put(AT_FEATURES, &features.to_le_bytes());
         put(AT_IDENTITY, &self.summary.identity[0].to_le_bytes());
@@ -214,17 +212,17 @@ impl Meta {
             put(at, &encode_reference(reference));
             put(at + REFERENCE_BYTES, &[*level]);
         }
-        for (index, place) in self.directories.iter().enumerate() {
+        for (index, location) in self.directories.iter().enumerate() {
             put(
-                AT_PLACES + index * PLACE_BYTES,
-                &encode_place(place.as_ref()),
+                AT_LOCATIONS + index * LOCATION_BYTES,
+                &encode_location(location.as_ref()),
             );
         }
         let checksum = xxh3_64(&page[..AT_CHECKSUM]);
         page[AT_CHECKSUM..].copy_from_slice(&checksum.to_le_bytes());
     }
 
-    /// Takes meta page `slot` apart.
+    /// Decodes meta page `slot`.
     pub(crate) fn decode(slot: u32, page: &PageBytes) -> Result<Meta, MetaError> {
         if page[AT_MAGIC..AT_MAGIC + 8] != MAGIC {
             return Err(MetaError::NotMeta);
@@ -255,14 +253,14 @@ impl Meta {
         };
         let numbers = [header::born(page), header::generation_raw(page)];
         if numbers.iter().any(|number| *number >= NUMBER_LIMIT) {
-            return Err(MetaError::Malformed("a number that is never reached"));
+            return Err(MetaError::Malformed("stamp or generation out of range"));
         }
         Ok(Meta {
             summary,
             stamp: header::born(page),
             pages: u64_at(page, AT_PAGES),
             roots: decode_roots(page)?,
-            has_stems: features & STEMS != 0,
+            has_stems: features & KEY_PREFIXES != 0,
             has_packed_values: features & PACKED_VALUES != 0,
             directories: decode_directories(page)?,
         })
@@ -277,14 +275,14 @@ fn decode_roots(page: &PageBytes) -> Result<[(Reference, u8); ROOT_LIMIT], MetaE
         bytes.copy_from_slice(&page[at..at + REFERENCE_BYTES]);
         *root = (decode_reference(&bytes), page[at + REFERENCE_BYTES]);
         if root.1 > header::LEVEL_LIMIT {
-            return Err(MetaError::Malformed("a root's level"));
+            return Err(MetaError::Malformed("invalid root level"));
         }
         if root.0.page != PageNumber::NONE && !root.0.is_filled() {
-            return Err(MetaError::Malformed("a root that was never completed"));
+            return Err(MetaError::Malformed("root without a checksum"));
         }
     }
     if is_any_used(&roots[TreeId::COUNT..]) {
-        return Err(MetaError::Malformed("a root of an unknown tree"));
+        return Err(MetaError::Malformed("root of an unknown tree"));
     }
     Ok(roots)
 }
@@ -293,17 +291,19 @@ fn is_any_used(roots: &[(Reference, u8)]) -> bool {
     roots.iter().any(|(root, _)| root.page != PageNumber::NONE)
 }
 
-fn decode_directories(page: &PageBytes) -> Result<Vec<Option<Place>>, MetaError> {
+fn decode_directories(page: &PageBytes) -> Result<Vec<Option<MapLocation>>, MetaError> {
     let count = u32_at(page, AT_DIRECTORIES) as usize;
     if count > DIRECTORY_LIMIT {
-        return Err(MetaError::Malformed("more directories than fit"));
+        return Err(MetaError::Malformed("too many directories"));
     }
     let mut directories = Vec::with_capacity(count);
     for index in 0..count {
-        let at = AT_PLACES + index * PLACE_BYTES;
-        let mut bytes = [0; PLACE_BYTES];
-        bytes.copy_from_slice(&page[at..at + PLACE_BYTES]);
-        directories.push(decode_place(&bytes).ok_or(MetaError::Malformed("a directory's place"))?);
+        let at = AT_LOCATIONS + index * LOCATION_BYTES;
+        let mut bytes = [0; LOCATION_BYTES];
+        bytes.copy_from_slice(&page[at..at + LOCATION_BYTES]);
+        directories.push(
+            decode_location(&bytes).ok_or(MetaError::Malformed("invalid directory location"))?,
+        );
     }
     Ok(directories)
 }
@@ -329,9 +329,9 @@ mod tests {
         meta
     }
 
-    /// The first release refuses any feature bit; the second one accepts bits 0 and 1.
+    /// The first release rejects any feature bit; the second accepts bits 0 and 1.
     #[test]
-    fn a_release_that_would_misread_a_file_refuses_it() {
+    fn feature_bits_make_older_releases_reject_the_file() {
         let features = |meta: &Meta| u64_at(&encoded(meta), AT_FEATURES);
         for tree in TreeId::ALL {
             let is_later = matches!(tree, TreeId::Dead | TreeId::Facts);
@@ -348,11 +348,11 @@ mod tests {
     }
 
     #[test]
-    fn the_root_of_an_unknown_tree_is_refused_and_not_dropped() {
+    fn root_of_an_unknown_tree_is_rejected() {
         let decoded = Meta::decode(0, &encoded(&with_root(TreeId::COUNT)));
         assert_eq!(
             decoded,
-            Err(MetaError::Malformed("a root of an unknown tree"))
+            Err(MetaError::Malformed("root of an unknown tree"))
         );
     }
 }

@@ -1,25 +1,28 @@
-//! Pages: the numbered, checksummed blocks of the store's one file.
+//! The page layer: the numbered, checksummed 8 KiB pages of the page file.
 //!
-//! A page that a reader can see is never changed. Changed pages get a new number and live as images in
-//! memory until a checkpoint writes them; all others are read through one mapping of the file. See
-//! `docs/internals/architecture.md` for how this module and [`crate::btree`] fit together.
+//! Pages are copy-on-write, so a page that a reader can see is never modified. A modified page gets a new number and stays in
+//! memory as an *image* until a *write-out* (a checkpoint, or a write without a meta page) stores it. Clean pages are read through
+//! one mmap of the file. See `docs/internals/architecture.md` for how this module and [`crate::btree`] fit together.
 
-mod ahead;
 mod allocator;
 mod bitmap;
+pub mod blocking;
 pub(crate) mod cell;
 mod check;
 mod checkpoint;
-pub mod drive;
 mod epoch;
 mod fault;
 mod fill;
 mod frozen;
 mod growth;
-#[allow(dead_code, reason = "each field is read and set alike")]
+#[allow(
+    dead_code,
+    reason = "the macro generates a getter and a setter for every field"
+)]
 pub(crate) mod header;
 mod identity;
 mod image;
+pub(crate) mod key_prefix;
 mod limbo;
 mod lines;
 mod meta;
@@ -28,6 +31,8 @@ pub(crate) mod node_edit;
 mod page_file;
 mod paging;
 mod pins;
+mod prefetch;
+mod recycle;
 mod relocate;
 mod residency;
 mod source;
@@ -35,10 +40,8 @@ mod space;
 mod staging;
 #[cfg(test)]
 mod stale_fault_test;
-pub(crate) mod stem;
 mod table;
 mod tree_id;
-mod twins;
 mod used_map;
 mod validate;
 mod workspace;
@@ -46,8 +49,10 @@ mod write_out;
 mod written;
 mod zone;
 
+#[allow(deprecated)]
+pub use crate::deprecated::pages::{Damage, DamageKind, drive};
 pub use checkpoint::{CheckpointJob, Progress, WritePlan};
-pub use fault::{BadRecord, Damage, DamageKind, NoSpace, Outcome, PageFault, Stop};
+pub use fault::{BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageFault, Stop};
 pub use growth::SpaceRequest;
 pub use identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 pub use meta::{CheckpointSummary, FORMAT_VERSION, MetaError};
@@ -58,14 +63,14 @@ pub use space::PageSpace;
 pub use tree_id::TreeId;
 pub use write_out::WriteOutSummary;
 
-pub(crate) use ahead::{load_lines, load_slots};
 pub(crate) use allocator::Allocator;
-pub(crate) use epoch::{EpochCell, EpochGuard, Seat};
+pub(crate) use epoch::{EpochCell, EpochGuard, Participant};
 pub(crate) use fill::run_references;
 pub(crate) use meta::Meta;
 pub(crate) use page_file::{EmptyFile, open_page_file};
 pub(crate) use pins::Pins;
-pub(crate) use relocate::Places;
+pub(crate) use prefetch::{prefetch_lines, prefetch_slots};
+pub(crate) use relocate::RunSearchCache;
 pub(crate) use space::{Pages, lock};
 pub(crate) use validate::validate_tree_page;
 pub(crate) use workspace::Workspace;

@@ -1,24 +1,24 @@
-//! Reading a tree page: header, slots, cells.
+//! Read access to a B+tree page: header, slots and cells.
 //!
-//! A slot (8 bytes) stands for one cell, in the order of the keys:
+//! Each cell has one 8-byte slot, and slots are sorted by key:
 //!
 //! ```text
-//!   0  u32  head: four bytes of the key after the page's common prefix, as a number
+//!   0  u32  head: four bytes of the key, starting at the page's head offset, as a number
 //!   4  u16  offset of the cell
-//!   6  u16  bytes of the cell; the highest bit is set if the record is live
+//!   6  u16  length of the cell; the highest bit is set if the record is live
 //! ```
 //!
-//! Nothing here panics or reads outside the page, whatever its bytes are: what does not fit is `None`.
+//! No input makes this module panic or read outside the page. Invalid data yields `None`.
 
 use super::cell::{CAPACITY, CellKey, InnerCell, LeafCell, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
-use super::stem::MovedCell;
+use super::key_prefix::MovedCell;
 
 /// Set in a slot's length if the record is live.
 pub(crate) const LIVE: u16 = 0x8000;
 
-/// One slot.
+/// An entry of the slot array.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     bytes: [u8; SLOT_BYTES],
@@ -29,7 +29,7 @@ impl Slot {
     pub(crate) fn new(head: u32, offset: u16, length: u16, live: bool) -> Slot {
         assert!(
             length & LIVE == 0,
-            "cells are shorter than half the number range"
+            "a cell's length leaves the live bit free"
         );
         let length = if live { length | LIVE } else { length };
         let mut bytes = [0; SLOT_BYTES];
@@ -69,7 +69,7 @@ impl Slot {
     }
 }
 
-/// The four bytes of `key` after `prefix` bytes, as a number that sorts like them.
+/// The four bytes of `key` at offset `prefix`, as a number with the same sort order.
 #[inline]
 pub(crate) fn head_of(key: &[u8], prefix: usize) -> u32 {
     let rest = key.get(prefix..).unwrap_or(&[]);
@@ -83,7 +83,7 @@ pub(crate) fn head_of(key: &[u8], prefix: usize) -> u32 {
     }
 }
 
-/// A tree page.
+/// A read-only view of a tree page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node<'a> {
     page: &'a PageBytes,
@@ -91,7 +91,7 @@ pub(crate) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// The page as a tree page; `None` if it is none, or has more slots than fit.
+    /// Returns `None` if `page` is not a tree page or its slot count is too large.
     #[inline]
     pub(crate) fn new(page: &'a PageBytes) -> Option<Node<'a>> {
         if !header::is_tree_page(page) {
@@ -111,25 +111,25 @@ impl<'a> Node<'a> {
         header::kind(self.page)
     }
 
-    /// Cells.
+    /// Number of cells.
     #[inline]
     pub(crate) fn count(&self) -> usize {
         self.slots.len()
     }
 
-    /// What the cells leave out of their keys.
+    /// The key prefix that the cells omit.
     #[inline]
-    pub(crate) fn stem(&self) -> &'a [u8] {
-        &self.page[PAGE_BYTES - usize::from(header::stem(self.page))..]
+    pub(crate) fn key_prefix(&self) -> &'a [u8] {
+        &self.page[PAGE_BYTES - usize::from(header::key_prefix(self.page))..]
     }
 
-    /// Bytes that all keys of the page begin with, behind the stem.
+    /// Bytes that all keys share after the key prefix. Slot heads start at this offset.
     #[inline]
-    pub(crate) fn prefix(&self) -> usize {
-        usize::from(header::prefix(self.page))
+    pub(crate) fn head_offset(&self) -> usize {
+        usize::from(header::head_offset(self.page))
     }
 
-    /// The slots' bytes, in order.
+    /// The raw slots, in key order.
     #[inline]
     pub(crate) fn slots(&self) -> &'a [[u8; SLOT_BYTES]] {
         self.slots
@@ -147,31 +147,31 @@ impl<'a> Node<'a> {
         self.page.get(slot.offset()..slot.offset() + slot.length())
     }
 
-    /// A cell of a valid page, for another one.
+    /// A cell of a valid page, prepared for copying to another page.
     pub(crate) fn moved_cell(&self, index: usize) -> MovedCell<'a> {
         let (Some(bytes), Some(slot)) = (self.cell(index), self.slot(index)) else {
             unreachable!("the cells of a valid page are valid")
         };
         MovedCell {
-            stem: self.stem(),
+            key_prefix: self.key_prefix(),
             bytes,
             live: slot.is_live(),
         }
     }
 
-    /// A cell of a leaf.
+    /// Parses a leaf cell.
     #[inline]
     pub(crate) fn leaf_cell(&self, index: usize) -> Option<LeafCell<'a>> {
         LeafCell::parse(self.cell(index)?)
     }
 
-    /// A cell of an inner page.
+    /// Parses an inner cell.
     #[inline]
     pub(crate) fn inner_cell(&self, index: usize) -> Option<InnerCell<'a>> {
         InnerCell::parse(self.cell(index)?)
     }
 
-    /// The key of a cell of either kind.
+    /// The key of a leaf or inner cell.
     #[inline]
     pub(crate) fn key(&self, index: usize) -> Option<CellKey<'a>> {
         if self.level() == 0 {
@@ -181,26 +181,26 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The index of the first cell whose key means something.
+    /// The index of the first cell with a meaningful key. An inner page ignores its first key.
     #[inline]
     pub(crate) fn first_key(&self) -> usize {
         usize::from(self.level() > 0)
     }
 
-    /// Bytes of all cells and their slots, and of the stem.
+    /// Bytes used by cells, slots and the key prefix.
     pub(crate) fn used_bytes(&self) -> usize {
         let cells = usize::from(header::cells_start(self.page));
         let area = self.page.len().saturating_sub(cells);
         area.saturating_sub(usize::from(header::garbage(self.page))) + self.count() * SLOT_BYTES
     }
 
-    /// Bytes that they would take without a stem.
+    /// Bytes that the cells and slots would use without prefix compression.
     pub(crate) fn whole_bytes(&self) -> usize {
-        let stem = self.stem().len();
-        (self.used_bytes() + self.count() * stem).saturating_sub(stem)
+        let key_prefix = self.key_prefix().len();
+        (self.used_bytes() + self.count() * key_prefix).saturating_sub(key_prefix)
     }
 
-    /// Bytes that a further cell and its slot can take.
+    /// Bytes available for another cell and its slot.
     pub(crate) fn free_bytes(&self) -> usize {
         CAPACITY.saturating_sub(self.used_bytes())
     }
@@ -214,7 +214,7 @@ impl<'a> Node<'a> {
             .sum()
     }
 
-    /// Live records below the cells `range` of an inner page; `None` if a cell contradicts itself.
+    /// Live records below the cells `range` of an inner page. `None` if a cell is malformed.
     pub(crate) fn live_below(&self, range: std::ops::Range<usize>) -> Option<u64> {
         let mut sum = 0u64;
         for index in range {
@@ -223,7 +223,7 @@ impl<'a> Node<'a> {
         Some(sum)
     }
 
-    /// Live records in or below the page.
+    /// Live records in the page's subtree.
     pub(crate) fn live(&self) -> Option<u64> {
         if self.level() == 0 {
             Some(u64::from(header::live(self.page)))

@@ -1,27 +1,27 @@
-//! Changing a tree page that this process made, or has validated.
+//! In-place modification of a B+tree page that this process created or validated.
 
 use super::cell::{
     CAPACITY, InnerCell, PREFIX_LIMIT, REFERENCE_BYTES, SLOT_BYTES, encode_reference,
 };
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes, Reference};
+use super::key_prefix::MovedCell;
 use super::lines::TrackedPage;
 use super::node::{Node, Slot, head_of};
-use super::stem::MovedCell;
 
-/// A tree page that is being changed. Its contents are consistent before and after each call.
+/// A tree page being modified. It is consistent before and after each call.
 #[derive(Debug)]
 pub(crate) struct NodeEdit<'a> {
     page: TrackedPage<'a>,
 }
 
 impl<'a> NodeEdit<'a> {
-    /// Begins to change `page`.
+    /// Starts modifying `page`.
     pub(crate) fn new(page: impl Into<TrackedPage<'a>>) -> NodeEdit<'a> {
         NodeEdit { page: page.into() }
     }
 
-    /// Makes a page of zeros (number and birth apart) an empty page of a tree.
+    /// Formats a page as an empty tree page. It must be zeroed except for its number and birth stamp.
     pub(crate) fn format(page: &'a mut PageBytes, tree: u8, level: u8) -> NodeEdit<'a> {
         assert!(
             level <= header::LEVEL_LIMIT,
@@ -34,22 +34,22 @@ impl<'a> NodeEdit<'a> {
         edit
     }
 
-    /// Where the cells end.
+    /// The end of the cell area.
     fn cells_end(&self) -> usize {
-        PAGE_BYTES - usize::from(header::stem(&self.page))
+        PAGE_BYTES - usize::from(header::key_prefix(&self.page))
     }
 
-    /// The stem stays.
+    /// Removes all cells but keeps the key prefix.
     fn clear(&mut self) {
         header::set_cells(self.page.header(), 0);
         let end = self.cells_end();
         header::set_cells_start(self.page.header(), end as u16);
         header::set_garbage(self.page.header(), 0);
-        header::set_prefix(self.page.header(), 0);
+        header::set_head_offset(self.page.header(), 0);
         header::set_live(self.page.header(), 0);
     }
 
-    /// The page, for reading.
+    /// A read-only view of the page.
     pub(crate) fn node(&self) -> Node<'_> {
         let Some(node) = Node::new(&self.page) else {
             unreachable!("a page being changed is a valid tree page")
@@ -84,7 +84,7 @@ impl<'a> NodeEdit<'a> {
         header::set_live(self.page.header(), live);
     }
 
-    /// Room for a cell of `length` bytes and its slot, between slots and cells; tidies up if needed.
+    /// Ensures that the gap between slots and cells fits a cell of `length` bytes and its slot, compacting the page if needed.
     fn make_gap(&mut self, length: usize) {
         let needed = Self::slot_at(self.count() + 1) + length;
         if needed > usize::from(header::cells_start(&self.page)) {
@@ -96,7 +96,7 @@ impl<'a> NodeEdit<'a> {
         );
     }
 
-    /// Moves all cells together at the end of the page.
+    /// Packs all cells at the end of the page.
     fn compact(&mut self) {
         let old = *self.page;
         let mut start = self.cells_end();
@@ -118,7 +118,7 @@ impl<'a> NodeEdit<'a> {
         header::set_garbage(self.page.header(), 0);
     }
 
-    /// Puts the bytes of a cell below the others; answers where.
+    /// Writes a cell just below the cell area and returns its offset.
     fn place(&mut self, cell: &[u8]) -> u16 {
         let start = usize::from(header::cells_start(&self.page)) - cell.len();
         self.page
@@ -128,19 +128,16 @@ impl<'a> NodeEdit<'a> {
         start as u16
     }
 
-    /// Inserts a cell before the cell `index`. `key` is the part of its key that the cell holds.
+    /// Inserts a cell at `index`. `key` is the part of the key that the cell stores.
     pub(crate) fn insert(&mut self, index: usize, key: &[u8], cell: &[u8], live: bool) {
         let count = self.count();
-        assert!(
-            index <= count,
-            "a cell goes between the others or to an end"
-        );
+        assert!(index <= count, "the insert position is within bounds");
         self.make_gap(cell.len());
         let offset = self.place(cell);
         let (from, to) = (Self::slot_at(index), Self::slot_at(count));
         self.page.shift(from..to, from + SLOT_BYTES);
         header::set_cells(self.page.header(), count as u16 + 1);
-        let head = head_of(key, usize::from(header::prefix(&self.page)));
+        let head = head_of(key, usize::from(header::head_offset(&self.page)));
         self.set_slot(index, Slot::new(head, offset, cell.len() as u16, live));
         self.add_live(false, live);
         if !self.shares_prefix(key) || (count + 1).is_power_of_two() {
@@ -148,14 +145,14 @@ impl<'a> NodeEdit<'a> {
         }
     }
 
-    /// Whether `key` begins like all keys of the page.
+    /// Whether `key` matches the page's other keys up to the head offset.
     fn shares_prefix(&self, key: &[u8]) -> bool {
         let node = self.node();
-        let prefix = node.prefix();
+        let prefix = node.head_offset();
         if prefix == 0 {
             return true;
         }
-        // Any other key that counts will do; the one just inserted may be at either end.
+        // Any other key would do, but the new one may be at either end, so compare with both.
         let others = [node.first_key(), node.count() - 1];
         others.iter().all(|index| {
             let other = node.key(*index).map_or(&[][..], |key| key.here);
@@ -163,12 +160,12 @@ impl<'a> NodeEdit<'a> {
         })
     }
 
-    /// Recomputes the common prefix and with it the heads.
+    /// Recomputes the head offset and all slot heads.
     pub(crate) fn refresh_heads(&mut self) {
         let node = self.node();
         let (first, count) = (node.first_key(), node.count());
         let mut prefix = 0;
-        // A single key would share all of itself, and nothing with the next one.
+        // With a single key the offset would cover all of it, and the next insert would invalidate it.
         if count > first + 1
             && let (Some(low), Some(high)) = (node.key(first), node.key(count - 1))
         {
@@ -178,9 +175,9 @@ impl<'a> NodeEdit<'a> {
                 .zip(high.here)
                 .take_while(|(a, b)| a == b)
                 .count();
-            prefix = same.min(PREFIX_LIMIT - node.stem().len());
+            prefix = same.min(PREFIX_LIMIT - node.key_prefix().len());
         }
-        header::set_prefix(self.page.header(), prefix as u8);
+        header::set_head_offset(self.page.header(), prefix as u8);
         for index in 0..count {
             let slot = self.slot(index);
             let head = self
@@ -192,8 +189,8 @@ impl<'a> NodeEdit<'a> {
         }
     }
 
-    /// The bytes of a cell belong to none any more.
-    fn give_up_cell(&mut self, slot: Slot) {
+    /// Marks a cell's bytes as unused.
+    fn free_cell(&mut self, slot: Slot) {
         let start = usize::from(header::cells_start(&self.page));
         if slot.offset() == start {
             header::set_cells_start(self.page.header(), (start + slot.length()) as u16);
@@ -206,7 +203,7 @@ impl<'a> NodeEdit<'a> {
     /// Removes a cell.
     pub(crate) fn remove(&mut self, index: usize) {
         let (count, slot) = (self.count(), self.slot(index));
-        self.give_up_cell(slot);
+        self.free_cell(slot);
         let (from, to) = (Self::slot_at(index + 1), Self::slot_at(count));
         self.page.shift(from..to, from - SLOT_BYTES);
         header::set_cells(self.page.header(), count as u16 - 1);
@@ -214,12 +211,12 @@ impl<'a> NodeEdit<'a> {
         if count == 1 {
             self.clear();
         } else if count - 1 <= self.node().first_key() {
-            // The one cell left of an inner page has no key that counts: nothing begins with the prefix any more.
-            header::set_prefix(self.page.header(), 0);
+            // An inner page with one cell has no meaningful key, and therefore no shared bytes.
+            header::set_head_offset(self.page.header(), 0);
         }
     }
 
-    /// Replaces a cell by one with the same key. The other slots stay as they are, unless the page has to be tidied up.
+    /// Replaces a cell with one that has the same key. Other slots change only if the page must be compacted.
     pub(crate) fn replace(&mut self, index: usize, key: &[u8], cell: &[u8], live: bool) {
         let slot = self.slot(index);
         let gap = usize::from(header::cells_start(&self.page)) - Self::slot_at(self.count());
@@ -228,7 +225,7 @@ impl<'a> NodeEdit<'a> {
             self.page.bytes(place).copy_from_slice(cell);
             slot.offset() as u16
         } else if cell.len() <= gap {
-            self.give_up_cell(slot);
+            self.free_cell(slot);
             self.place(cell)
         } else {
             self.remove(index);
@@ -257,22 +254,26 @@ impl<'a> NodeEdit<'a> {
         cell.child
     }
 
-    /// Replaces the stem and all cells; `cells` are in order, and their keys begin with `stem`.
-    pub(crate) fn rebuild<'c>(&mut self, stem: &[u8], cells: impl Iterator<Item = MovedCell<'c>>) {
-        header::set_stem(self.page.header(), stem.len() as u8);
+    /// Replaces the key prefix and all cells. `cells` must be sorted, and their keys must start with `key_prefix`.
+    pub(crate) fn rebuild<'c>(
+        &mut self,
+        key_prefix: &[u8],
+        cells: impl Iterator<Item = MovedCell<'c>>,
+    ) {
+        header::set_key_prefix(self.page.header(), key_prefix.len() as u8);
         self.page
-            .bytes(PAGE_BYTES - stem.len()..PAGE_BYTES)
-            .copy_from_slice(stem);
+            .bytes(PAGE_BYTES - key_prefix.len()..PAGE_BYTES)
+            .copy_from_slice(key_prefix);
         self.clear();
         let (mut start, mut live_cells) = (self.cells_end(), 0);
         for (index, cell) in cells.enumerate() {
-            let length = cell.bytes_behind(stem.len()) - SLOT_BYTES;
+            let length = cell.size_with_prefix(key_prefix.len()) - SLOT_BYTES;
             assert!(
                 Self::slot_at(index + 1) + length <= start,
-                "the caller has measured them"
+                "the caller has checked that the cells fit"
             );
             start -= length;
-            cell.write_behind(stem.len(), self.page.bytes(start..start + length));
+            cell.write_with_prefix(key_prefix.len(), self.page.bytes(start..start + length));
             self.set_slot(index, Slot::new(0, start as u16, length as u16, cell.live));
             header::set_cells(self.page.header(), index as u16 + 1);
             live_cells += u16::from(cell.live);

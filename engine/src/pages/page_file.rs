@@ -1,14 +1,14 @@
-//! Creating and opening the page file.
+//! Creates the page file, and opens it at its newest usable checkpoint.
 
 use super::allocator::Allocator;
 use super::bitmap::Bitmap;
-use super::drive::{perform, read};
-use super::fault::{Damage, DamageKind};
+use super::blocking::{perform, read};
+use super::fault::{Corruption, CorruptionKind};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber};
-use super::meta::{CheckpointSummary, Meta, MetaError, Place};
+use super::meta::{CheckpointSummary, MapLocation, Meta, MetaError};
 use super::source::PageSource;
 use super::space::PageSpace;
-use super::used_map::{Places, read_directory, read_map, write_maps};
+use super::used_map::{MapLocations, read_directory, read_map, write_maps};
 use super::workspace::Workspace;
 use super::write_out::OnDisk;
 use super::zone::{self, META_PAGES, directory_page, map_page};
@@ -26,43 +26,43 @@ const FIRST_STAMP: u64 = 1;
 /// Why a page file cannot be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A page that the newest usable checkpoint needs is damaged.
+    /// A page that the newest usable checkpoint needs is corrupt.
     #[error("{}: {damage}", path.display())]
     Damage {
         /// The page file.
         path: PathBuf,
-        /// What is damaged.
-        damage: Damage,
+        /// The corrupt page.
+        damage: Corruption,
     },
     /// Neither meta page can be read.
     #[error("{}: no checkpoint can be read: meta page 0: {first}; meta page 1: {second}", path.display())]
     NoCheckpoint {
         /// The page file.
         path: PathBuf,
-        /// What is wrong with meta page 0, at offset 0.
+        /// The error for meta page 0, at offset 0.
         first: MetaError,
-        /// What is wrong with meta page 1, at offset [`PAGE_BYTES`].
+        /// The error for meta page 1, at offset [`PAGE_BYTES`].
         second: MetaError,
     },
-    /// The file was written by another version, in a way that this one does not know.
+    /// The file has a format that this release does not support.
     #[error("{}: meta page {slot}: {error}", path.display())]
     Unknown {
         /// The page file.
         path: PathBuf,
-        /// Which meta page says so.
+        /// The meta page that declares the format.
         slot: u32,
-        /// What is unknown.
+        /// The unsupported property.
         error: MetaError,
     },
-    /// No checkpoint in the file can be continued from the log.
+    /// The WAL does not continue from any checkpoint in the file.
     #[error("{}: the WAL does not continue from any checkpoint: newest is {} at index {}", path.display(), newest.generation, newest.applied_index)]
     NotContinued {
         /// The page file.
         path: PathBuf,
-        /// The newest checkpoint in it.
+        /// The newest checkpoint in the file.
         newest: CheckpointSummary,
     },
 }
@@ -73,14 +73,14 @@ pub(crate) struct OpenedFile {
     pub(crate) workspace: Workspace,
     pub(crate) meta: Meta,
     pub(crate) file: FileHandle,
-    /// Why the meta page that was not used is no use, if that is so.
+    /// The error for the other meta page, if it is unusable.
     pub(crate) passed_over: Option<MetaError>,
 }
 
-/// Creates an empty page file. There is either a complete file afterwards or none.
+/// Creates an empty page file atomically.
 ///
 /// # Errors
-/// The disk refuses, or there is a file of that name.
+/// If an I/O error occurs or the file already exists.
 pub fn create_page_file(
     disk: &mut impl Disk,
     path: &Path,
@@ -102,7 +102,7 @@ pub fn create_page_file(
     let file = open_file(disk, &draft, options)?.0;
     perform(disk, Operation::Truncate { file, length: 0 })?;
     let empty = EmptyFile::new(identity);
-    // Not a hole: later checkpoints write to places that are left out here.
+    // Allocate the whole range to avoid holes: later checkpoints write the map copies that are skipped here.
     let (offset, length) = (0, empty.bytes());
     perform(
         disk,
@@ -143,10 +143,10 @@ pub fn create_page_file(
     Ok(())
 }
 
-/// The last entry that any checkpoint of a page file contains. Nothing else of the file is looked at.
+/// The highest applied index of any checkpoint in a page file. Reads only the meta pages.
 ///
 /// # Errors
-/// As when it is opened.
+/// If the file cannot be read or has an unsupported format.
 pub fn newest_applied(disk: &mut impl Disk, path: &Path) -> Result<u64, OpenError> {
     let (file, length) = open_file(disk, path, OpenOptions::default())?;
     let mut opening = Opening {
@@ -157,29 +157,29 @@ pub fn newest_applied(disk: &mut impl Disk, path: &Path) -> Result<u64, OpenErro
     };
     let metas = opening.metas();
     perform(disk, Operation::Close { file })?;
-    let applied = |meta: Result<Meta, MetaError>| meta.map_or(0, |it| it.summary.applied_index);
+    let applied = |meta: Result<Meta, MetaError>| meta.map_or(0, |meta| meta.summary.applied_index);
     Ok(metas?.map(applied).into_iter().max().unwrap_or(0))
 }
 
-/// An empty page file, before it is written.
+/// The contents of an empty page file.
 #[derive(Debug)]
 pub(crate) struct EmptyFile {
     /// The map pages, then the two meta pages.
     pages: Vec<(PageNumber, Box<PageBytes>)>,
     metas: [Meta; 2],
     image: Bitmap,
-    places: Places,
+    locations: MapLocations,
 }
 
 impl EmptyFile {
-    /// The file of this cluster and member.
+    /// Builds the file for this cluster ID and member ID.
     pub(crate) fn new(identity: [u64; 2]) -> EmptyFile {
         let mut image = Bitmap::default();
         for page in 0..zone::fixed_pages(0) {
             image.insert(page);
         }
-        let (none, nowhere) = (Bitmap::default(), Places::default());
-        let (mut pages, places) = write_maps(&image, Generation(1), (&none, &nowhere, &nowhere));
+        let (none, nowhere) = (Bitmap::default(), MapLocations::default());
+        let (mut pages, locations) = write_maps(&image, Generation(1), (&none, &nowhere, &nowhere));
         let metas = [0, 1].map(|slot| {
             let summary = CheckpointSummary {
                 generation: Generation(1 + slot),
@@ -190,7 +190,7 @@ impl EmptyFile {
                 summary,
                 stamp: FIRST_STAMP,
                 pages: u64::from(zone::fixed_pages(0)),
-                directories: places.directories.clone(),
+                directories: locations.directories.clone(),
                 ..Meta::default()
             }
         });
@@ -203,7 +203,7 @@ impl EmptyFile {
             pages,
             metas,
             image,
-            places,
+            locations,
         }
     }
 
@@ -212,13 +212,13 @@ impl EmptyFile {
         u64::from(zone::fixed_pages(0)) * PAGE_BYTES as u64
     }
 
-    /// Offset and bytes of the page that is to be written after `number` others; `None` after the last one.
+    /// The offset and bytes of the `number`th page to write, or `None` after the last one.
     pub(crate) fn page(&self, number: usize) -> Option<(u64, &[u8])> {
         let (page, bytes) = self.pages.get(number)?;
         Some((page.offset(), &bytes[..]))
     }
 
-    /// The writer of the file, once its pages are written, and the checkpoint with which it begins. `source` reads it.
+    /// Returns the file's writer and initial checkpoint. Call it after the pages are written. `source` must read the same file.
     pub(crate) fn into_workspace(
         self,
         source: Box<dyn PageSource>,
@@ -233,8 +233,8 @@ impl EmptyFile {
         workspace.on_disk = OnDisk {
             current: second.summary,
             previous: Some(first.summary),
-            current_places: self.places.clone(),
-            previous_places: self.places,
+            current_locations: self.locations.clone(),
+            previous_locations: self.locations,
             slot: 1,
             last_generation: second.summary.generation,
             ..OnDisk::default()
@@ -256,7 +256,7 @@ fn open_file(
         },
     )?;
     let Outcome::Opened { file, length, .. } = outcome else {
-        unreachable!("opening answers with a handle")
+        unreachable!("an open returns a handle")
     };
     Ok((file, length))
 }
@@ -270,10 +270,10 @@ struct Opening<'a, D> {
 }
 
 impl<D: Disk> Opening<'_, D> {
-    fn damaged(&self, page: PageNumber, kind: DamageKind) -> OpenError {
+    fn corrupt(&self, page: PageNumber, kind: CorruptionKind) -> OpenError {
         OpenError::Damage {
             path: self.path.to_path_buf(),
-            damage: Damage::new(page, kind),
+            damage: Corruption::new(page, kind),
         }
     }
 
@@ -281,24 +281,28 @@ impl<D: Disk> Opening<'_, D> {
         let buffer = read(self.disk, self.file, page.offset(), PAGE_BYTES)?;
         match buffer.first_chunk::<PAGE_BYTES>() {
             Some(bytes) => Ok(Box::new(*bytes)),
-            None => Err(self.damaged(
+            None => Err(self.corrupt(
                 page,
-                DamageKind::BeyondEnd {
+                CorruptionKind::BeyondEnd {
                     length: self.length,
                 },
             )),
         }
     }
 
-    /// The page of a map or directory, checked against its place.
-    fn placed(&mut self, number: PageNumber, place: &Place) -> Result<Box<PageBytes>, OpenError> {
+    /// Reads a map or directory page and verifies its checksum against `location`.
+    fn read_map_page(
+        &mut self,
+        number: PageNumber,
+        location: &MapLocation,
+    ) -> Result<Box<PageBytes>, OpenError> {
         let page = self.page(number)?;
         let found = xxh3_64(&page[..]);
-        if found != place.checksum {
-            let (expected, generation) = (place.checksum, place.generation);
-            return Err(self.damaged(
+        if found != location.checksum {
+            let (expected, generation) = (location.checksum, location.generation);
+            return Err(self.corrupt(
                 number,
-                DamageKind::Checksum {
+                CorruptionKind::Checksum {
                     expected,
                     found,
                     generation,
@@ -308,38 +312,42 @@ impl<D: Disk> Opening<'_, D> {
         Ok(page)
     }
 
-    /// The used pages of a checkpoint, and where its maps are.
-    fn image(&mut self, meta: &Meta) -> Result<(Bitmap, Places), OpenError> {
+    /// Reads a checkpoint's used-page bitmap and the locations of its maps.
+    fn image(&mut self, meta: &Meta) -> Result<(Bitmap, MapLocations), OpenError> {
         let mut image = Bitmap::default();
-        let mut places = Places {
+        let mut locations = MapLocations {
             zones: Vec::new(),
             directories: meta.directories.clone(),
         };
-        for (directory, place) in meta.directories.iter().enumerate() {
-            let Some(place) = place else { continue };
-            let number = directory_page(directory as u32, place.place);
-            let page = self.placed(number, place)?;
+        for (directory, location) in meta.directories.iter().enumerate() {
+            let Some(location) = location else { continue };
+            let number = directory_page(directory as u32, location.copy);
+            let page = self.read_map_page(number, location)?;
             let zones = read_directory(&page, number, directory as u32)
-                .map_err(|what| self.damaged(number, DamageKind::Malformed(what)))?;
-            places.zones.extend(zones);
+                .map_err(|what| self.corrupt(number, CorruptionKind::Malformed(what)))?;
+            locations.zones.extend(zones);
         }
-        while places.zones.pop_if(|place| place.is_none()).is_some() {}
-        if places.zones.len() > zone::ZONES {
+        while locations
+            .zones
+            .pop_if(|location| location.is_none())
+            .is_some()
+        {}
+        if locations.zones.len() > zone::ZONES {
             let what = "more zones than there are page numbers";
-            return Err(self.damaged(directory_page(0, 0), DamageKind::Malformed(what)));
+            return Err(self.corrupt(directory_page(0, 0), CorruptionKind::Malformed(what)));
         }
-        for (zone, place) in places.zones.iter().enumerate() {
-            let Some(place) = place else { continue };
-            let number = map_page(zone as u32, place.place);
-            let page = self.placed(number, place)?;
+        for (zone, location) in locations.zones.iter().enumerate() {
+            let Some(location) = location else { continue };
+            let number = map_page(zone as u32, location.copy);
+            let page = self.read_map_page(number, location)?;
             read_map(&page, number, zone as u32, &mut image)
-                .map_err(|what| self.damaged(number, DamageKind::Malformed(what)))?;
+                .map_err(|what| self.corrupt(number, CorruptionKind::Malformed(what)))?;
         }
-        Ok((image, places))
+        Ok((image, locations))
     }
 
-    /// Gives room to what has none: a copy may have left out zeros. Answers up to which page there is room; on a full disk
-    /// that is the last one in use, and what is behind it has to be asked for like anything new.
+    /// Allocates the file's holes, which a sparse copy may have left. Returns the number of pages that have file space. On a full
+    /// disk only the pages up to `last` count, and the rest must be requested like any growth.
     fn fill_holes(&mut self, last: u32) -> Result<u32, OpenError> {
         let (file, offset, length) = (self.file, 0, self.length);
         let reserved = perform(
@@ -357,10 +365,11 @@ impl<D: Disk> Opening<'_, D> {
         }
     }
 
-    /// Writes the checkpoint that is used to the other meta page, where that is of no use to go on from, as one of generation
-    /// `generation`: the newest from now on. So its own page need not be touched, which may be the only one that is durable.
-    /// What the other one said is gone for good. Its pages are free now, and with a longer log it could look usable again; or
-    /// one that cannot be read could be read again.
+    /// Copies the chosen checkpoint over the other, unusable meta page, as the newest `generation`.
+    ///
+    /// This leaves the chosen meta page untouched, which may be the only durable one. It also destroys the other checkpoint. That
+    /// is necessary because its pages are now free, yet it could look usable again once the WAL is longer or an unreadable page
+    /// becomes readable.
     fn renew_meta(
         &mut self,
         meta: &mut Meta,
@@ -373,11 +382,12 @@ impl<D: Disk> Opening<'_, D> {
         self.write_meta(slot, &page)
     }
 
-    /// Makes the checkpoint that is used durable. The process that wrote its meta page may have been killed before its
-    /// flush, or the flush has failed, and then a further one means nothing: so the same bytes are written once more.
-    /// Otherwise a later loss of power could bring back a checkpoint whose pages have been given out again.
+    /// Makes the chosen checkpoint durable by rewriting its meta page.
     ///
-    /// If power fails meanwhile, the page may be unreadable afterwards: it must not be the only one from which the log goes on.
+    /// The process that wrote the page may have been killed before its fsync, or the fsync may have failed, in which case another
+    /// fsync proves nothing. Without the rewrite, a later power loss could bring back a checkpoint whose pages have been reused.
+    ///
+    /// A power loss during the rewrite may leave the page unreadable, so the WAL must also continue from the other checkpoint.
     fn confirm_meta(&mut self, slot: u32) -> Result<(), OpenError> {
         let page = self.page(PageNumber(slot))?;
         self.write_meta(slot, &page)
@@ -397,13 +407,13 @@ impl<D: Disk> Opening<'_, D> {
         Ok(())
     }
 
-    /// Both meta pages, as far as they can be read.
+    /// Reads and decodes both meta pages.
     fn metas(&mut self) -> Result<[Result<Meta, MetaError>; 2], OpenError> {
         let mut metas = [Err(MetaError::NotMeta), Err(MetaError::NotMeta)];
         for slot in 0..META_PAGES {
             let meta = match self.page(PageNumber(slot)) {
                 Ok(page) => Meta::decode(slot, &page),
-                // As a loss of power may leave the one that was being written.
+                // A power loss during a write can leave the page unreadable.
                 Err(OpenError::Disk(error)) if error.is_unreadable() => {
                     Err(MetaError::Unreadable(error.to_string()))
                 }
@@ -421,7 +431,7 @@ impl<D: Disk> Opening<'_, D> {
         Ok(metas)
     }
 
-    /// The checkpoint to go on from: its meta page's number and contents, and the other meta page.
+    /// Chooses the checkpoint to resume from. Returns its slot, its meta page and the other meta page.
     fn choose(
         &mut self,
         usable: &mut dyn FnMut(&CheckpointSummary) -> bool,
@@ -456,8 +466,7 @@ impl<D: Disk> Opening<'_, D> {
     }
 }
 
-/// Opens the page file at `path`, whose pages `source` reads, at the newest checkpoint for which `usable`
-/// holds.
+/// Opens the page file at `path` at the newest checkpoint for which `usable` returns true. `source` must read the same file.
 pub(crate) fn open_page_file(
     disk: &mut impl Disk,
     path: &Path,
@@ -473,16 +482,16 @@ pub(crate) fn open_page_file(
         length,
     };
     let (mut slot, mut meta, other) = opening.choose(usable)?;
-    let (image, places) = opening.image(&meta)?;
+    let (image, locations) = opening.image(&meta)?;
     let last = image.last().unwrap_or(0);
     if (u64::from(last) + 1) * PAGE_BYTES as u64 > length {
-        return Err(opening.damaged(PageNumber(last), DamageKind::BeyondEnd { length }));
+        return Err(opening.corrupt(PageNumber(last), CorruptionKind::BeyondEnd { length }));
     }
     let mut last_generation = other
         .as_ref()
         .map_or(meta.summary.generation, |other| other.summary.generation)
         .max(meta.summary.generation);
-    // What the older checkpoint needs stays; unless it cannot be used any more.
+    // Keep the older checkpoint's pages if it is still usable.
     let generation = meta.summary.generation;
     let older = other
         .as_ref()
@@ -498,15 +507,15 @@ pub(crate) fn open_page_file(
     }
     let mut on_disk = OnDisk {
         current: meta.summary,
-        current_places: places,
+        current_locations: locations,
         slot,
         last_generation,
         ..OnDisk::default()
     };
     let mut previous_image = Bitmap::default();
-    if let Some((summary, (image, places))) = older_image {
+    if let Some((summary, (image, locations))) = older_image {
         on_disk.previous = Some(summary);
-        on_disk.previous_places = places;
+        on_disk.previous_locations = locations;
         previous_image = image;
     }
     let last = last.max(previous_image.last().unwrap_or(0));

@@ -1,38 +1,37 @@
-//! Bringing pages in from the file, and giving their memory back.
+//! Loads pages from the file, and evicts them to stay within the cache budget.
 
 use super::check::check_page;
-use super::epoch::Seat;
-use super::fault::{Damage, DamageKind, Outcome, PageFault, Stop};
+use super::epoch::Participant;
+use super::fault::{Corruption, CorruptionKind, Outcome, PageFault, Stop};
 use super::identity::{Generation, PAGE_BYTES, PageNumber};
 use super::residency::{BLOCK_BYTES, BLOCK_PAGES, Presence};
 use super::space::{PageSpace, lock};
 use crate::sync::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Blocks that lose their bits beyond what is needed, so that not every page-in has to sweep.
+/// Extra blocks evicted per sweep, so that not every page load needs a sweep.
 const SWEEP_AHEAD: u64 = 16;
 
-/// Pages between two that are wanted, up to which both are read at once: a disk gives so many more in less time than it takes to
-/// begin another read.
+/// Reads separated by at most this many pages are merged. Reading the gap is faster than starting another read.
 const GAP_PAGES: u32 = 4;
 
-/// What is on its way out. Held while pages come in or go out, so that these do not cross.
+/// Pending evictions. Its lock serializes loads with evictions.
 #[derive(Debug)]
 pub(super) struct Paging {
-    seat: Seat,
-    /// Blocks that have lost their bits, with the ticket that has to pass first.
+    participant: Participant,
+    /// Blocks marked as not resident, with the ticket whose grace period must end before they are unmapped.
     leaving: VecDeque<(u64, Vec<u32>)>,
-    /// The last ticket of each of them: a block may be used again meanwhile, and leave again.
+    /// The latest ticket of each such block. A block may be reloaded and evicted again in the meantime.
     last_tickets: BTreeMap<u32, u64>,
     ticket: u64,
-    /// When the file had been written to, at the last look.
+    /// The file's mtime at the last check.
     last_write: Option<std::time::SystemTime>,
 }
 
 impl Paging {
-    pub(super) fn new(seat: Seat) -> Paging {
+    pub(super) fn new(participant: Participant) -> Paging {
         Paging {
-            seat,
+            participant,
             leaving: VecDeque::new(),
             last_tickets: BTreeMap::new(),
             ticket: 0,
@@ -42,45 +41,45 @@ impl Paging {
 }
 
 impl PageSpace {
-    /// Has every page compared again before it is used if somebody else has written to the file since the last call. While this
-    /// store writes to it, nobody can tell; then that is made up for as soon as it has ended.
-    pub fn look_for_writes(&self) {
+    /// Expires all verifications if the file's mtime has changed since the last call, because another process may have written to
+    /// it. External writes cannot be detected during a write-out, but the first call after it expires the verifications anyway.
+    pub fn detect_external_writes(&self) {
         let Some(last) = self.source.as_ref().and_then(|source| source.last_write()) else {
             return;
         };
-        if self.is_written.load(Ordering::Acquire) {
+        if self.is_writing.load(Ordering::Acquire) {
             return;
         }
         let mut paging = lock(&self.paging);
         if paging.last_write.replace(last) != Some(last) {
-            // Whoever is checking a copy of a page has to look at it again.
+            // Make concurrent loaders verify their page again.
             self.evictions.fetch_add(1, Ordering::AcqRel);
             drop(paging);
             self.expire_checks();
         }
     }
 
-    /// Brings pages in from the file and checks each against what its parent knows of it. May wait for
-    /// the disk: call it on a thread that may, with no view alive on it.
+    /// Loads pages from the file and verifies each against its parent's checksum. It may block on disk I/O, so call it on a thread
+    /// that may block and that holds no view.
     ///
-    /// Pages that are in memory already, and faults that have become stale, are passed over.
+    /// Resident pages and stale faults are skipped.
     ///
     /// # Errors
-    /// The first damaged page; those before it are in.
-    pub fn bring_in(&self, faults: &[PageFault]) -> Result<(), Damage> {
+    /// The first corrupt page. The pages before it are loaded.
+    pub fn bring_in(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         let wanted: Vec<&PageFault> = faults
             .iter()
             .filter(|fault| self.is_wanted(fault))
             .collect();
-        // Before the pages are there: what was given back later may be among them.
+        // Read the counter before populating: any later eviction may affect these pages.
         let evictions = self.evictions.load(Ordering::Acquire);
         let populated = match (&self.source, &wanted[..]) {
             (Some(source), [_, _, ..]) => {
-                for (first, count) in read_together(&wanted, GAP_PAGES) {
+                for (first, count) in coalesce_reads(&wanted, GAP_PAGES) {
                     source.prefetch(first, count);
                 }
-                // What lies between them may be in use.
-                let mut ranges = read_together(&wanted, 0).into_iter();
+                // Populate without the gaps, whose pages may be in use.
+                let mut ranges = coalesce_reads(&wanted, 0).into_iter();
                 let are_there = ranges.all(|(first, count)| source.populate(first, count).is_ok());
                 are_there.then_some(evictions)
             }
@@ -89,15 +88,15 @@ impl PageSpace {
         for fault in wanted {
             self.bring_in_one(fault, populated)?;
         }
-        self.relieve(&mut lock(&self.paging));
+        self.enforce_budget(&mut lock(&self.paging));
         Ok(())
     }
 
-    /// Repeats a look until the pages that it needs are there. Blocks while they are brought in; the look must not leave a
-    /// view behind.
+    /// Calls `look` repeatedly, loading the pages that it misses, until it completes. Blocks during loads. `look` must not keep a
+    /// view after it returns.
     ///
     /// # Errors
-    /// [`Stop`], but for missing pages.
+    /// Any [`Stop`] except missing pages.
     pub fn with_pages<T>(&self, mut look: impl FnMut() -> Outcome<T>) -> Outcome<T> {
         loop {
             match look() {
@@ -107,12 +106,12 @@ impl PageSpace {
         }
     }
 
-    /// As [`PageSpace::bring_in`] for those pages that the operating system has in memory, without
-    /// waiting for the disk. Whether that was all of them.
+    /// Like [`PageSpace::bring_in`], but loads only pages in the page cache and never waits for the disk. Returns whether all pages
+    /// were loaded.
     ///
     /// # Errors
-    /// The first damaged page.
-    pub fn bring_in_cached(&self, faults: &[PageFault]) -> Result<bool, Damage> {
+    /// The first corrupt page.
+    pub fn bring_in_cached(&self, faults: &[PageFault]) -> Result<bool, Corruption> {
         let Some(source) = &self.source else {
             return Ok(true);
         };
@@ -125,12 +124,12 @@ impl PageSpace {
             all &= cached;
         }
         if let Ok(mut paging) = self.paging.try_lock() {
-            self.relieve(&mut paging);
+            self.enforce_budget(&mut paging);
         }
         Ok(all)
     }
 
-    /// Whether bringing in would change anything.
+    /// Whether the fault is valid and its pages still need loading or verification.
     fn is_wanted(&self, fault: &PageFault) -> bool {
         fault.generation != Generation::NONE
             && self.is_in_range(fault)
@@ -142,39 +141,41 @@ impl PageSpace {
         fault.count > 0 && u64::from(fault.page.0) + u64::from(fault.count) <= u64::from(pages)
     }
 
-    /// `populated` says that the pages were there when memory had been given back so many times.
-    fn bring_in_one(&self, fault: &PageFault, populated: Option<u64>) -> Result<(), Damage> {
+    /// `populated` is the value of `evictions` at which the caller populated the pages, if it did.
+    fn bring_in_one(&self, fault: &PageFault, populated: Option<u64>) -> Result<(), Corruption> {
         let Some(source) = &self.source else {
             return Ok(());
         };
         let evictions = self.evictions.load(Ordering::Acquire);
-        let mut populated = match populated == Some(evictions) {
-            true => Ok(()),
-            false => source.populate(fault.page, fault.count),
+        let mut populated = if populated == Some(evictions) {
+            Ok(())
+        } else {
+            source.populate(fault.page, fault.count)
         };
-        let mut is_sound = populated.is_ok() && self.is_sound_page(fault, evictions);
-        // From here on the pages do not go out again before their bits are set.
+        let mut is_verified = populated.is_ok() && self.verify_single_page(fault, evictions);
+        // The lock prevents eviction until the pages are marked as resident.
         let _paging = lock(&self.paging);
         if populated.is_ok() && evictions != self.evictions.load(Ordering::Acquire) {
-            is_sound = false;
-            // They may have gone out already.
+            is_verified = false;
+            // The pages may already have been evicted.
             populated = source.populate(fault.page, fault.count);
         }
-        let mut checked = match is_sound {
-            true => Ok(()),
-            false => self.check_populated(fault, populated),
+        let mut checked = if is_verified {
+            Ok(())
+        } else {
+            self.check_populated(fault, populated)
         };
         let is_stale = || fault.write_out != self.write_outs.load(Ordering::Acquire);
         if checked.is_err() && !is_stale() {
-            // Perhaps a bit has changed in memory alone: what the disk holds decides.
+            // The bit flip may be in memory only, so read the page from disk again.
             source.forget(fault.page, fault.count);
-            // Neighbours went with it.
+            // That also evicted neighbouring pages.
             self.evictions.fetch_add(1, Ordering::AcqRel);
             checked = self.check_populated(fault, source.populate(fault.page, fault.count));
         }
         if is_stale() {
-            // Since the fault was described a write-out has begun: the page may have been freed and reused, and what was
-            // found says nothing. Whoever still needs it will ask again.
+            // A write-out has started since the fault was created. The page may have been freed and reused, so the result is
+            // meaningless. A reader that still needs the page will fault again.
             return Ok(());
         }
         checked?;
@@ -183,9 +184,9 @@ impl PageSpace {
         Ok(())
     }
 
-    /// Checks a single page that was there when memory had been given back so many times. Others wait only while it is copied. If it is
-    /// not known to be sound, it has to be looked at once more.
-    fn is_sound_page(&self, fault: &PageFault, evictions: u64) -> bool {
+    /// Verifies a single page that was populated when the eviction counter was `evictions`. It holds the lock only while copying
+    /// the page. If it returns false, the caller must verify again under the lock.
+    fn verify_single_page(&self, fault: &PageFault, evictions: u64) -> bool {
         if fault.count > 1 {
             return false;
         }
@@ -201,16 +202,16 @@ impl PageSpace {
     fn check_populated(
         &self,
         fault: &PageFault,
-        populated: Result<(), DamageKind>,
-    ) -> Result<(), Damage> {
+        populated: Result<(), CorruptionKind>,
+    ) -> Result<(), Corruption> {
         match populated {
             Ok(()) => self.check(fault),
-            Err(kind) => Err(Damage::new(fault.page, kind)),
+            Err(kind) => Err(Corruption::new(fault.page, kind)),
         }
     }
 
-    /// Gives memory back if there is more than the budget.
-    pub(super) fn relieve(&self, paging: &mut Paging) {
+    /// Evicts pages if the resident size exceeds the cache budget.
+    pub(super) fn enforce_budget(&self, paging: &mut Paging) {
         let budget = self.cache_bytes.load(Ordering::Relaxed);
         let over = self.residency.bytes().saturating_sub(budget);
         if over > 0 {
@@ -227,15 +228,15 @@ impl PageSpace {
         if paging.leaving.is_empty() {
             return;
         }
-        paging.seat.mark(paging.ticket);
-        let passed = paging.seat.passed();
+        paging.participant.mark(paging.ticket);
+        let passed = paging.participant.passed();
         while paging
             .leaving
             .front()
             .is_some_and(|(ticket, _)| *ticket <= passed)
         {
             let Some((ticket, mut blocks)) = paging.leaving.pop_front() else {
-                unreachable!("the front was just looked at")
+                unreachable!("the queue is not empty")
             };
             blocks.retain(|block| paging.last_tickets.get(block) == Some(&ticket));
             for block in &blocks {
@@ -248,7 +249,7 @@ impl PageSpace {
     fn evict(&self, mut blocks: Vec<u32>) {
         let Some(source) = &self.source else { return };
         blocks.sort_unstable();
-        // One that has been brought in again meanwhile stays.
+        // Keep blocks that were reloaded in the meantime.
         blocks.retain(|block| !self.residency.has_any(*block));
         if !blocks.is_empty() {
             self.evictions.fetch_add(1, Ordering::AcqRel);
@@ -260,29 +261,31 @@ impl PageSpace {
         }
     }
 
-    /// Whether nearly as many clean pages are in memory as may be.
+    /// Whether resident clean pages fill more than 7/8 of the cache budget.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.residency.bytes() > self.cache_bytes.load(Ordering::Relaxed) / 8 * 7
     }
 
-    /// How many clean pages may be in memory that lie apart from each other.
+    /// How many clean pages fit in the cache budget if each is in a different block.
     #[must_use]
     pub fn scattered_pages(&self) -> usize {
         let blocks = self.cache_bytes.load(Ordering::Relaxed) / BLOCK_BYTES;
         usize::try_from(blocks).unwrap_or(usize::MAX)
     }
 
-    /// Bytes of clean pages to keep in memory at most, about.
+    /// Sets the approximate memory limit for clean pages.
     pub fn set_cache_bytes(&self, bytes: u64) {
         self.cache_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 
-/// The ranges to read for these pages: neighbours, which a walk through the history mostly asks for, in one piece.
-/// Between two that come together, `gap` pages may lie.
-fn read_together(wanted: &[&PageFault], gap: u32) -> Vec<(PageNumber, u32)> {
-    let mut pages: Vec<(u32, u32)> = wanted.iter().map(|it| (it.page.0, it.count)).collect();
+/// Merges nearby pages into ranges to read; history scans mostly request neighbours. Pages at most `gap` apart are merged.
+fn coalesce_reads(wanted: &[&PageFault], gap: u32) -> Vec<(PageNumber, u32)> {
+    let mut pages: Vec<(u32, u32)> = wanted
+        .iter()
+        .map(|fault| (fault.page.0, fault.count))
+        .collect();
     pages.sort_unstable();
     let mut ranges: Vec<(PageNumber, u32)> = Vec::new();
     for (first, count) in pages {
@@ -321,12 +324,12 @@ mod tests {
         let faults: Vec<PageFault> = faults.iter().map(fault).collect();
         let faults: Vec<&PageFault> = faults.iter().collect();
         let ranges = |gap| {
-            let ranges = read_together(&faults, gap).into_iter();
+            let ranges = coalesce_reads(&faults, gap).into_iter();
             ranges
                 .map(|(first, count)| (first.0, count))
                 .collect::<Vec<_>>()
         };
-        // From 14 to 20 it is too far.
+        // The gap between 14 and 20 is too large.
         assert_eq!(ranges(GAP_PAGES), [(2, 13), (20, 1), (100, 25)]);
         let adjacent = [(2, 3), (9, 1), (14, 1), (20, 1), (100, 20), (124, 1)];
         assert_eq!(ranges(0), adjacent);

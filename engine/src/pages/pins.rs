@@ -1,26 +1,26 @@
-//! Roots that are kept for long reads.
+//! Pins: references that keep a root and its pages alive during long reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A pin as the store's owner sees it.
+/// Describes one pin to the store's owner.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PinInfo {
-    /// The number of the pin; they grow.
+    /// The pin's ID. IDs increase.
     pub id: u64,
     /// The stamp of the pinned root.
     pub stamp: u64,
-    /// Bytes of pages that are kept because of it.
+    /// Bytes of freed pages that the pin keeps from being reused.
     pub held_bytes: u64,
 }
 
 #[derive(Debug)]
 struct Pin {
     stamp: u64,
-    /// Write-outs finished when the root was published.
+    /// Number of write-outs finished when the root was published.
     write_outs: u64,
     aborted: bool,
-    /// Keeps the images of a write-out: no reader's.
+    /// The pin protects a write-out's images rather than a reader.
     is_job: bool,
 }
 
@@ -30,16 +30,16 @@ pub(crate) struct Pins {
     pins: BTreeMap<u64, Pin>,
     stamps: BTreeMap<u64, u32>,
     next: u64,
-    /// Write-outs finished so far.
+    /// Number of write-outs finished so far.
     write_outs: u64,
-    /// Write-outs finished when the present root was published.
+    /// Number of write-outs finished when the current root was published.
     published_write_outs: u64,
-    /// Changes whenever a stamp is no longer pinned.
+    /// Incremented whenever a stamp loses its last pin.
     version: u64,
 }
 
 impl Pins {
-    /// Pins the root `stamp`, published when so many write-outs were finished.
+    /// Pins the root `stamp`, which was published after `write_outs` write-outs had finished.
     pub(crate) fn add(&mut self, stamp: u64, write_outs: u64) -> u64 {
         self.insert(stamp, write_outs, false)
     }
@@ -62,7 +62,7 @@ impl Pins {
         self.next
     }
 
-    /// Unpins. Does nothing if the pin is gone.
+    /// Removes a pin, if it still exists.
     pub(crate) fn remove(&mut self, id: u64) {
         let Some(pin) = self.pins.remove(&id) else {
             return;
@@ -77,7 +77,7 @@ impl Pins {
         }
     }
 
-    /// No view of this pin is given out any more.
+    /// Prevents new views of this pin. Returns whether the pin exists.
     pub(crate) fn abort(&mut self, id: u64) -> bool {
         let Some(pin) = self.pins.get_mut(&id) else {
             return false;
@@ -86,7 +86,7 @@ impl Pins {
         true
     }
 
-    /// Whether views of this pin may be given out.
+    /// Whether new views of this pin are allowed.
     pub(crate) fn is_alive(&self, id: u64) -> bool {
         self.pins.get(&id).is_some_and(|pin| !pin.aborted)
     }
@@ -102,40 +102,39 @@ impl Pins {
             .map(|(stamp, _)| *stamp)
     }
 
-    /// Whether any pin has the root `stamp`.
+    /// Whether the root `stamp` is pinned.
     pub(crate) fn contains(&self, stamp: u64) -> bool {
         self.stamps.contains_key(&stamp)
     }
 
-    /// Changes whenever a stamp is no longer pinned.
+    /// Incremented whenever a stamp loses its last pin.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    /// A write-out is finished; answers its number. One that has written a part of the pages alone leaves the references to them
-    /// to the next whole one, and has its number.
+    /// Records a finished write-out and returns its number. A partial write-out shares the number of the next full one, which fills
+    /// the references to its pages.
     pub(crate) fn finish_write_out(&mut self, is_whole: bool) -> u64 {
         let number = self.write_outs + 1;
         self.write_outs += u64::from(is_whole);
         number
     }
 
-    /// A root is published; answers how many write-outs are finished.
+    /// Records that a root is published. Returns the number of finished write-outs.
     pub(crate) fn note_publication(&mut self) -> u64 {
         self.published_write_outs = self.write_outs;
         self.write_outs
     }
 
-    /// Whether the published root or a pinned one may have unfilled references to pages of write-out
-    /// `index`: it was the last one finished when the root was published, or was under way, or was the
-    /// first after.
+    /// Whether the published root or a pinned one may have unfilled references to pages of write-out `index`. That holds for three
+    /// write-outs: the last one finished when the root was published, the one running then, and the next.
     pub(crate) fn wants_write_out(&self, index: u64) -> bool {
         let in_window = |from: u64| (from..=from + 2).contains(&index);
         let readers = || self.pins.values().filter(|pin| !pin.is_job);
         in_window(self.published_write_outs) || readers().any(|pin| in_window(pin.write_outs))
     }
 
-    /// All pins, oldest first; `held` tells the bytes kept for a stamp.
+    /// All readers' pins, oldest first. `held` returns the bytes held by a stamp.
     pub(crate) fn list(&self, held: impl Fn(u64) -> u64) -> Vec<PinInfo> {
         let info = |(id, pin): (&u64, &Pin)| PinInfo {
             id: *id,

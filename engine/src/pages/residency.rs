@@ -1,66 +1,65 @@
-//! Which pages of the file are in memory, and which of them have been compared with their checksum lately.
+//! Tracks which pages of the file are resident, and which of them were verified recently.
 //!
-//! One bit a page. Memory is given back in *blocks* of 64 KiB, the unit in which the kernel maps
-//! neighbours of a page that it brings in ("fault-around"), chosen by a second-chance clock (Corbató,
-//! "A paging experiment with the Multics system", 1968).
+//! There is one residency bit per page. Memory is evicted in *blocks* of 64 KiB, the kernel's fault-around unit, chosen by the
+//! second-chance clock algorithm (Corbató, "A paging experiment with the Multics system", 1968).
 //!
-//! # Pages that change while they are in memory
+//! # Pages that change while they are resident
 //!
-//! A page is compared with the checksum in its parent when it is brought in. But the mapping is the kernel's: it may drop a
-//! page at any time and read it again at the next access, unchecked; and whoever writes to the file changes what is mapped.
-//! Comparing at each access would cost as much as a read itself. So a comparison counts for a while:
+//! A page is verified against its parent's checksum when it is loaded. But the kernel may evict it at any time and reread it
+//! unverified on the next access, and any write to the file changes the mapping. Verifying on every access would cost as much as
+//! the read itself, so a verification is valid for a limited time:
 //!
-//! - The host lets all comparisons expire at a steady pace ([`PageSpace::expire_checks`](super::PageSpace::expire_checks)). The
-//!   next access to a page compares it again, before anything is answered from it. That costs one look at its bytes for
-//!   each page that is in use and each interval, however often it is read: the fast path is the same load as without.
-//! - The kernel drops what was not accessed for long. Such a page is compared at its next access, whatever happened to it. It is
-//!   asked before whether it has the page, so that nobody waits for the disk. Its answer is about all pages of a block and counts as long
-//!   as a comparison, until it turns out to drop pages. A walk that meets a dropped page asks about those ahead, too.
-//! - What is about to be changed is copied first, and the copy is compared: a wrong byte never gets a right checksum.
-//! - A [`Scrub`](crate::btree::Scrub) goes round over what is in memory, so that damage is also found where nobody reads.
-//! - The host looks every few milliseconds whether somebody else has written to the file
-//!   ([`PageSpace::look_for_writes`](super::PageSpace::look_for_writes)); then all comparisons expire at once.
+//! - The caller periodically expires all verifications ([`PageSpace::expire_checks`](super::PageSpace::expire_checks)). The next
+//!   access verifies the page again before using it. This costs one checksum per active page and interval, and adds nothing to the
+//!   fast path.
+//! - The kernel evicts pages that have been idle for long, so their verification has expired by the next access. That access first
+//!   asks the kernel whether the page is cached, to avoid blocking on the disk. The result covers the whole block and is valid as
+//!   long as a verification, unless the kernel is seen evicting pages. A scan that finds an evicted page also checks the pages
+//!   ahead.
+//! - A page about to be modified is copied first, and the copy is verified. Corrupt data therefore never gets a valid checksum.
+//! - A [`Scrub`](crate::btree::Scrub) cycles through the resident pages, to find corruption in pages that are not being read.
+//! - Every few milliseconds the caller checks whether another process has written to the file
+//!   ([`PageSpace::detect_external_writes`](super::PageSpace::detect_external_writes)). If so, all verifications expire at once.
 //!
-//! What is left: a page that was compared, changes, and is read again before the next of these looks; or, while the member
-//! itself writes to the file, within one interval.
+//! One window remains: a verified page may change and be read before the next check for external writes or, during a write-out,
+//! before the interval ends.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Ordering, zeros};
 
-/// Pages in a block.
+/// Pages per block.
 pub(crate) const BLOCK_PAGES: u32 = (65536 / PAGE_BYTES) as u32;
-/// Bytes of a block.
+/// Size of a block.
 pub(crate) const BLOCK_BYTES: u64 = 65536;
 
-const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits lie in one word");
+const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits are in one word");
 
-/// In the state of a block: one of its pages was used since the clock passed. The lowest bits say which of its pages were
-/// compared with their checksums since these comparisons expired, those above them which ones the operating system was seen to
-/// have in memory since then.
+/// The clock's reference bit in a block's state: a page was accessed since the hand last passed. Below it are two sets of per-page
+/// bits, both cleared when verifications expire. The lowest mark verified pages, and the next mark pages seen in the page cache.
 const USED: u32 = 1 << (2 * BLOCK_PAGES);
 
-/// What is known of a page of the file.
+/// The state of a page of the file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Presence {
-    /// It has to be brought in.
+    /// Not resident; it must be loaded.
     Absent,
-    /// It is in memory, and has to be compared with its checksum before it is used.
+    /// Resident, but its checksum must be verified before use.
     Unchecked,
-    /// It may be used.
+    /// Resident and verified.
     Checked,
 }
 
-/// The bits, and how many blocks have any.
+/// The residency bitmap and the state of each block.
 pub(crate) struct Residency {
     words: Box<[AtomicU64]>,
-    /// See [`USED`].
+    /// One state per block; see [`USED`].
     states: Box<[AtomicU32]>,
-    /// Blocks with a bit.
+    /// Number of blocks with a resident page.
     blocks: AtomicU64,
-    /// No block from here on ever had a bit. A multiple of a word's blocks.
+    /// No block from here on has ever been resident. A multiple of the blocks per word.
     end: AtomicU64,
     hand: AtomicU64,
-    /// The operating system was seen to have dropped a page since comparisons expired: what it has said of others may be old.
+    /// The kernel has evicted a page since verifications last expired, so the cached bits of other pages may be stale.
     has_dropped: AtomicBool,
 }
 
@@ -83,18 +82,18 @@ fn block_mask(block: u32) -> (usize, u64) {
     (first as usize / 64, ones << (first % 64))
 }
 
-/// The bit of `page` in the state of its block.
+/// The bit in a block's state that marks `page` as verified.
 fn checked_bit(page: u32) -> u32 {
     1 << (page % BLOCK_PAGES)
 }
 
-/// The bit that says of `page` that the operating system has it.
+/// The bit in a block's state that marks `page` as seen in the page cache.
 fn cached_bit(page: u32) -> u32 {
     checked_bit(page) << BLOCK_PAGES
 }
 
 impl Residency {
-    /// All pages below `pages`, none resident.
+    /// Tracks `pages` pages, initially none resident.
     pub(crate) fn new(pages: u32) -> Residency {
         let words = (pages as usize).div_ceil(64);
         Residency {
@@ -107,7 +106,7 @@ impl Residency {
         }
     }
 
-    /// What is known of `page`; marks its block as used if it is there.
+    /// Returns the state of `page`, and sets its block's reference bit if it is resident.
     #[inline]
     pub(crate) fn touch(&self, page: PageNumber) -> Presence {
         let (word, bit) = bits(page);
@@ -132,7 +131,7 @@ impl Residency {
         }
     }
 
-    /// What is known of all of `count` pages from `first`; marks them as used.
+    /// Like [`Residency::touch`] for `count` pages from `first`. Returns the worst state among them.
     pub(crate) fn touch_run(&self, first: PageNumber, count: u32) -> Presence {
         let Some(end) = first.0.checked_add(count) else {
             return Presence::Absent;
@@ -148,7 +147,7 @@ impl Residency {
         all
     }
 
-    /// Whether all of `count` pages from `first` are resident; marks nothing.
+    /// Whether all `count` pages from `first` are resident. Does not set reference bits.
     pub(crate) fn has_run(&self, first: PageNumber, count: u32) -> bool {
         let has = |page| {
             let (word, bit) = bits(PageNumber(page));
@@ -161,13 +160,13 @@ impl Residency {
             .is_some_and(|end| (first.0..end).all(has))
     }
 
-    /// Marks `count` pages from `first` as resident and used, and as compared or not.
+    /// Marks `count` pages from `first` as resident and referenced, and as verified if `checked`.
     pub(crate) fn set_run(&self, first: PageNumber, count: u32, checked: bool) {
         for page in first.0..first.0 + count {
             let (word, bit) = bits(PageNumber(page));
             let block = page / BLOCK_PAGES;
             if checked {
-                // It was brought in just now.
+                // The page was just loaded, so it is in the page cache.
                 let known = checked_bit(page) | cached_bit(page);
                 self.states[block as usize].fetch_or(USED | known, Ordering::Relaxed);
             } else {
@@ -183,7 +182,7 @@ impl Residency {
         }
     }
 
-    /// Notes that `count` pages from `first`, which are resident, have been compared with their checksum.
+    /// Marks `count` resident pages from `first` as verified.
     pub(crate) fn note_checked(&self, first: PageNumber, count: u32) {
         for page in first.0..first.0 + count {
             let state = &self.states[(page / BLOCK_PAGES) as usize];
@@ -191,8 +190,8 @@ impl Residency {
         }
     }
 
-    /// Whether the operating system has `page` in memory, or had it since comparisons expired. If that is not known, `look` tells
-    /// it of all pages of a block, from the given one on, as bits: to ask for one costs as much.
+    /// Whether `page` is in the page cache, or was seen there since verifications last expired. If that is unknown, it calls `look`
+    /// with the block's first page to get a bitmask for the whole block, which costs no more than querying one page.
     pub(crate) fn is_cached(&self, page: PageNumber, look: impl FnOnce(PageNumber) -> u32) -> bool {
         let Some(state) = self.states.get((page.0 / BLOCK_PAGES) as usize) else {
             return false;
@@ -215,7 +214,7 @@ impl Residency {
         state.fetch_and(!(checked_bit(page) | cached_bit(page)), Ordering::Relaxed);
     }
 
-    /// From now on every page has to be compared again before it is used.
+    /// Marks all pages as unverified.
     pub(crate) fn expire_checks(&self) {
         self.has_dropped.store(false, Ordering::Relaxed);
         let blocks = 64 / BLOCK_PAGES as usize;
@@ -250,17 +249,17 @@ impl Residency {
         self.words[word].load(Ordering::Acquire) & mask != 0
     }
 
-    /// Bytes of blocks that have a resident page: the mapping may hold more, of freed pages, and of neighbours that the kernel
-    /// keeps in one piece with these and maps with them.
+    /// Total size of the blocks that have a resident page. The mapping may hold more: freed pages, and neighbours that the kernel
+    /// maps as part of the same folio.
     pub(crate) fn bytes(&self) -> u64 {
         self.blocks.load(Ordering::Relaxed) * BLOCK_BYTES
     }
 
-    /// Moves the clock on until `wanted` blocks have lost their bits, or it has gone round once;
-    /// answers the blocks, whose memory may be given back after an epoch of all readers.
+    /// Advances the clock until `wanted` blocks are marked as not resident, or for one revolution. Returns those blocks, which may
+    /// be unmapped after a grace period.
     ///
-    /// Never more than one round: so whatever is used between two sweeps stays, and an operation that
-    /// asks for pages and is repeated gets on, even if it needs more than the budget.
+    /// The limit of one revolution keeps every page accessed between two sweeps. A retried operation therefore makes progress even
+    /// if it needs more pages than the budget allows.
     pub(crate) fn sweep(&self, wanted: u64) -> Vec<u32> {
         let total = self.end.load(Ordering::Relaxed);
         let mut victims = Vec::new();
@@ -271,7 +270,7 @@ impl Residency {
             let word = &self.words[word];
             let present = word.load(Ordering::Relaxed);
             if present == 0 && at.is_multiple_of(u64::from(64 / BLOCK_PAGES)) {
-                // A whole word without a resident page.
+                // Skip a word that has no resident page.
                 self.hand
                     .store(at + u64::from(64 / BLOCK_PAGES), Ordering::Relaxed);
                 steps += u64::from(64 / BLOCK_PAGES);
@@ -298,7 +297,7 @@ mod tests {
     use std::cell::Cell;
 
     #[test]
-    fn the_operating_system_is_asked_once_about_the_pages_of_a_block() {
+    fn page_cache_is_queried_once_per_block() {
         let residency = Residency::new(64);
         residency.set_run(PageNumber(0), 64, true);
         residency.expire_checks();
@@ -312,10 +311,10 @@ mod tests {
         };
         assert!(is_cached(9) && is_cached(15) && is_cached(8));
         assert_eq!(looks.get(), 1);
-        // What it did not have may have come since.
+        // A missing page may have been cached since, so it is queried again.
         assert!(!is_cached(12) && !is_cached(12));
         assert_eq!(looks.get(), 3);
-        // It drops pages, and may have dropped this one by now.
+        // The kernel is evicting pages, so this one may be gone too.
         assert!(is_cached(9) && is_cached(9));
         assert_eq!(looks.get(), 5);
         residency.expire_checks();

@@ -1,9 +1,9 @@
 #![allow(unsafe_code)]
-//! All pages of a store, as every thread sees them.
+//! The page space: a store's pages, shared by all threads.
 
-use super::check::Comparison;
-use super::epoch::{Epochs, Seat};
-use super::fault::{Damage, Outcome, PageFault, Stop};
+use super::check::Recheck;
+use super::epoch::{Epochs, Participant};
+use super::fault::{Corruption, Outcome, PageFault, Stop};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::paging::Paging;
 use super::residency::{Presence, Residency};
@@ -14,9 +14,9 @@ use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, MutexGuard, Ordering}
 use crossbeam_epoch::Guard;
 use std::sync::PoisonError;
 
-/// The pages of a store: images of the changed ones, and the file behind the others.
+/// A store's pages: in-memory images of dirty pages, and the file for clean ones.
 ///
-/// Shared by the writer, the readers and whoever brings pages in.
+/// Shared by the writer, the readers and the page loaders.
 #[derive(Debug)]
 pub struct PageSpace {
     pub(super) table: PageTable,
@@ -28,27 +28,27 @@ pub struct PageSpace {
     pub(super) cache_bytes: AtomicU64,
     /// The stamp of the last published root.
     pub(super) published: AtomicU64,
-    /// How often pages may have become others, or have gone: write-outs begun so far, and cuts of the file. Changed while
-    /// `paging` is locked.
+    /// Counts the events that can make a fault stale: write-outs started and file truncations. Changed only under the `paging`
+    /// lock.
     pub(super) write_outs: AtomicU64,
-    /// How often memory was given back, or may have changed. Changed while `paging` is locked.
+    /// Counts the events that may have unmapped or changed populated pages. Changed only under the `paging` lock.
     pub(super) evictions: AtomicU64,
-    /// The source can tell what the operating system has in memory.
-    pub(super) tells_cached: AtomicBool,
-    /// A write-out is under way.
-    pub(super) is_written: AtomicBool,
-    /// Pages from here on were cut off the file. Lowered only while `paging` is locked.
+    /// The source's page cache queries are known to work.
+    pub(super) can_query_cache: AtomicBool,
+    /// A write-out is running.
+    pub(super) is_writing: AtomicBool,
+    /// The page at which the file was truncated. Lowered only under the `paging` lock.
     pub(super) cut_at: AtomicU32,
 }
 
-/// Locks, also after a panic elsewhere: the data is changed in single steps.
+/// Locks a mutex, ignoring poisoning. Updates under these locks are single steps, so a panic cannot leave the data inconsistent.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl PageSpace {
-    /// Pages of `source`, or, without one, of memory alone (`pages` of them at most); `published` is
-    /// the stamp of the root to begin with.
+    /// A space backed by `source` or, without one, an in-memory space of at most `pages` pages. `published` is the stamp of the
+    /// initial root.
     pub(crate) fn new(
         source: Option<Box<dyn PageSource>>,
         pages: u32,
@@ -64,39 +64,39 @@ impl PageSpace {
             residency: Residency::new(clean),
             source,
             written: Mutex::new(WrittenMaps::default()),
-            paging: Mutex::new(Paging::new(epochs.seat())),
+            paging: Mutex::new(Paging::new(epochs.participant())),
             epochs,
             cache_bytes: AtomicU64::new(u64::MAX),
             write_outs: AtomicU64::new(0),
-            is_written: AtomicBool::new(false),
+            is_writing: AtomicBool::new(false),
             cut_at: AtomicU32::new(u32::MAX),
             published: AtomicU64::new(published),
             evictions: AtomicU64::new(0),
-            tells_cached: AtomicBool::new(false),
+            can_query_cache: AtomicBool::new(false),
         }
     }
 
-    /// A seat at the epochs of this store, for one more thread.
-    pub(crate) fn seat(&self) -> Seat {
-        self.epochs.seat()
+    /// Registers an epoch participant for another thread.
+    pub(crate) fn participant(&self) -> Participant {
+        self.epochs.participant()
     }
 
-    /// Bytes of clean pages that are in memory, in the unit in which the kernel maps them.
+    /// Bytes of resident clean pages, counted in whole blocks.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         self.residency.bytes()
     }
 
-    /// The bytes of a clean page or run that is resident, or has just been populated.
+    /// The bytes of a clean page or run that is resident or was just populated.
     pub(super) fn mapped(&self, first: PageNumber, count: usize) -> Option<&[u8]> {
         let source = self.source.as_ref()?;
         let end = first.0 as usize + count;
         if end > source.pages() as usize {
             return None;
         }
-        // SAFETY: inside the source's range, which stays readable as long as it lives where it has been
-        // populated: the caller has done that or found the page resident. Such pages are not written while they are reachable: a checkpoint writes only
-        // pages that no root on disk, no pin and no reader can reach.
+        // SAFETY: the range is inside the source, where populated pages stay readable, and the caller has populated them or found
+        // them resident. Reachable pages are not written: a checkpoint writes only pages that no on-disk root, pin or reader can
+        // reach.
         Some(unsafe {
             let start = source.base().as_ptr().add(first.0 as usize * PAGE_BYTES);
             std::slice::from_raw_parts(start, count * PAGE_BYTES)
@@ -104,7 +104,7 @@ impl PageSpace {
     }
 }
 
-/// Access to the pages that a root with stamp `stamp` may reach, for the length of an epoch.
+/// Access to the pages reachable from the root `stamp`, while an epoch is pinned.
 #[derive(Clone, Copy)]
 pub struct Pages<'a> {
     space: &'a PageSpace,
@@ -123,8 +123,7 @@ impl std::fmt::Debug for Pages<'_> {
 
 impl<'a> Pages<'a> {
     /// # Safety
-    /// `stamp` was published or sealed, or the caller is the writer and keeps this only while it
-    /// changes nothing.
+    /// `stamp` must be published or sealed, or the caller must be the writer and modify nothing while this value lives.
     pub(crate) unsafe fn new(space: &'a PageSpace, guard: &'a Guard, stamp: u64) -> Pages<'a> {
         Pages {
             space,
@@ -133,7 +132,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Access for a root that was published: images that its stamp may see are not changed any more.
+    /// Access for a published root. The images visible at its stamp are immutable.
     pub(crate) fn of_published(space: &'a PageSpace, guard: &'a Guard, stamp: u64) -> Pages<'a> {
         assert!(
             stamp <= space.published.load(Ordering::Acquire),
@@ -146,7 +145,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The page that `reference` names.
+    /// The page that `reference` points to.
     #[inline]
     pub(crate) fn page(&self, reference: &Reference) -> Outcome<&'a PageBytes> {
         let page = reference.page;
@@ -155,7 +154,9 @@ impl<'a> Pages<'a> {
                 // SAFETY: born at or before the stamp, see `Pages::new`.
                 return Ok(unsafe { found.page() });
             }
-            return Err(Damage::malformed(page, "a reference to a page born later").into());
+            return Err(
+                Corruption::malformed(page, "reference to a page newer than the root").into(),
+            );
         }
         let presence = self.space.residency.touch(page);
         if (presence == Presence::Checked || self.recheck(presence, reference, 1))
@@ -167,12 +168,12 @@ impl<'a> Pages<'a> {
         Err(self.fault(reference, 1))
     }
 
-    /// Whether the page has an image, so it was made or checked by this process.
+    /// Whether the page has an image, which means that this process created or verified it.
     pub(crate) fn has_image(&self, page: PageNumber) -> bool {
         self.space.table.get(page, self.guard).is_some()
     }
 
-    /// All bytes of the run of `count` pages that `reference` names.
+    /// The bytes of the run of `count` pages that `reference` points to.
     pub(crate) fn run(&self, reference: &Reference, count: u16) -> Outcome<&'a [u8]> {
         let page = reference.page;
         if let Some(found) = self.space.table.get(page, self.guard) {
@@ -180,7 +181,7 @@ impl<'a> Pages<'a> {
                 // SAFETY: as in `page`.
                 return Ok(unsafe { found.run() });
             }
-            return Err(Damage::malformed(page, "a reference to a run that is another").into());
+            return Err(Corruption::malformed(page, "reference does not match its run").into());
         }
         let presence = self.space.residency.touch_run(page, u32::from(count));
         if (presence == Presence::Checked || self.recheck(presence, reference, u32::from(count)))
@@ -191,20 +192,20 @@ impl<'a> Pages<'a> {
         Err(self.fault(reference, u32::from(count)))
     }
 
-    /// Whether [`Pages::page`] would find the page now.
+    /// Whether [`Pages::page`] would succeed without a fault.
     pub(crate) fn is_present(&self, page: PageNumber) -> bool {
         if self.has_image(page) {
             return true;
         }
         match self.space.residency.touch(page) {
             Presence::Absent => false,
-            // What was dropped together is asked for together, and not page by page.
+            // Report evicted pages too, so that a scan can load them in one batch.
             Presence::Unchecked => !self.space.is_dropped(page, 1),
             Presence::Checked => true,
         }
     }
 
-    /// The bytes of a page or run for a scrub: compared with their checksum now, and neither counted as used nor as compared.
+    /// The bytes of a page or run, freshly verified, for a scrub. The pages are not marked as referenced or verified. Returns
     /// `None` if they are not in memory.
     pub(crate) fn inspect(&self, reference: &Reference, count: u16) -> Outcome<Option<&'a [u8]>> {
         let page = reference.page;
@@ -218,35 +219,35 @@ impl<'a> Pages<'a> {
         }
         let fault = self.describe(reference, count);
         if fault.generation != Generation::NONE {
-            match self.space.compare_again(&fault) {
-                Comparison::Same => {}
-                Comparison::Dropped => return Ok(None),
-                Comparison::Changed => return Err(Stop::NeedPages(vec![fault])),
+            match self.space.verify_again(&fault) {
+                Recheck::Same => {}
+                Recheck::Dropped => return Ok(None),
+                Recheck::Changed => return Err(Stop::NeedPages(vec![fault])),
             }
         }
         Ok(self.space.mapped(page, count as usize))
     }
 
-    /// Whether a page or run that was not compared with its checksum lately is there and as it should be. If not, it is to be
-    /// brought in, which tells what is wrong with it.
+    /// Verifies a page or run whose verification has expired. If it returns false, the caller must load the page, which diagnoses
+    /// any corruption.
     #[cold]
     fn recheck(&self, presence: Presence, reference: &Reference, count: u32) -> bool {
         if presence == Presence::Absent {
             return false;
         }
         let fault = self.describe(reference, count);
-        // A view that has outlived a checkpoint cannot know; a younger one will.
+        // A view that has outlived a checkpoint lacks the checksum. A newer view will verify the page.
         if fault.generation == Generation::NONE {
             return true;
         }
-        let is_same = self.space.compare_again(&fault) == Comparison::Same;
+        let is_same = self.space.verify_again(&fault) == Recheck::Same;
         if is_same {
             self.space.residency.note_checked(fault.page, fault.count);
         }
         is_same
     }
 
-    /// What to have brought in for `reference`.
+    /// Builds the page fault for `reference`.
     pub(crate) fn describe(&self, reference: &Reference, count: u32) -> PageFault {
         let (mut checksum, mut generation) = (reference.checksum, reference.generation);
         if !reference.is_filled() {
@@ -275,7 +276,7 @@ impl<'a> Pages<'a> {
             .as_ref()
             .map_or(0, |source| source.pages());
         if page == PageNumber::NONE || u64::from(page.0) + u64::from(count) > u64::from(range) {
-            return Damage::malformed(page, "a reference to a page that cannot exist").into();
+            return Corruption::malformed(page, "reference to an invalid page number").into();
         }
         Stop::NeedPages(vec![self.describe(reference, count)])
     }

@@ -1,8 +1,8 @@
 #![allow(unsafe_code)]
-//! Faults that are older than what their page holds now.
+//! Tests of stale faults, whose page has since been reused.
 
 use super::cell::{CellBlob, CellKey, LeafCell, RunShape};
-use super::fault::{DamageKind, PageFault};
+use super::fault::{CorruptionKind, PageFault};
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::node_edit::NodeEdit;
@@ -17,11 +17,11 @@ use xxhash_rust::xxh3::xxh3_64;
 const PAGE: PageNumber = PageNumber(9);
 const PAGES: u32 = 64;
 
-/// A file that is always in memory.
+/// A page source that is always in memory.
 #[derive(Debug)]
 struct Memory(MmapRaw);
 
-// SAFETY: the memory has the length of `PAGES` pages, never moves, and is all readable.
+// SAFETY: the memory is `PAGES` pages long, never moves, and is always readable.
 unsafe impl PageSource for Memory {
     fn base(&self) -> NonNull<u8> {
         NonNull::new(self.0.as_mut_ptr()).unwrap()
@@ -31,7 +31,7 @@ unsafe impl PageSource for Memory {
         PAGES
     }
 
-    fn populate(&self, _: PageNumber, _: u32) -> Result<(), DamageKind> {
+    fn populate(&self, _: PageNumber, _: u32) -> Result<(), CorruptionKind> {
         Ok(())
     }
 
@@ -46,7 +46,7 @@ unsafe impl PageSource for Memory {
     }
 }
 
-/// A leaf as a write-out leaves it, full of references to blobs.
+/// A leaf in its on-disk form, full of blob references.
 fn leaf() -> PageBytes {
     let mut page = [0; PAGE_BYTES];
     NodeEdit::format(&mut page, 1, 0);
@@ -78,9 +78,9 @@ fn leaf() -> PageBytes {
     page
 }
 
-/// The page was freed and given out again, and a value of a client is being written there while the helper looks.
+/// The page has been reallocated, and a client's value is being written to it while the loader verifies it.
 #[test]
-fn a_page_that_is_overwritten_while_it_is_checked_ends_nobody() {
+fn overwriting_a_page_during_verification_does_not_panic() {
     let memory = Memory(
         MmapOptions::new()
             .len(PAGES as usize * PAGE_BYTES)
@@ -88,7 +88,7 @@ fn a_page_that_is_overwritten_while_it_is_checked_ends_nobody() {
             .unwrap()
             .into(),
     );
-    let place = memory.base().as_ptr().expose_provenance() + PAGE.0 as usize * PAGE_BYTES;
+    let address = memory.base().as_ptr().expose_provenance() + PAGE.0 as usize * PAGE_BYTES;
     let space = PageSpace::new(Some(Box::new(memory)), PAGES, 1);
     let leaf = leaf();
     let fault = PageFault {
@@ -99,20 +99,17 @@ fn a_page_that_is_overwritten_while_it_is_checked_ends_nobody() {
         write_out: 0,
     };
     let write = |bytes: &PageBytes| {
-        let place = std::ptr::with_exposed_provenance_mut::<u8>(place);
-        // SAFETY: inside the memory, which lives as long as the space. That others read it meanwhile is what the test is about.
-        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), place, PAGE_BYTES) }
+        let address = std::ptr::with_exposed_provenance_mut::<u8>(address);
+        // SAFETY: the address is inside the memory, which lives as long as the space. The race with readers is intended.
+        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), address, PAGE_BYTES) }
     };
     write(&leaf);
     space.bring_in(&[fault]).unwrap();
-    assert!(
-        space.resident_bytes() > 0,
-        "the page is what the fault says"
-    );
+    assert!(space.resident_bytes() > 0, "the page matches the fault");
     space.residency.clear_run(PAGE, 1);
     space.write_outs.store(1, Ordering::Release);
     let (mut value, has_ended) = ([0xFF; PAGE_BYTES], AtomicBool::new(false));
-    // Bytes of a client, which look like a leaf here and there.
+    // A client's value that partly resembles a leaf.
     value[..16].copy_from_slice(&leaf[..16]);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -132,6 +129,6 @@ fn a_page_that_is_overwritten_while_it_is_checked_ends_nobody() {
     assert_eq!(
         space.resident_bytes(),
         0,
-        "nothing is known of what is there now"
+        "a stale fault marks nothing as resident"
     );
 }

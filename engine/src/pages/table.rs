@@ -1,9 +1,8 @@
 #![allow(unsafe_code)]
-//! Where the image of a page is: a concurrent table from page numbers to images.
+//! The page table: a concurrent map from page numbers to images.
 //!
-//! One writer, any number of readers without locks. Two levels: a directory for the whole range of page
-//! numbers and chunks that exist only where there are images, so the table's size follows the number
-//! of images and not that of pages.
+//! It has one writer and any number of lock-free readers. A directory covers all page numbers and points to chunks, which exist
+//! only where there are images. The table's size therefore depends on the number of images rather than the file size.
 
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::image::Image;
@@ -11,18 +10,18 @@ use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, Ordering, zeros};
 use crossbeam_epoch::Guard;
 use std::ptr::NonNull;
 
-/// Slots in a chunk: 8 KiB of memory for 4 MiB of pages.
+/// Slots per chunk: 8 KiB of memory for 4 MiB of pages.
 const CHUNK_SLOTS: usize = 512;
 
 struct Slot {
     bytes: AtomicPtr<u8>,
-    /// Born (48 bits) and pages of the image (16 bits); set before `bytes`.
-    facts: AtomicU64,
+    /// The image's birth stamp (48 bits) and page count (16 bits). Stored before `bytes`.
+    metadata: AtomicU64,
 }
 
 struct Chunk {
     slots: [Slot; CHUNK_SLOTS],
-    /// Slots in use; only the writer looks at it.
+    /// Slots in use. Only the writer accesses it.
     occupied: AtomicU32,
 }
 
@@ -31,14 +30,14 @@ impl Chunk {
         Box::new(Chunk {
             slots: std::array::from_fn(|_| Slot {
                 bytes: AtomicPtr::new(std::ptr::null_mut()),
-                facts: AtomicU64::new(0),
+                metadata: AtomicU64::new(0),
             }),
             occupied: AtomicU32::new(0),
         })
     }
 }
 
-/// The table. Owns its images.
+/// The page table, which owns its images.
 pub(crate) struct PageTable {
     chunks: Box<[AtomicPtr<Chunk>]>,
 }
@@ -56,28 +55,28 @@ impl std::fmt::Debug for PageTable {
 #[derive(Clone, Copy)]
 pub(crate) struct Found<'g> {
     bytes: NonNull<u8>,
-    facts: u64,
+    metadata: u64,
     guard: std::marker::PhantomData<&'g Guard>,
 }
 
 impl<'g> Found<'g> {
-    /// The stamp of the batch that made the page.
+    /// The stamp of the batch that created the page.
     #[inline]
     pub(crate) fn born(&self) -> u64 {
-        self.facts >> 16
+        self.metadata >> 16
     }
 
-    /// Pages in the image.
+    /// Number of pages in the image.
     #[inline]
     pub(crate) fn pages(&self) -> usize {
-        (self.facts & 0xFFFF) as usize
+        (self.metadata & 0xFFFF) as usize
     }
 
     /// The first page.
     ///
     /// # Safety
-    /// The writer does not change this image while the reference lives: it was born at or before a
-    /// stamp that has been published or sealed, or the caller is the writer and does not edit meanwhile.
+    /// The image must not be modified while the reference lives. Either it was born at or before a published or sealed stamp, or
+    /// the caller is the writer and does not edit it.
     #[inline]
     pub(crate) unsafe fn page(&self) -> &'g PageBytes {
         // SAFETY: the image has at least one page and is not freed while the guard lives (images are
@@ -96,7 +95,7 @@ impl<'g> Found<'g> {
         unsafe { std::slice::from_raw_parts(self.bytes.as_ptr(), length) }
     }
 
-    /// The address, for the checkpoint's thread.
+    /// The image's address, for the checkpoint job.
     pub(crate) fn address(&self) -> NonNull<u8> {
         self.bytes
     }
@@ -122,19 +121,19 @@ impl PageTable {
         let chunk = unsafe { chunk.as_ref() }?;
         let slot = &chunk.slots[page.0 as usize % CHUNK_SLOTS];
         let bytes = NonNull::new(slot.bytes.load(Ordering::Acquire))?;
-        let facts = slot.facts.load(Ordering::Relaxed);
+        let metadata = slot.metadata.load(Ordering::Relaxed);
         Some(Found {
             bytes,
-            facts,
+            metadata,
             guard: std::marker::PhantomData,
         })
     }
 
-    /// The image of `page`, to be changed.
+    /// Mutable access to the image of `page`.
     ///
     /// # Safety
-    /// The caller is the only writer, holds no other reference to this image, and no reader can reach
-    /// it: its birth stamp is later than every stamp published or sealed.
+    /// The caller must be the only writer and hold no other reference to this image. The image's birth stamp must be later than
+    /// every published or sealed stamp, so that no reader can reach it.
     #[inline]
     #[allow(clippy::mut_from_ref)]
     pub(crate) unsafe fn edit(&self, page: PageNumber, guard: &Guard) -> Option<&mut PageBytes> {
@@ -143,10 +142,10 @@ impl PageTable {
         Some(unsafe { found.bytes.cast::<PageBytes>().as_mut() })
     }
 
-    /// Gives the table an image for `page`, which has none.
+    /// Inserts the image for `page`, which must not have one yet.
     ///
     /// # Safety
-    /// The caller is the only writer.
+    /// The caller must be the only writer.
     pub(crate) unsafe fn insert(&self, page: PageNumber, born: u64, image: Image) {
         assert!(born < 1 << 48, "2^48 batches take thousands of years");
         let (directory_index, slot_index) =
@@ -169,16 +168,16 @@ impl PageTable {
             "page {page} has an image"
         );
         let (bytes, pages) = image.into_raw();
-        slot.facts
+        slot.metadata
             .store(born << 16 | u64::from(pages), Ordering::Relaxed);
         slot.bytes.store(bytes.as_ptr(), Ordering::Release);
         chunk.occupied.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Takes the image of `page` out of the table, and with the last one its chunk.
+    /// Removes the image of `page`, and its chunk if that becomes empty.
     ///
     /// # Safety
-    /// The caller is the only writer, and keeps the image for a grace period if a reader may have it.
+    /// The caller must be the only writer, and must keep the image for a grace period if a reader may hold it.
     pub(crate) unsafe fn take(&self, page: PageNumber, guard: &Guard) -> Option<Image> {
         let entry = self.chunks.get(page.0 as usize / CHUNK_SLOTS)?;
         let address = entry.load(Ordering::Relaxed);
@@ -186,11 +185,11 @@ impl PageTable {
         let chunk = unsafe { address.as_ref() }?;
         let slot = &chunk.slots[page.0 as usize % CHUNK_SLOTS];
         let bytes = NonNull::new(slot.bytes.swap(std::ptr::null_mut(), Ordering::AcqRel))?;
-        let pages = (slot.facts.load(Ordering::Relaxed) & 0xFFFF) as u16;
+        let pages = (slot.metadata.load(Ordering::Relaxed) & 0xFFFF) as u16;
         if chunk.occupied.fetch_sub(1, Ordering::Relaxed) == 1 {
             entry.store(std::ptr::null_mut(), Ordering::Release);
-            // SAFETY: the chunk left the directory, so only readers whose guards are older than this
-            // one still have it; they are waited for.
+            // SAFETY: the chunk has left the directory, so only readers with older guards can hold it, and the drop is deferred
+            // until they finish.
             unsafe { guard.defer_unchecked(move || drop(Box::from_raw(address))) };
         }
         // SAFETY: the parts were stored together by `insert` and are taken once, by the swap.
@@ -209,8 +208,8 @@ impl Drop for PageTable {
             let mut chunk = unsafe { Box::from_raw(address) };
             for slot in &mut chunk.slots {
                 if let Some(bytes) = NonNull::new(*slot.bytes.get_mut()) {
-                    let pages = (*slot.facts.get_mut() & 0xFFFF) as u16;
-                    // SAFETY: the table owns the image, and nobody can look it up any more.
+                    let pages = (*slot.metadata.get_mut() & 0xFFFF) as u16;
+                    // SAFETY: the table owns the image, and no reader can look it up any more.
                     drop(unsafe { Image::from_raw(bytes, pages) });
                 }
             }

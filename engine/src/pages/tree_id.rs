@@ -1,6 +1,6 @@
-//! The trees of a store.
+//! The IDs of a store's B+trees.
 
-/// One of the trees that share the file and its root.
+/// One of the trees that share the page file and are published together.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum TreeId {
@@ -8,30 +8,30 @@ pub enum TreeId {
     Keys = 0,
     /// Revision to event.
     Revisions = 1,
-    /// Lease to its time to live.
+    /// Lease ID to its TTL.
     Leases = 2,
-    /// Lease and key attached to it.
+    /// Pairs of lease ID and attached key.
     LeaseKeys = 3,
     /// Users, roles and permissions.
     Auth = 4,
     /// Members of the cluster.
     Members = 5,
-    /// Applied index and other single facts.
+    /// The applied index and other singleton values.
     Meta = 6,
-    /// Which rows of `Revisions` nobody can read any more. This member's own affair.
+    /// Compacted rows of `Revisions` that are still stored. Local to this member.
     Dead = 7,
-    /// What puts change of the keys in a large store. This member's own affair.
+    /// The key metadata that puts modify, in a large store. Local to this member.
     Facts = 8,
 }
 
 impl TreeId {
-    /// How many trees there are.
+    /// Number of trees.
     pub const COUNT: usize = 9;
 
-    /// So many of them, the first, go to other members in a snapshot.
-    pub const TRAVELLING: usize = 7;
+    /// Number of trees included in snapshots. They have the lowest IDs.
+    pub const SNAPSHOT_COUNT: usize = 7;
 
-    /// All trees, in the order of their numbers.
+    /// All trees, in ID order.
     pub const ALL: [TreeId; TreeId::COUNT] = [
         TreeId::Keys,
         TreeId::Revisions,
@@ -44,13 +44,13 @@ impl TreeId {
         TreeId::Facts,
     ];
 
-    /// The tree with this number.
+    /// The tree with this ID.
     #[must_use]
     pub fn from_number(number: u8) -> Option<TreeId> {
         TreeId::ALL.get(usize::from(number)).copied()
     }
 
-    /// Whether records only come behind all others, so that its pages may be full: nothing is put between.
+    /// Whether the tree is append-only, so that its pages can be filled completely.
     pub(crate) fn grows_at_its_end(number: u8) -> bool {
         number == TreeId::Revisions as u8
     }

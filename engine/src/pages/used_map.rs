@@ -1,48 +1,48 @@
-//! The map of used pages, as it is kept in the file. See [`zone`](super::zone) for where.
+//! The on-disk format of the used-page map. See [`zone`](super::zone) for its position in the file.
 //!
 //! ```text
 //! map page of a zone            directory
 //!   0  header, kind USED_MAP      0  header, kind DIRECTORY
 //!  24  u32  zone                 24  u32  number of the directory
-//!  32  a bit for each page       32  places of the maps of its zones
+//!  32  one bit per page          32  locations of its zones' maps
 //! ```
 
 use super::bitmap::Bitmap;
 use super::header::{self, HEADER_BYTES};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber};
-use super::meta::{Place, decode_place, encode_place};
+use super::meta::{MapLocation, decode_location, encode_location};
 use super::zone::{
-    DIRECTORY_ZONES, PLACE_BYTES, PLACES, ZONE_PAGES, directory_page, map_page, zone_of,
+    COPIES, DIRECTORY_ZONES, LOCATION_BYTES, ZONE_PAGES, directory_page, map_page, zone_of,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Words of the map in one zone.
+/// Bitmap words per zone.
 const ZONE_WORDS: usize = ZONE_PAGES as usize / 64;
 
-/// Where the maps and directories of one checkpoint are.
+/// The locations of one checkpoint's maps and directories.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Places {
-    pub(crate) zones: Vec<Option<Place>>,
-    pub(crate) directories: Vec<Option<Place>>,
+pub(crate) struct MapLocations {
+    pub(crate) zones: Vec<Option<MapLocation>>,
+    pub(crate) directories: Vec<Option<MapLocation>>,
 }
 
-/// A page to be written to its fixed place.
+/// A fixed page to write, with its page number.
 pub(crate) type FixedPage = (PageNumber, Box<PageBytes>);
 
-/// A place that neither of the last two checkpoints refers to.
-fn free_place(current: Option<&Option<Place>>, previous: Option<&Option<Place>>) -> u8 {
-    let taken = |place: u8| {
-        let is = |known: Option<&Option<Place>>| {
+/// A copy that neither of the last two checkpoints refers to.
+fn free_copy(current: Option<&Option<MapLocation>>, previous: Option<&Option<MapLocation>>) -> u8 {
+    let taken = |copy: u8| {
+        let is = |known: Option<&Option<MapLocation>>| {
             known
                 .and_then(Option::as_ref)
-                .is_some_and(|known| known.place == place)
+                .is_some_and(|known| known.copy == copy)
         };
         is(current) || is(previous)
     };
-    let Some(place) = (0..PLACES).find(|place| !taken(*place)) else {
-        unreachable!("two of three places are taken at most")
+    let Some(copy) = (0..COPIES).find(|copy| !taken(*copy)) else {
+        unreachable!("at most two of the three copies are in use")
     };
-    place
+    copy
 }
 
 fn new_page(number: PageNumber, kind: u8, generation: Generation, index: u32) -> Box<PageBytes> {
@@ -54,38 +54,38 @@ fn new_page(number: PageNumber, kind: u8, generation: Generation, index: u32) ->
     page
 }
 
-/// The pages to write for the image `image` of checkpoint `generation`, and where it then has its map, given
-/// the last two checkpoints' images and places. Only what differs from the last is written anew.
+/// Builds the map for checkpoint `generation` from the used-page bitmap `image`. The tuple holds the last checkpoint's bitmap and
+/// the locations of the last two. Returns the pages that changed since the last checkpoint, and the new locations.
 pub(crate) fn write_maps(
     image: &Bitmap,
     generation: Generation,
-    (last_image, current, previous): (&Bitmap, &Places, &Places),
-) -> (Vec<FixedPage>, Places) {
+    (last_image, current, previous): (&Bitmap, &MapLocations, &MapLocations),
+) -> (Vec<FixedPage>, MapLocations) {
     let zones = image.last().map_or(0, |last| zone_of(last) + 1);
     let mut pages = Vec::new();
-    let mut places = Places::default();
+    let mut locations = MapLocations::default();
     for zone in 0..zones {
         let known = current.zones.get(zone as usize);
         if let Some(Some(known)) = known.filter(|_| same_zone(image, last_image, zone)) {
-            places.zones.push(Some(*known));
+            locations.zones.push(Some(*known));
             continue;
         }
-        let place = free_place(known, previous.zones.get(zone as usize));
-        let number = map_page(zone, place);
+        let copy = free_copy(known, previous.zones.get(zone as usize));
+        let number = map_page(zone, copy);
         let mut page = new_page(number, header::KIND_USED_MAP, generation, zone);
         let words = page[HEADER_BYTES..].as_chunks_mut::<8>().0;
         for (index, word) in words.iter_mut().enumerate() {
             *word = image.word(zone as usize * ZONE_WORDS + index).to_le_bytes();
         }
-        places.zones.push(Some(Place {
-            place,
+        locations.zones.push(Some(MapLocation {
+            copy,
             checksum: xxh3_64(&page[..]),
             generation,
         }));
         pages.push((number, page));
     }
-    write_directories(&mut pages, &mut places, generation, current, previous);
-    (pages, places)
+    write_directories(&mut pages, &mut locations, generation, current, previous);
+    (pages, locations)
 }
 
 fn same_zone(image: &Bitmap, last_image: &Bitmap, zone: u32) -> bool {
@@ -95,29 +95,29 @@ fn same_zone(image: &Bitmap, last_image: &Bitmap, zone: u32) -> bool {
 
 fn write_directories(
     pages: &mut Vec<FixedPage>,
-    places: &mut Places,
+    locations: &mut MapLocations,
     generation: Generation,
-    current: &Places,
-    previous: &Places,
+    current: &MapLocations,
+    previous: &MapLocations,
 ) {
     let zones = DIRECTORY_ZONES as usize;
-    for (directory, maps) in places.zones.chunks(zones).enumerate() {
+    for (directory, maps) in locations.zones.chunks(zones).enumerate() {
         let known = current.directories.get(directory);
         let old_end = current.zones.len().min((directory + 1) * zones);
         let old = current.zones.get(directory * zones..old_end);
         if let Some(Some(known)) = known.filter(|_| old == Some(maps)) {
-            places.directories.push(Some(*known));
+            locations.directories.push(Some(*known));
             continue;
         }
-        let place = free_place(known, previous.directories.get(directory));
-        let number = directory_page(directory as u32, place);
+        let copy = free_copy(known, previous.directories.get(directory));
+        let number = directory_page(directory as u32, copy);
         let mut page = new_page(number, header::KIND_DIRECTORY, generation, directory as u32);
-        let slots = page[HEADER_BYTES..].as_chunks_mut::<PLACE_BYTES>().0;
+        let slots = page[HEADER_BYTES..].as_chunks_mut::<LOCATION_BYTES>().0;
         for (slot, map) in slots.iter_mut().zip(maps) {
-            *slot = encode_place(map.as_ref());
+            *slot = encode_location(map.as_ref());
         }
-        places.directories.push(Some(Place {
-            place,
+        locations.directories.push(Some(MapLocation {
+            copy,
             checksum: xxh3_64(&page[..]),
             generation,
         }));
@@ -125,7 +125,7 @@ fn write_directories(
     }
 }
 
-/// Checks a map or directory that was read from the file.
+/// Validates the header of a map or directory page read from the file.
 fn check(page: &PageBytes, number: PageNumber, kind: u8, index: u32) -> Result<(), &'static str> {
     let fits = header::number(page) == number
         && header::kind(page) == kind
@@ -133,23 +133,23 @@ fn check(page: &PageBytes, number: PageNumber, kind: u8, index: u32) -> Result<(
     if fits {
         Ok(())
     } else {
-        Err("not the page that is referred to")
+        Err("page does not match its reference")
     }
 }
 
-/// The places in directory `directory`.
+/// Decodes the map locations in a directory page.
 pub(crate) fn read_directory(
     page: &PageBytes,
     number: PageNumber,
     directory: u32,
-) -> Result<Vec<Option<Place>>, &'static str> {
+) -> Result<Vec<Option<MapLocation>>, &'static str> {
     check(page, number, header::KIND_DIRECTORY, directory)?;
-    let slots = page[HEADER_BYTES..].as_chunks::<PLACE_BYTES>().0;
-    let mut places = Vec::with_capacity(slots.len());
+    let slots = page[HEADER_BYTES..].as_chunks::<LOCATION_BYTES>().0;
+    let mut locations = Vec::with_capacity(slots.len());
     for slot in slots {
-        places.push(decode_place(slot).ok_or("an impossible place")?);
+        locations.push(decode_location(slot).ok_or("invalid map location")?);
     }
-    Ok(places)
+    Ok(locations)
 }
 
 /// Adds the used pages of `zone` to `image`.

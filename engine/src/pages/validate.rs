@@ -1,27 +1,27 @@
-//! Whether a tree page from the file is consistent in itself.
+//! Structural validation of tree pages read from the file.
 
 use super::cell::{CAPACITY, CellKey, LONG_KEY_HERE, PREFIX_LIMIT, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
+use super::key_prefix::KEY_PREFIX_LIMIT;
 use super::node::{Node, head_of};
-use super::stem::STEM_LIMIT;
 
-/// Checks what [`NodeEdit`](super::node_edit::NodeEdit) relies on, and the order of the keys as far as the page holds them.
+/// Checks the invariants that [`NodeEdit`](super::node_edit::NodeEdit) relies on, and the order of the stored parts of the keys.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the first violation.
 pub(crate) fn validate_tree_page(page: &PageBytes) -> Result<(), &'static str> {
-    let node = Node::new(page).ok_or("not a page of a tree")?;
+    let node = Node::new(page).ok_or("not a tree page")?;
     let start = usize::from(header::cells_start(page));
     let slots_end = HEADER_BYTES + node.count() * SLOT_BYTES;
     if start > PAGE_BYTES || start < slots_end {
         return Err("cells and slots overlap");
     }
-    let stem = node.stem().len();
-    if stem > STEM_LIMIT || (stem > 0 && node.level() > 0) {
-        return Err("the stem is too long");
+    let key_prefix = node.key_prefix().len();
+    if key_prefix > KEY_PREFIX_LIMIT || (key_prefix > 0 && node.level() > 0) {
+        return Err("the key prefix is too long");
     }
-    let mut bytes = stem;
+    let mut bytes = key_prefix;
     for index in 0..node.count() {
         bytes += check_cell(&node, index, start)?;
     }
@@ -33,42 +33,42 @@ pub(crate) fn validate_tree_page(page: &PageBytes) -> Result<(), &'static str> {
         return Err("the count of live records is wrong");
     }
     if node.live().is_none() {
-        return Err("the counts of live records are beyond all bounds");
+        return Err("the count of live records overflows");
     }
     check_order(&node)
 }
 
 fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'static str> {
     let slot = node.slot(index).ok_or("a slot is missing")?;
-    let stem = node.stem().len();
-    if slot.offset() < start || slot.offset() + slot.length() > PAGE_BYTES - stem {
-        return Err("a cell lies outside the cells");
+    let key_prefix = node.key_prefix().len();
+    if slot.offset() < start || slot.offset() + slot.length() > PAGE_BYTES - key_prefix {
+        return Err("a cell is outside the cell area");
     }
-    let key = node.key(index).ok_or("a cell contradicts itself")?;
-    if index >= node.first_key() && head_of(key.here, node.prefix()) != slot.head() {
-        return Err("a slot does not fit its key");
+    let key = node.key(index).ok_or("malformed cell")?;
+    if index >= node.first_key() && head_of(key.here, node.head_offset()) != slot.head() {
+        return Err("a slot's head does not match its key");
     }
-    let here = stem + key.here.len();
+    let here = key_prefix + key.here.len();
     if key.run.is_some() && (here != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
-        return Err("a long key is short");
+        return Err("a long key has an invalid length");
     }
     Ok(slot.length())
 }
 
 fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
-    let (first, prefix) = (node.first_key(), node.prefix());
-    let stem = node.stem().len();
-    if stem + prefix > PREFIX_LIMIT {
+    let (first, prefix) = (node.first_key(), node.head_offset());
+    let key_prefix = node.key_prefix().len();
+    if key_prefix + prefix > PREFIX_LIMIT {
         return Err("the common prefix is too long");
     }
     let mut last: Option<CellKey<'_>> = None;
     for index in first..node.count() {
-        let key = node.key(index).ok_or("a cell contradicts itself")?;
+        let key = node.key(index).ok_or("malformed cell")?;
         let before = last.unwrap_or(key);
         if key.here.len() < prefix || key.here.get(..prefix) != before.here.get(..prefix) {
-            return Err("a key does not begin like the others");
+            return Err("a key lacks the page's common prefix");
         }
-        if last.is_some_and(|last| !may_precede(&last, &key, stem)) {
+        if last.is_some_and(|last| !may_precede(&last, &key, key_prefix)) {
             return Err("the keys are not in order");
         }
         last = Some(key);
@@ -76,12 +76,12 @@ fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Whether one key can come before the other, by what their cells hold.
-fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>, stem: usize) -> bool {
+/// Whether the stored parts of two keys are consistent with this order.
+fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>, key_prefix: usize) -> bool {
     if before.run.is_none() && after.run.is_none() {
         return before.here < after.here;
     }
-    // As far as both are known; if that is the same, the runs decide.
-    let known = |key: &[u8]| key.len().min(LONG_KEY_HERE - stem);
+    // Compare the stored parts. If they are equal, only the runs can decide.
+    let known = |key: &[u8]| key.len().min(LONG_KEY_HERE - key_prefix);
     before.here[..known(before.here)] <= after.here[..known(after.here)]
 }

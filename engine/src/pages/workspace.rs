@@ -1,9 +1,9 @@
 #![allow(unsafe_code)]
-//! The writer's hold on the pages: making, copying and freeing them.
+//! The writer's workspace: creates, copies and frees pages.
 
 use super::allocator::Allocator;
 use super::bitmap::Bitmap;
-use super::epoch::Seat;
+use super::epoch::Participant;
 use super::fault::{NoSpace, Outcome};
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
@@ -11,10 +11,10 @@ use super::image::{Image, ImagePool};
 use super::limbo::{Freed, Limbo};
 use super::lines::{Lines, TrackedPage};
 use super::pins::Pins;
+use super::recycle::{BufferRecycler, ChainVersion};
 use super::residency::Presence;
 use super::space::{PageSpace, Pages, lock};
 use super::staging::Staged;
-use super::twins::{Ancestor, Twins};
 use super::write_out::OnDisk;
 use super::written::WrittenPages;
 use crate::planted::{PlantedBug, is_planted};
@@ -25,70 +25,69 @@ use std::sync::Arc;
 /// Single-page images kept for reuse (4 MiB).
 const POOL_IMAGES: usize = 512;
 
-/// Pages and runs that are taken back at once: about a millisecond.
-const RELEASED_AT_ONCE: usize = 8192;
-/// Batches of written images that are freed at once; each has a thousand or fewer, if its checkpoint ended in slices.
-const BATCHES_AT_ONCE: usize = 8;
+/// Pages and runs reclaimed per call. This takes about a millisecond.
+const RELEASE_LIMIT: usize = 8192;
+/// Batches of written images freed per call. A batch has about a thousand images or fewer if its checkpoint finished in slices.
+const BATCH_LIMIT: usize = 8;
 
-/// Calls after which an epoch has passed that nobody is in: see [`Seat::mark`].
+/// Calls of [`Participant::mark`] needed for a grace period to end when no reader is pinned.
 const EPOCHS_TO_PASS: usize = 4;
 
 /// The single writer's side of a [`PageSpace`].
 ///
-/// Time is counted in *stamps*. Pages born at the present stamp can be reached by nobody else and are
-/// changed in place; all older ones are copied first. Publishing (and writing out unpublished
-/// pages) ends a stamp.
+/// Logical time is counted in *stamps*. Pages born at the current stamp are private to the writer and are modified in place; older
+/// pages are copied first. Publishing a root, or writing out unpublished pages, ends a stamp.
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    // Dropped before the space, whose collector it belongs to.
-    pub(super) seat: Seat,
+    // Must be dropped before `space`, which owns its collector.
+    pub(super) participant: Participant,
     pub(super) space: Arc<PageSpace>,
     pins: Arc<Mutex<Pins>>,
     pub(super) allocator: Allocator,
     limbo: Limbo,
     pub(super) pool: ImagePool,
-    twins: Twins,
-    /// Pages of the file that the present operation may change.
+    recycler: BufferRecycler,
+    /// Verified copies of the clean pages that the current operation may modify.
     pub(super) staged: Staged,
-    /// Pages with an image that no write-out has written, in the working trees.
+    /// Pages of the working trees that no write-out has written.
     dirty: Bitmap,
-    /// Those of them that will hardly change again, see [`header::is_settled`].
+    /// The dirty pages that are unlikely to change again; see [`header::is_settled`].
     settled: Bitmap,
     pub(super) stamp: u64,
     /// The stamp of the last published root.
     published: u64,
-    /// Freed since the last publication, and visible to published roots.
+    /// Pages freed since the last publication that published roots can still see.
     freed: Vec<Freed>,
-    /// Images of pages that were written out, until no reader can still use them.
+    /// Images of written pages, kept until their grace period ends.
     written: VecDeque<(u64, Vec<Image>)>,
     ticket: u64,
-    /// Pages kept for operations that do not grow the store.
+    /// Pages reserved for operations that do not grow the store.
     reserve: u64,
-    /// Runs taken for the operation that is about to change the trees.
+    /// Runs allocated in advance for the current operation.
     runs: Vec<(PageNumber, u32)>,
-    /// Pages that have to be at the end of the file before the last operation that was refused for want of
-    /// adjacent ones can be done; 0 if it was done.
+    /// Free pages needed at the end of the file by the last operation that found no contiguous run. 0 once an operation has
+    /// succeeded.
     wanted_at_end: u32,
     images: u64,
-    /// Pages of the write-out under way.
+    /// Number of pages in the running write-out.
     writing: u64,
-    /// Pages have been made or freed since the last publication.
+    /// Pages have been created or freed since the last publication.
     has_changed: bool,
     pub(super) on_disk: OnDisk,
 }
 
 impl Workspace {
-    /// The writer of `space`.
+    /// Creates the writer for `space`.
     pub(crate) fn new(space: Arc<PageSpace>, allocator: Allocator, reserve: u64) -> Workspace {
         let published = space.published.load(Ordering::Acquire);
         Workspace {
-            seat: space.epochs.seat(),
+            participant: space.epochs.participant(),
             space,
             pins: Arc::default(),
             allocator,
             limbo: Limbo::default(),
             pool: ImagePool::new(POOL_IMAGES),
-            twins: Twins::new(u64::MAX),
+            recycler: BufferRecycler::new(u64::MAX),
             staged: Staged::new(),
             dirty: Bitmap::default(),
             settled: Bitmap::default(),
@@ -107,11 +106,14 @@ impl Workspace {
         }
     }
 
-    /// Bytes of clean pages to keep in memory at most, about. To be told before anything is changed.
+    /// Sets the approximate memory limit for clean pages. Must be called before any modification.
     pub(crate) fn set_cache_bytes(&mut self, bytes: u64) {
-        assert!(self.images == 0, "no lineage has begun");
+        assert!(
+            self.images == 0,
+            "the cache size is set before any page is modified"
+        );
         self.space.set_cache_bytes(bytes);
-        self.twins = Twins::new(bytes);
+        self.recycler = BufferRecycler::new(bytes);
     }
 
     pub(crate) fn space(&self) -> &Arc<PageSpace> {
@@ -122,7 +124,7 @@ impl Workspace {
         &self.pins
     }
 
-    /// The stamp of the pages being made.
+    /// The current stamp, which new pages get.
     pub(crate) fn stamp(&self) -> u64 {
         self.stamp
     }
@@ -137,27 +139,27 @@ impl Workspace {
         (self.dirty.count() + self.writing) * PAGE_BYTES as u64
     }
 
-    /// Whether an image begins at this page that the next write-out has to write.
+    /// Whether an image starts at this page and the next write-out must write it.
     pub(crate) fn is_dirty(&self, page: PageNumber) -> bool {
         self.dirty.contains(page.0) && self.pages().has_image(page)
     }
 
-    /// Bytes of dirty pages that will hardly change again, and are not being written.
+    /// Bytes of settled dirty pages that are not being written.
     pub(crate) fn settled_bytes(&self) -> u64 {
         self.settled.count() * PAGE_BYTES as u64
     }
 
-    /// Bytes of the others that are not being written: only a checkpoint writes them.
+    /// Bytes of unsettled dirty pages that are not being written. Only a checkpoint writes them.
     pub(crate) fn unsettled_bytes(&self) -> u64 {
         self.dirty.count().saturating_sub(self.settled.count()) * PAGE_BYTES as u64
     }
 
-    /// Bytes of all images, those that only wait for readers included.
+    /// Bytes of all images, including those waiting for readers to finish.
     pub(crate) fn image_bytes(&self) -> u64 {
         self.images * PAGE_BYTES as u64
     }
 
-    /// Pages in use, those of fixed purpose not included.
+    /// Used pages, excluding fixed pages.
     pub(crate) fn used_tree_pages(&self) -> u64 {
         self.allocator.used() - self.allocator.fixed()
     }
@@ -166,27 +168,26 @@ impl Workspace {
         &self.limbo
     }
 
-    /// Ends the epoch in which pages were looked at.
-    pub(crate) fn rest(&mut self) {
-        self.seat.release();
+    /// Unpins the epoch that was pinned by reading pages.
+    pub(crate) fn unpin(&mut self) {
+        self.participant.release();
     }
 
-    /// Access for reading the working state.
+    /// Read access to the working state.
     #[inline]
     pub(crate) fn pages(&self) -> Pages<'_> {
-        // SAFETY: this is the writer, and the borrow of `self` keeps it from changing a page meanwhile.
-        unsafe { Pages::new(&self.space, self.seat.hold(), self.stamp) }
+        // SAFETY: this is the writer, and the borrow of `self` prevents it from modifying a page.
+        unsafe { Pages::new(&self.space, self.participant.hold(), self.stamp) }
     }
 
     pub(crate) fn reserve_pages(&self) -> u64 {
         self.reserve
     }
 
-    /// Whether `pages` more pages may be taken by an operation that grows the store, or by one
-    /// that may use the reserve.
-    pub(crate) fn check_room(&self, pages: u64, from_reserve: bool) -> Outcome<()> {
+    /// Checks that `pages` pages can be allocated. `from_reserve` allows using the reserve.
+    pub(crate) fn check_space(&self, pages: u64, from_reserve: bool) -> Outcome<()> {
         let reserve = if from_reserve { 0 } else { self.reserve };
-        if self.allocator.room() >= pages + reserve {
+        if self.allocator.available() >= pages + reserve {
             return Ok(());
         }
         Err(self.no_space().into())
@@ -195,30 +196,33 @@ impl Workspace {
     fn no_space(&self) -> NoSpace {
         let bytes = |pages: u64| pages * PAGE_BYTES as u64;
         NoSpace {
-            free_bytes: bytes(self.allocator.room()),
+            free_bytes: bytes(self.allocator.available()),
             reserve_bytes: bytes(self.reserve),
         }
     }
 
-    /// As [`Workspace::check_room`], for an operation that also makes runs of these lengths (0: none), all of
-    /// which it does make. They are taken here: free pages that lie apart are room, but not for a run.
-    pub(crate) fn check_room_with_runs(
+    /// Like [`Workspace::check_space`], for an operation that also creates runs of these lengths (0 for none). It must create all
+    /// of them. They are allocated here, because enough free pages do not guarantee a contiguous run.
+    pub(crate) fn check_space_with_runs(
         &mut self,
         pages: u64,
         runs: [u32; 3],
         from_reserve: bool,
     ) -> Outcome<()> {
         let in_runs: u32 = runs.iter().sum();
-        self.check_room(pages + u64::from(in_runs), from_reserve)?;
-        assert!(self.runs.is_empty(), "the last operation has made its runs");
+        self.check_space(pages + u64::from(in_runs), from_reserve)?;
+        assert!(
+            self.runs.is_empty(),
+            "the last operation has created its runs"
+        );
         for count in runs.into_iter().filter(|count| *count > 1) {
             let Some(first) = self.allocator.take_run(count) else {
                 for (first, count) in std::mem::take(&mut self.runs) {
                     self.allocator.retire(first, count);
                     self.allocator.release(first, count);
                 }
-                // Beyond what is there, which may end at the fixed pages of a zone.
-                self.wanted_at_end = self.allocator.room_at_end().saturating_add(in_runs);
+                // Ask for the full amount on top of the existing free tail, which may end at a zone's fixed pages.
+                self.wanted_at_end = self.allocator.available_at_end().saturating_add(in_runs);
                 return Err(self.no_space().into());
             };
             self.runs.push((first, count));
@@ -227,17 +231,17 @@ impl Workspace {
         Ok(())
     }
 
-    /// Pages that should be at the end of the file and are not.
-    pub(super) fn lacking_at_end(&self) -> u64 {
+    /// Free pages still needed at the end of the file.
+    pub(super) fn shortfall_at_end(&self) -> u64 {
         u64::from(
             self.wanted_at_end
-                .saturating_sub(self.allocator.room_at_end()),
+                .saturating_sub(self.allocator.available_at_end()),
         )
     }
 
     fn take(&mut self) -> PageNumber {
         let Some(page) = self.allocator.take() else {
-            unreachable!("room was checked before the operation began")
+            unreachable!("space was checked before the operation began")
         };
         page
     }
@@ -246,11 +250,11 @@ impl Workspace {
         if count == 1 {
             return self.take();
         }
-        let place = self.runs.iter().position(|(_, taken)| *taken == count);
-        let Some(place) = place else {
-            unreachable!("runs are taken before the operation begins")
+        let index = self.runs.iter().position(|(_, taken)| *taken == count);
+        let Some(index) = index else {
+            unreachable!("runs are allocated before the operation begins")
         };
-        self.runs.swap_remove(place).0
+        self.runs.swap_remove(index).0
     }
 
     fn install(&mut self, page: PageNumber, image: Image) {
@@ -267,7 +271,7 @@ impl Workspace {
         unsafe { self.space.table.insert(page, self.stamp, image) }
     }
 
-    /// A new page of zeros, its number and birth filled in.
+    /// Creates a zeroed page with its number and birth stamp set.
     pub(crate) fn create(&mut self) -> PageNumber {
         let page = self.take();
         let mut image = self.pool.zeroed();
@@ -277,14 +281,14 @@ impl Workspace {
         page
     }
 
-    /// A page that was just made has been given its header.
+    /// Marks a new page as settled if its header, which the caller has just filled in, qualifies it.
     pub(crate) fn note_kind(&mut self, page: PageNumber) {
         if header::is_settled(self.edit(page)) {
             self.settled.insert(page.0);
         }
     }
 
-    /// A new run of `count` pages; `fill` gets its bytes, zeros but for number and birth.
+    /// Creates a run of `count` pages. `fill` receives its bytes, zeroed except for the number and birth stamp.
     pub(crate) fn create_run(&mut self, count: u16, fill: impl FnOnce(&mut [u8])) -> PageNumber {
         let page = self.take_run(u32::from(count));
         let mut image = match count {
@@ -298,47 +302,48 @@ impl Workspace {
         page
     }
 
-    /// The page `page` or its copy, which may be changed: copied under a new number unless it was born at
-    /// the present stamp. It has an image or was staged.
+    /// Copy-on-write: returns `page` if it was born at the current stamp, and otherwise the number of a new copy. The page must
+    /// have an image or be staged.
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
-        let found = self.space.table.get(page, self.seat.hold());
+        let found = self.space.table.get(page, self.participant.hold());
         if found.is_some_and(|found| found.born() == self.stamp) {
             return page;
         }
         let copy = self.take();
-        let (mut image, ancestor) = self.image_for(page, copy);
+        let (mut image, chain_version) = self.image_for(page, copy);
         let born = header::born(image.page());
         header::set_number_raw(image.page_mut(), copy.0);
         header::set_generation_raw(image.page_mut(), Generation::NONE.0);
         header::set_born(image.page_mut(), self.stamp);
         self.install(copy, image);
-        self.retire(page, 1, born, ancestor);
+        self.retire(page, 1, born, chain_version);
         copy
     }
 
-    /// The bytes of `page`, for the one that takes its place.
-    fn image_for(&mut self, page: PageNumber, copy: PageNumber) -> (Image, Option<Ancestor>) {
-        let Some(found) = self.space.table.get(page, self.seat.hold()) else {
+    /// Builds the image for `copy`, the successor of `page`.
+    fn image_for(&mut self, page: PageNumber, copy: PageNumber) -> (Image, Option<ChainVersion>) {
+        let Some(found) = self.space.table.get(page, self.participant.hold()) else {
             let Some(image) = self.take_staged(page).filter(|_| !self.misses_swept(page)) else {
                 unreachable!("page {page} was staged before the operation began to change")
             };
             return (image, None);
         };
-        // SAFETY: this is the writer, and it changes nothing while the copy is made.
+        // SAFETY: this is the writer, and it modifies nothing during the copy.
         let bytes = unsafe { found.page() };
-        match header::is_settled(bytes) {
-            true => (self.pool.copy_of(bytes), None),
-            false => self.twins.copy((page, bytes), copy, &mut self.pool),
+        if header::is_settled(bytes) {
+            (self.pool.copy_of(bytes), None)
+        } else {
+            self.recycler.copy((page, bytes), copy, &mut self.pool)
         }
     }
 
-    /// The planted bug.
+    /// The planted bug `SweptPageMissed`, which the interleaving tests must detect.
     fn misses_swept(&self, page: PageNumber) -> bool {
         is_planted(PlantedBug::SweptPageMissed)
             && self.space.residency.touch(page) == Presence::Absent
     }
 
-    /// The bytes of a page born at the present stamp, any of which may be changed.
+    /// Mutable access to a whole page born at the current stamp.
     pub(crate) fn edit(&mut self, page: PageNumber) -> &mut PageBytes {
         let (bytes, changed) = self.bytes_and_changes(page);
         if let Some(changed) = changed {
@@ -347,7 +352,7 @@ impl Workspace {
         bytes
     }
 
-    /// The same for small changes, which make the next copy cheap.
+    /// Like [`Workspace::edit`], but tracks the modified cache lines, which makes the next copy cheap.
     #[inline]
     pub(crate) fn edit_tracked(&mut self, page: PageNumber) -> TrackedPage<'_> {
         let (bytes, changed) = self.bytes_and_changes(page);
@@ -356,24 +361,24 @@ impl Workspace {
 
     #[inline]
     fn bytes_and_changes(&mut self, page: PageNumber) -> (&mut PageBytes, Option<&mut Lines>) {
-        let guard = self.seat.hold();
+        let guard = self.participant.hold();
         let born = self.space.table.get(page, guard).map(|found| found.born());
         assert!(
             born == Some(self.stamp),
             "page {page} may not be changed in place"
         );
-        // SAFETY: the exclusive borrow of the only writer; the page's birth stamp is neither published
-        // nor sealed, so readers refuse it.
+        // SAFETY: this is an exclusive borrow of the only writer. The page's birth stamp is neither published nor sealed, so
+        // readers reject it.
         let bytes = unsafe { self.space.table.edit(page, guard) };
         let Some(bytes) = bytes else {
             unreachable!("it was just found")
         };
-        (bytes, self.twins.changes_of(page))
+        (bytes, self.recycler.changes_of(page))
     }
 
-    /// The earliest stamp at which `page` can have been born, as far as is known without reading it.
+    /// A lower bound on the birth stamp of `page`, found without disk I/O.
     pub(crate) fn born_not_before(&self, page: PageNumber) -> u64 {
-        if let Some(found) = self.space.table.get(page, self.seat.hold()) {
+        if let Some(found) = self.space.table.get(page, self.participant.hold()) {
             return found.born();
         }
         let reference = Reference {
@@ -383,13 +388,19 @@ impl Workspace {
         self.pages().page(&reference).map_or(0, header::born)
     }
 
-    /// The working trees no longer have the run of `count` pages at `page`, born not before `born`.
+    /// Frees the run of `count` pages at `page`. `born` is a lower bound on its birth stamp.
     pub(crate) fn free(&mut self, page: PageNumber, count: u32, born: u64) {
-        self.twins.end(page, &mut self.pool);
+        self.recycler.end(page, &mut self.pool);
         self.retire(page, count, born, None);
     }
 
-    fn retire(&mut self, page: PageNumber, count: u32, born: u64, ancestor: Option<Ancestor>) {
+    fn retire(
+        &mut self,
+        page: PageNumber,
+        count: u32,
+        born: u64,
+        chain_version: Option<ChainVersion>,
+    ) {
         self.has_changed = true;
         self.allocator.retire(page, count);
         for number in page.0..page.0 + count {
@@ -401,7 +412,7 @@ impl Workspace {
             count,
             born,
             freed: self.stamp,
-            ancestor,
+            chain_version,
         };
         if born <= self.published {
             self.freed.push(freed);
@@ -413,16 +424,15 @@ impl Workspace {
         }
     }
 
-    /// Nobody can reach these pages any more.
+    /// Reclaims pages that are no longer reachable.
     fn release(&mut self, freed: Freed) {
-        // SAFETY: this is the only writer. No reader can have the image: its epoch has passed, or it was
-        // never published.
-        let image = unsafe { self.space.table.take(freed.page, self.seat.hold()) };
+        // SAFETY: this is the only writer. No reader can hold the image: its grace period has ended, or it was never published.
+        let image = unsafe { self.space.table.take(freed.page, self.participant.hold()) };
         match image {
             Some(image) => {
                 self.images -= u64::from(image.pages());
-                match freed.ancestor {
-                    Some(ancestor) => self.twins.keep(image, ancestor, &mut self.pool),
+                match freed.chain_version {
+                    Some(chain_version) => self.recycler.keep(image, chain_version, &mut self.pool),
                     None => self.pool.give_back(image),
                 }
             }
@@ -431,13 +441,13 @@ impl Workspace {
         self.allocator.release(freed.page, freed.count);
     }
 
-    /// The stamp ends with the publication of its root. `swap` replaces the published root,
-    /// given the stamp and how many write-outs are finished.
+    /// Publishes the working root and ends the current stamp. `swap` replaces the published root; it receives the stamp and the
+    /// number of finished write-outs.
     pub(crate) fn publish(&mut self, swap: impl FnOnce(u64, u64, &crossbeam_epoch::Guard)) {
-        self.seat.release();
+        self.participant.release();
         self.space.published.store(self.stamp, Ordering::Release);
         let write_outs = lock(&self.pins).note_publication();
-        swap(self.stamp, write_outs, self.seat.pin().guard());
+        swap(self.stamp, write_outs, self.participant.pin().guard());
         self.published = self.stamp;
         self.stamp += 1;
         self.has_changed = false;
@@ -446,18 +456,18 @@ impl Workspace {
         if !freed.is_empty() {
             self.limbo.wait_for_epoch(self.ticket, freed);
         }
-        self.seat.mark(self.ticket);
+        self.participant.mark(self.ticket);
         self.collect();
     }
 
-    /// Ends a pin once all views of it are gone.
+    /// Aborts a pin. It is removed once all its views are dropped.
     pub(crate) fn abort_pin(&mut self, id: u64) -> bool {
         if !lock(&self.pins).abort(id) {
             return false;
         }
         let pins = Arc::clone(&self.pins);
-        self.seat.release();
-        self.seat.after_epoch(move || lock(&pins).remove(id));
+        self.participant.release();
+        self.participant.after_epoch(move || lock(&pins).remove(id));
         true
     }
 
@@ -466,7 +476,7 @@ impl Workspace {
         !self.has_changed
     }
 
-    /// Ends the present stamp without publishing: what it has made is not changed in place any more.
+    /// Ends the current stamp without publishing, which makes its pages immutable.
     pub(super) fn seal(&mut self) -> u64 {
         self.stamp += 1;
         self.stamp - 1
@@ -482,21 +492,21 @@ impl Workspace {
         self.writing = 0;
     }
 
-    /// All dirty pages, which are dirty no longer.
+    /// Takes all dirty pages for a write-out.
     pub(super) fn take_dirty(&mut self) -> Bitmap {
         self.writing = self.dirty.count();
         self.settled = Bitmap::default();
         std::mem::take(&mut self.dirty)
     }
 
-    /// The dirty pages that will hardly change again, which are dirty no longer.
+    /// Takes the settled dirty pages for a write-out.
     pub(super) fn take_settled(&mut self) -> Bitmap {
         self.writing = self.settled.count();
         self.dirty.remove_all(&self.settled);
         std::mem::take(&mut self.settled)
     }
 
-    /// Makes the checksums of a finished write-out known to whoever brings pages in.
+    /// Makes the checksums of a finished write-out available to page loaders.
     pub(super) fn note_written(&mut self, written: WrittenPages, is_whole: bool) {
         let mut pins = lock(&self.pins);
         let index = pins.finish_write_out(is_whole);
@@ -504,71 +514,71 @@ impl Workspace {
         lock(&self.space.written).add(index, written, is_whole, wanted);
     }
 
-    /// Takes an image out of the table; readers may still have it.
+    /// Removes an image from the table. Readers may still hold it.
     pub(super) fn take_image(&mut self, page: PageNumber) -> Option<Image> {
-        self.twins.end(page, &mut self.pool);
+        self.recycler.end(page, &mut self.pool);
         // SAFETY: this is the only writer; the image goes to `retire_images`.
-        unsafe { self.space.table.take(page, self.seat.hold()) }
+        unsafe { self.space.table.take(page, self.participant.hold()) }
     }
 
-    /// Frees images once no reader can have them.
+    /// Frees images after a grace period.
     pub(super) fn retire_images(&mut self, images: Vec<Image>) {
-        self.seat.release();
+        self.participant.release();
         self.ticket += 1;
         self.written.push_back((self.ticket, images));
-        self.seat.mark(self.ticket);
+        self.participant.mark(self.ticket);
     }
 
-    /// Takes back also what was freed moments ago, as far as no reader is at it. Otherwise that takes some further publications.
+    /// Also reclaims pages that were freed just now, unless a reader holds them. Otherwise that takes several more publications.
     pub(crate) fn catch_up(&mut self) {
-        self.seat.release();
+        self.participant.release();
         for _ in 0..EPOCHS_TO_PASS {
-            self.seat.mark(self.ticket);
+            self.participant.mark(self.ticket);
         }
         self.collect();
     }
 
-    /// Takes back what no reader and no pin can see any more, or a part of it if that is much.
+    /// Reclaims a bounded number of pages that no reader or pin can see.
     pub(crate) fn collect(&mut self) {
-        let passed = self.seat.passed();
+        let passed = self.participant.passed();
         let mut released = Vec::new();
         self.limbo
-            .collect(passed, &lock(&self.pins), RELEASED_AT_ONCE, |freed| {
+            .collect(passed, &lock(&self.pins), RELEASE_LIMIT, |freed| {
                 released.push(freed);
             });
         for freed in released {
             self.release(freed);
         }
-        for _ in 0..BATCHES_AT_ONCE {
+        for _ in 0..BATCH_LIMIT {
             let first = self.written.front();
             if first.is_none_or(|(ticket, _)| *ticket > passed) {
                 break;
             }
             let Some((_, images)) = self.written.pop_front() else {
-                unreachable!("the front was just looked at")
+                unreachable!("the queue is not empty")
             };
             for image in images {
                 self.images -= u64::from(image.pages());
                 self.pool.give_back(image);
             }
         }
-        // Releasing pages has begun an epoch, and this may have been the last call for a long time.
-        self.seat.release();
+        // Releasing pages pinned the epoch. Unpin it, because the next call may be a long time away.
+        self.participant.release();
     }
 
-    /// Whether [`Workspace::collect`] has left some for the next call.
+    /// Whether [`Workspace::collect`] has work left.
     pub(crate) fn is_collecting(&self) -> bool {
-        let passed = self.seat.passed();
+        let passed = self.participant.passed();
         let images = self.written.front();
         self.limbo.is_behind() || images.is_some_and(|(ticket, _)| *ticket <= passed)
     }
 }
 
 impl Drop for Workspace {
-    /// Images that have left the table are the table's no longer, but a reader on another thread may still have them.
+    /// Defers freeing the images that have left the table, because a reader on another thread may still hold them.
     fn drop(&mut self) {
-        self.seat.release();
+        self.participant.release();
         let images = std::mem::take(&mut self.written);
-        self.seat.after_epoch(move || drop(images));
+        self.participant.after_epoch(move || drop(images));
     }
 }

@@ -1,23 +1,23 @@
-//! Checksums that the images in memory do not hold yet.
+//! Checksums of recently written pages, for references that do not hold them yet.
 //!
-//! A reference in an image is filled only in the copy that a checkpoint writes. After the checkpoint the
-//! child is clean, while an image that was copied from its parent meanwhile still has an unfilled
-//! reference to it. Until the next checkpoint has filled that one, the checksum is found here.
+//! A checkpoint fills references only in the copy that it writes. Afterwards the child is clean, but an image copied from its
+//! parent in the meantime still has an unfilled reference to it. The checksum is looked up here until the next checkpoint fills
+//! that reference.
 
 use super::identity::{Generation, PageNumber};
 use std::collections::{HashMap, VecDeque};
 
-/// Checksum and generation of what one write-out wrote, by first page; looked up only, never walked.
+/// Checksums and generations from one write-out, keyed by first page. It is never iterated, so hash order does not matter.
 pub(crate) type WrittenPages = HashMap<PageNumber, (u64, Generation)>;
 
-/// The maps of the last write-outs, newest at the back.
+/// The maps of recent write-outs, newest last.
 #[derive(Debug, Default)]
 pub(crate) struct WrittenMaps {
     maps: VecDeque<(u64, std::sync::Arc<WrittenPages>)>,
 }
 
 impl WrittenMaps {
-    /// What is known of `page`.
+    /// The checksum and generation of `page`, if it was written recently.
     pub(crate) fn find(&self, page: PageNumber) -> Option<(u64, Generation)> {
         self.maps
             .iter()
@@ -25,11 +25,11 @@ impl WrittenMaps {
             .find_map(|(_, map)| map.get(&page).copied())
     }
 
-    /// Adds the map of write-out `index` and drops those that nobody needs: all older ones, except
-    /// where `wanted` says that a published root may look into them. What was written in advance of a write-out has its index.
+    /// Adds the map of write-out `index`, and drops the older maps unless `wanted` says that a published root may need them. Pages
+    /// written ahead of a write-out share its index.
     ///
-    /// The map of a whole write-out (`is_whole`) has all that the images in memory lack. One of a part has not, so that nothing
-    /// is dropped for it.
+    /// The map of a full write-out (`is_whole`) holds every checksum that the in-memory images lack. That of a partial one does
+    /// not, so nothing is dropped then.
     pub(crate) fn add(
         &mut self,
         index: u64,
@@ -39,7 +39,7 @@ impl WrittenMaps {
     ) {
         assert!(
             self.maps.back().is_none_or(|(last, _)| *last <= index),
-            "write-outs are numbered"
+            "write-out indexes never decrease"
         );
         if is_whole {
             self.maps.retain(|(index, _)| wanted(*index));
@@ -54,7 +54,7 @@ impl WrittenMaps {
         self.maps.push_back((index, std::sync::Arc::new(map)));
     }
 
-    /// The maps as they are now, newest first, for the thread of a checkpoint.
+    /// The current maps, newest first, for a checkpoint job.
     pub(crate) fn snapshot(&self) -> Vec<std::sync::Arc<WrittenPages>> {
         self.maps
             .iter()

@@ -1,13 +1,13 @@
-//! A disk used by one caller who waits for every operation: for start-up.
+//! Blocking I/O helpers for WAL recovery.
 
 use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, Operation, Outcome,
 };
 
-/// Bytes read at a time.
+/// Bytes per read.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Runs operations to their end, one after the other.
+/// Runs operations to completion, one at a time.
 pub(super) struct Blocking<'a> {
     pub(super) disk: &'a mut dyn Disk,
     token: u64,
@@ -17,7 +17,7 @@ impl<'a> Blocking<'a> {
     pub(super) fn new(disk: &'a mut dyn Disk, token: u64) -> Self {
         assert!(
             disk.outstanding() == 0,
-            "start-up needs the disk for itself"
+            "recovery needs exclusive use of the disk"
         );
         Self { disk, token }
     }
@@ -37,38 +37,38 @@ impl<'a> Blocking<'a> {
         completion
     }
 
-    /// Closes a file whose contents are safe or of no interest.
+    /// Closes a file whose contents are durable or no longer needed.
     pub(super) fn close(&mut self, file: FileHandle) {
-        // A close that fails has closed the file all the same.
+        // A failed close still closes the file.
         let _ = self.run(Operation::Close { file });
     }
 }
 
-/// One block of a file as found.
+/// One block read from a file.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Block<'a> {
     Readable(&'a [u8]),
-    /// The medium does not give it. A loss of power may leave that where a write was on its way.
+    /// The block has a media error, which a power loss during a write can cause.
     Unreadable,
 }
 
-/// Reads a range of a file block by block, with the next chunk on its way while one is looked at.
+/// Reads a range of a file block by block, with one chunk of readahead.
 pub(super) struct BlockReader<'a, 'd> {
     blocking: &'a mut Blocking<'d>,
     file: FileHandle,
-    /// Where the next chunk to be asked for begins, and the end of the range.
-    ask: u64,
+    /// The offset of the next chunk to request. `end` is the end of the range.
+    next_offset: u64,
     end: u64,
-    ahead: bool,
+    is_reading: bool,
     spare: Option<AlignedBuffer>,
     chunk: AlignedBuffer,
-    /// Where in the chunk blocks lie that cannot be read.
+    /// Offsets of the unreadable blocks in the chunk.
     unreadable: Vec<usize>,
     at: usize,
 }
 
 impl<'a, 'd> BlockReader<'a, 'd> {
-    /// Reads from `start` to `end`, both multiples of the block size, the end not beyond the file's.
+    /// Reads `start..end`. Both must be multiples of the block size, and `end` must be within the file.
     pub(super) fn new(
         blocking: &'a mut Blocking<'d>,
         file: FileHandle,
@@ -79,20 +79,20 @@ impl<'a, 'd> BlockReader<'a, 'd> {
         let mut reader = Self {
             blocking,
             file,
-            ask: start,
+            next_offset: start,
             end,
-            ahead: false,
+            is_reading: false,
             spare: None,
             chunk,
             unreadable: Vec::new(),
             at: 0,
         };
-        reader.ask_ahead();
+        reader.read_ahead();
         reader
     }
 
-    fn ask_ahead(&mut self) {
-        let length = (self.end - self.ask).min(CHUNK_BYTES);
+    fn read_ahead(&mut self) {
+        let length = (self.end - self.next_offset).min(CHUNK_BYTES);
         if length == 0 {
             return;
         }
@@ -103,21 +103,21 @@ impl<'a, 'd> BlockReader<'a, 'd> {
         buffer.set_length(length as usize);
         let operation = Operation::Read {
             file: self.file,
-            offset: self.ask,
+            offset: self.next_offset,
             buffer,
         };
         self.blocking.disk.submit(self.blocking.token, operation);
-        self.ask += length;
-        self.ahead = true;
+        self.next_offset += length;
+        self.is_reading = true;
     }
 
     /// The next block; `None` at the end of the range.
     pub(super) fn next(&mut self) -> Result<Option<Block<'_>>, DiskError> {
         if self.at >= self.chunk.len() {
-            if !self.ahead {
+            if !self.is_reading {
                 return Ok(None);
             }
-            self.ahead = false;
+            self.is_reading = false;
             let completion = self.blocking.next();
             let Some(mut buffer) = completion.buffer else {
                 return completion.result.map(|_| None);
@@ -126,15 +126,15 @@ impl<'a, 'd> BlockReader<'a, 'd> {
             let length = match completion.result {
                 Ok(Outcome::Read { length }) => length,
                 Ok(other) => unreachable!("a read ends with {other:?}"),
-                Err(error) if error.is_unreadable() => self.read_singly(&mut buffer)?,
+                Err(error) if error.is_unreadable() => self.read_block_by_block(&mut buffer)?,
                 Err(error) => return Err(error),
             };
-            // A file that has become shorter while it is read ends here.
+            // Stop early if the file was truncated during the read.
             buffer.set_length(length - length % BLOCK_BYTES);
             self.spare = Some(std::mem::replace(&mut self.chunk, buffer))
                 .filter(|spare| spare.capacity() as u64 >= CHUNK_BYTES);
             self.at = 0;
-            self.ask_ahead();
+            self.read_ahead();
         }
         let at = self.at;
         self.at += BLOCK_BYTES;
@@ -145,10 +145,9 @@ impl<'a, 'd> BlockReader<'a, 'd> {
         Ok(block.map(Block::Readable))
     }
 
-    /// Reads the last chunk asked for once more, each block for itself, because one of them cannot be read. Answers how many
-    /// bytes there are.
-    fn read_singly(&mut self, chunk: &mut AlignedBuffer) -> Result<usize, DiskError> {
-        let start = self.ask - chunk.len() as u64;
+    /// Rereads the last chunk one block at a time, after a media error. Returns the number of bytes covered.
+    fn read_block_by_block(&mut self, chunk: &mut AlignedBuffer) -> Result<usize, DiskError> {
+        let start = self.next_offset - chunk.len() as u64;
         for (number, block) in chunk.chunks_exact_mut(BLOCK_BYTES).enumerate() {
             let at = number * BLOCK_BYTES;
             let operation = Operation::Read {
@@ -172,9 +171,9 @@ impl<'a, 'd> BlockReader<'a, 'd> {
 }
 
 impl Drop for BlockReader<'_, '_> {
-    /// Takes back the chunk that is on its way.
+    /// Waits for the outstanding readahead.
     fn drop(&mut self) {
-        if self.ahead {
+        if self.is_reading {
             self.blocking.next();
         }
     }

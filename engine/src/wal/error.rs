@@ -1,4 +1,4 @@
-//! What can go wrong with the log, and what recovery has to say.
+//! WAL errors and recovery notices.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,18 +7,18 @@ use crate::disk::DiskError;
 
 use super::Identity;
 
-/// Bytes on disk that are not what was written there.
+/// Corruption in a WAL segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Damage {
-    /// The damaged file.
+pub struct Corruption {
+    /// The corrupt file.
     pub path: PathBuf,
-    /// Where in the file, in bytes.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// What was found.
+    /// Description of the problem.
     pub what: String,
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -30,17 +30,17 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Why the log cannot be opened, or cannot go on.
+/// Why the WAL cannot be opened or cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// The disk refused an operation.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Acknowledged records are damaged. Nothing has been changed on disk. The remedy is to restore
-    /// the file from a copy, or, in a cluster, to replace the member.
+    /// Acknowledged records are corrupt. Nothing has been changed on disk. Restore the file from a copy or, in a cluster, replace
+    /// the member.
     #[error("{0}; nothing was changed")]
-    Damaged(Damage),
-    /// The log belongs to another member or cluster.
+    Damaged(Corruption),
+    /// The WAL belongs to another member or cluster.
     #[error(
         "{} belongs to member {:x} of cluster {:x}, not to member {:x} of cluster {:x}",
         path.display(), found.member_id, found.cluster_id, expected.member_id, expected.cluster_id
@@ -48,59 +48,59 @@ pub enum WalError {
     WrongIdentity {
         /// The segment.
         path: PathBuf,
-        /// Whose it is.
+        /// The identity in the segment.
         found: Identity,
-        /// Whose it should be.
+        /// The expected identity.
         expected: Identity,
     },
-    /// The log was written by a newer release, with something this one does not know.
+    /// The WAL uses a format from a newer release.
     #[error("{} was written by a newer release: {what}", path.display())]
     Newer {
         /// The segment.
         path: PathBuf,
-        /// What is not known.
+        /// The unsupported feature.
         what: String,
     },
-    /// A file in the directory looks like a log but is not one of this engine's.
+    /// The directory contains a `.wal` file that is not one of this engine's segments.
     #[error("{} is not a segment of this WAL; the directory was not modified", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
-    /// An option is out of its range.
+    /// An option is out of range.
     #[error("{0}")]
     BadOption(String),
-    /// Entries asked for have been truncated.
+    /// The requested entries have been truncated.
     #[error("the entries from {from} have been truncated; the log begins at {first}")]
     Truncated {
-        /// The first entry asked for.
+        /// The first index requested.
         from: u64,
-        /// The first entry the log holds.
+        /// The first index in the log.
         first: u64,
     },
-    /// A write or flush has failed earlier; the log takes nothing more until it is opened anew.
+    /// An earlier write or fsync failed. The WAL accepts nothing until it is reopened.
     #[error("the WAL has stopped after an earlier failure: {0}")]
     Poisoned(Box<WalError>),
 }
 
-/// Why a record was not taken. Except for `Poisoned`, the log is as it was.
+/// Why a record was rejected. Except for `Poisoned`, the WAL is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// A write or flush has failed earlier.
+    /// An earlier write or fsync failed.
     #[error("the WAL has stopped after an earlier failure: {0}")]
     Poisoned(Box<WalError>),
     /// The record does not fit in a segment.
     #[error("a record of {size} bytes exceeds the WAL's limit of {limit}")]
     TooLarge {
-        /// Bytes of the record's data.
+        /// Size of the record's data in bytes.
         size: usize,
         /// The largest size allowed.
         limit: usize,
     },
-    /// An entry would leave a gap, or reaches below what has been truncated.
-    #[error("entry {index} does not connect to the log, which holds {first} to {last}")]
+    /// The entry would leave a gap, or is below the first index.
+    #[error("entry {index} is not contiguous with the log, which holds {first} to {last}")]
     Disconnected {
-        /// The refused index.
+        /// The rejected index.
         index: u64,
         /// First index in the log.
         first: u64,
@@ -110,7 +110,7 @@ pub enum AppendError {
     /// An entry would replace one that the snapshot point includes.
     #[error("entry {index} would replace one that the snapshot at {snapshot} includes")]
     Settled {
-        /// The refused index.
+        /// The rejected index.
         index: u64,
         /// The snapshot point's index.
         snapshot: u64,
@@ -118,7 +118,7 @@ pub enum AppendError {
     /// An entry's term is below its predecessor's.
     #[error("entry {index} has term {term}, below its predecessor's {previous}")]
     TermBackwards {
-        /// The refused index.
+        /// The rejected index.
         index: u64,
         /// Its term.
         term: u64,
@@ -127,34 +127,34 @@ pub enum AppendError {
     },
 }
 
-/// Something recovery did, or found, that an operator should see in the log output.
+/// A recovery event that should be logged for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The log did not end cleanly: a group that was being written when the process or the machine
-    /// stopped is incomplete and was cut off. It was never acknowledged.
+    /// The last group was incomplete, because the process or machine stopped while writing it, and was truncated. It was never
+    /// acknowledged.
     TornTail {
         /// The segment.
         path: PathBuf,
-        /// First byte cut.
+        /// Start of the truncated range.
         from: u64,
-        /// End of the last block that carried anything of the lost group.
+        /// End of the last block that held part of the lost group.
         to: u64,
         /// The lost group's number.
         group: u64,
-        /// The last entry that remains; whatever was lost came after it.
+        /// The last remaining entry.
         last_index: u64,
     },
-    /// The log was not sealed: the process was killed, or the machine stopped, while it was in use.
+    /// The WAL was not sealed: the process was killed or the machine stopped while it was open.
     NotSealed {
         /// The last durable group.
         group: u64,
     },
-    /// A half-made segment was left by an interrupted preparation, and has been removed.
+    /// An incomplete segment left by an interrupted preparation was removed.
     RemovedSpare {
         /// The file.
         path: PathBuf,
     },
-    /// The file system does not support direct I/O; the log is written through the page cache.
+    /// The file system does not support direct I/O, so the WAL uses the page cache.
     Buffered {
         /// The segment.
         path: PathBuf,

@@ -1,6 +1,6 @@
-//! One flush in flight: what was gathered meanwhile is the next group.
+//! Group commit: one group is written and fsynced at a time, and records appended meanwhile form the next.
 
-use super::gather::{Gathered, Mark};
+use super::gather::{ClosedGroup, Watermark};
 use super::group::GroupBuilder;
 use super::segments::Segment;
 use super::{Event, Position, Space, Wal, WalError};
@@ -8,19 +8,19 @@ use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, Operation, Outcome,
 };
 
-/// The group whose flush is in flight.
+/// The group being written and fsynced.
 #[derive(Debug)]
 pub(super) struct InFlight {
     number: u64,
-    pub(super) mark: Mark,
+    pub(super) mark: Watermark,
     is_seal: bool,
-    /// Whether it begins a segment.
+    /// Whether it is the first group of its segment.
     pub(super) is_first: bool,
     file: FileHandle,
     offset: u64,
-    /// The group, if the disk had no room for it.
+    /// The group's bytes, if the write failed because the disk was full.
     refused: Option<AlignedBuffer>,
-    /// The disk may have room for it now.
+    /// Retry the write: space may be available now.
     pub(super) again: bool,
 }
 
@@ -35,13 +35,13 @@ impl InFlight {
 }
 
 impl Wal {
-    /// Starts the flush of what has been gathered, if none is in flight, and goes on with work in the
-    /// background. To be called after appending, and after each completion of the log.
+    /// Starts writing the next group if none is in flight, and advances background work. Call it after appending and after each WAL
+    /// completion.
     ///
-    /// If no further segment is ready ([`Wal::space`] says why), the group waits.
+    /// If the group needs a new segment and none is ready ([`Wal::space`] says why), it waits.
     ///
     /// # Errors
-    /// If the log has stopped.
+    /// If the WAL is poisoned.
     pub fn pump(&mut self, disk: &mut dyn Disk) -> Result<(), WalError> {
         self.check()?;
         self.start_flush(disk);
@@ -49,7 +49,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Bytes of the last group that was given to the disk; 0 before the first.
+    /// Size of the last group submitted to the disk, or 0 before the first.
     #[must_use]
     pub fn last_group_bytes(&self) -> u64 {
         self.preparation.zeros.last_group()
@@ -60,14 +60,14 @@ impl Wal {
             self.write_again(disk);
             return;
         }
-        let Some(mut group) = self.gathering.next(&self.log) else {
+        let Some(mut group) = self.groups.next(&self.log) else {
             return;
         };
         if !self.segments.current().is_unused()
             && !self.segments.current().fits(group.builder.blocks())
         {
             let Some(next) = self.preparation.take_ready() else {
-                self.gathering.put_back(group);
+                self.groups.put_back(group);
                 return;
             };
             self.segments
@@ -80,9 +80,9 @@ impl Wal {
         self.write(group, is_first, disk);
     }
 
-    /// The group behind a head, which repeats what the groups before it have said.
+    /// Prepends a head record, which summarizes the state after all earlier groups.
     fn with_head(&mut self, builder: GroupBuilder) -> GroupBuilder {
-        let builder = builder.behind(&self.written.encode(), &mut self.pool);
+        let builder = builder.with_prefix(&self.written.encode(), &mut self.pool);
         let blocks = builder.blocks();
         assert!(
             self.segments.current().fits(blocks),
@@ -92,8 +92,8 @@ impl Wal {
         builder
     }
 
-    fn write(&mut self, group: Gathered, is_first: bool, disk: &mut dyn Disk) {
-        let Gathered {
+    fn write(&mut self, group: ClosedGroup, is_first: bool, disk: &mut dyn Disk) {
+        let ClosedGroup {
             builder,
             number,
             min_index,
@@ -125,15 +125,15 @@ impl Wal {
         self.write_again(disk);
     }
 
-    /// Writes the group in flight, if it is not being written and there may be room for it.
+    /// Submits the in-flight group if it is waiting to be written or retried.
     fn write_again(&mut self, disk: &mut dyn Disk) {
         let token = self.flush_token();
-        let Some(flight) = self.in_flight.as_mut().filter(|flight| flight.again) else {
+        let Some(write) = self.in_flight.as_mut().filter(|write| write.again) else {
             return;
         };
-        flight.again = false;
-        let (file, offset) = (flight.file, flight.offset);
-        if let Some(buffer) = flight.refused.take() {
+        write.again = false;
+        let (file, offset) = (write.file, write.offset);
+        if let Some(buffer) = write.refused.take() {
             let operation = Operation::WriteDurable {
                 file,
                 offset,
@@ -143,19 +143,19 @@ impl Wal {
         }
     }
 
-    /// Takes the end of the flush.
+    /// Handles the completion of a group's durable write.
     pub(super) fn flushed(&mut self, completion: Completion) -> Result<Option<Event>, WalError> {
-        let Some(mut flight) = self.in_flight.take() else {
+        let Some(mut write) = self.in_flight.take() else {
             return Ok(None);
         };
         match (completion.result, &completion.buffer) {
             (Ok(Outcome::Durable), _) => {}
             (Ok(other), _) => unreachable!("a durable write ends with {other:?}"),
-            // Where overwriting takes new space: what waits for the group waits for that. If it was the flush that found the
-            // disk full, another flush would mean nothing; but the whole group is written once more, and then flushed.
+            // On a copy-on-write file system an overwrite can hit a full disk, and the group must wait for space. Retrying only the
+            // fsync would prove nothing, so the whole group is written again.
             (Err(error), Some(_)) if error.is_no_space() => {
-                flight.refused = completion.buffer;
-                self.in_flight = Some(flight);
+                write.refused = completion.buffer;
+                self.in_flight = Some(write);
                 return Ok(Some(Event::Space(Space::Full)));
             }
             (Err(error), _) => return Err(self.poison(error)),
@@ -164,15 +164,15 @@ impl Wal {
             self.pool.give_back(buffer);
         }
         assert!(
-            flight.number == self.durable_position.0 + 1,
+            write.number == self.durable_position.0 + 1,
             "group {} is durable after group {}: groups become durable one by one",
-            flight.number,
+            write.number,
             self.durable_position.0
         );
-        self.durable_position = Position(flight.number);
-        self.durable = flight.mark;
-        self.retire_below = self.retire_below.max(flight.mark.first_index);
-        self.sealed = flight.is_seal;
+        self.durable_position = Position(write.number);
+        self.durable = write.mark;
+        self.retire_below = self.retire_below.max(write.mark.first_index);
+        self.sealed = write.is_seal;
         self.statistics.flushes += 1;
         self.log.evict(self.cache_bytes, self.durable.last_index);
         Ok(Some(Event::Flushed {
@@ -181,7 +181,7 @@ impl Wal {
         }))
     }
 
-    /// Stops the log for good.
+    /// Stops the WAL permanently.
     pub(super) fn poison(&mut self, error: DiskError) -> WalError {
         let error = WalError::Disk(error);
         self.poisoned = Some(error.clone());

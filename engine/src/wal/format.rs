@@ -1,20 +1,19 @@
-//! The bytes of a segment. All integers are little-endian; all checksums are XXH3-64 (Collet,
-//! xxhash.com), which detects damage and is no protection against an adversary.
+//! The on-disk format of a WAL segment. All integers are little-endian. All checksums are XXH3-64 (Collet, xxhash.com), which
+//! detects corruption but not tampering.
 //!
 //! # A segment
 //!
-//! A file `<segment id as 16 hexadecimal digits>.wal` of fixed length. Its first block is its
-//! identity, written and flushed before the file gets its name, and never again. Flush groups follow,
-//! each beginning at a block; after the last of them come blocks never written in this life of the
-//! file: zeros, or blocks of the segment that the file was before it was recycled.
+//! A fixed-length file named `<segment id as 16 hexadecimal digits>.wal`. Its first block is its identity, written and fsynced
+//! once, before the file gets its name. Groups follow, each starting at a block boundary. After the last group come zeros or, in a
+//! recycled file, blocks of an older segment.
 //!
 //! ```text
-//!  0         4096                                                                 segment bytes
-//!  +----------+----------------+--------+-----------+-- - - - - - - - - - - - - - --+
+//!  0         4096                                                            segment bytes
+//!  +----------+----------------+--------+-----------+-- - - - - - - - - - - - - - - - -+
 //!  | identity | group n        | n+1    | n+2       | zeros, or older segments' blocks |
-//!  |          | (begins with   | blocks | blocks    |                             |
-//!  |          |  a head record)|        |           |                             |
-//!  +----------+----------------+--------+-----------+-- - - - - - - - - - - - - - --+
+//!  |          | (begins with   | blocks | blocks    |                                  |
+//!  |          |  a head record)|        |           |                                  |
+//!  +----------+----------------+--------+-----------+-- - - - - - - - - - - - - - - - -+
 //! ```
 //!
 //! # The identity block
@@ -34,17 +33,16 @@
 //!      64 4032  zeros
 //! ```
 //!
-//! # A block of a flush group
+//! # A block of a group
 //!
-//! Every block proves by itself to which segment and group it belongs, so that one intact block of a
-//! later group is enough to know that all groups before it had been flushed: what is damaged before it
-//! is rot, not the torn end of a crash.
+//! Every block identifies its segment and group. One intact block of a later group therefore proves that all earlier groups were
+//! fsynced, so a bad block before it is corruption rather than a torn tail.
 //!
 //! ```text
 //!  offset size
 //!       0    8  checksum of the bytes 8 to 4095, with a seed made of cluster and member id
 //!       8    8  segment id
-//!      16    8  group number, counted through all segments from 1
+//!      16    8  group number, counted across all segments from 1
 //!      24    4  index of this block in the group
 //!      28    4  number of blocks in the group
 //!      32    8  in block 0: checksum over the checksums of the blocks 1, 2, ... of the group;
@@ -52,34 +50,34 @@
 //!      40 4056  payload
 //! ```
 //!
-//! Block 0 thus covers the whole group; its checksum is the group's.
+//! Block 0 thus covers the whole group, and its checksum is the group's checksum.
 //!
-//! # The payload of a group: that of its blocks, joined
+//! # The payload of a group (its blocks' payloads, concatenated)
 //!
 //! ```text
-//!       0    8  checksum of the group before; 0 in the first group of a log
+//!       0    8  checksum of the previous group; 0 in the first group of a WAL
 //!       8    4  length of the records in bytes
 //!      12    4  zero (reserved)
-//!      16       records, without padding; after them zeros to the end of the block
+//!      16       records, without padding; then zeros to the end of the block
 //! ```
 //!
 //! # A record
 //!
 //! ```text
-//!       0    1  kind; one that a reader does not know makes it refuse the log if below 128, and is
-//!               skipped otherwise
+//!       0    1  kind; a reader refuses the WAL if an unknown kind is below 128, and skips the
+//!               record otherwise
 //!       1    1  detail
 //!       2    2  zero (reserved)
 //!       4    4  length of the body
 //!       8       body
 //!
 //!  kind                detail           body
-//!  1 entry             the caller's     index 8, term 8, data
+//!  1 entry             caller-defined   index 8, term 8, data
 //!  2 hard state        0                term 8, vote 8, commit 8
-//!  3 configuration     0                the caller's
-//!  4 snapshot point    1 if it discards index 8, term 8, the caller's
+//!  3 configuration     0                caller-defined
+//!  4 snapshot point    1 if it discards index 8, term 8, caller-defined data
 //!                      all entries
-//!  5 seal              0                number of the last group before it, 8
+//!  5 seal              0                number of the previous group, 8
 //!  6 head              0                term 8, vote 8, commit 8: the hard state;
 //!                                       last index 8, its term 8; snapshot index 8, its term 8;
 //!                                       length of the configuration 4, of the snapshot data 4;
@@ -87,12 +85,12 @@
 //!  128 copy            0                offset 8
 //! ```
 //!
-//! A head is the first record of the first group of every segment, and stands nowhere else. It repeats
-//! all that is needed from the segments before, as it was when the group was written.
+//! A head appears only as the first record of each segment's first group. It repeats the state that is needed from earlier
+//! segments, as of the time that the group was written.
 //!
 //! # The copy of the last group
 //!
-//! A start writes the last group once more, in its place. While it does, there is a copy in the next segment:
+//! Recovery rewrites the last group in place. While it does, the next segment holds a copy:
 //!
 //! ```text
 //!                +----------+- - - - - -+-----------+---------+-- - - - - - - --+
@@ -103,9 +101,9 @@
 //!                +----------+------------------------------------+-- - - - - - -+
 //! ```
 //!
-//! As long as group n can be read in its place, the copy is nothing but what a crash has left of something in
-//! flight. If it cannot, the copy is the group that comes next, as wherever a segment had no room for it. A
-//! start that finds the log to end there puts the group back to the offset that the record "copy" tells.
+//! If the original group n is readable, the copy is treated as a torn tail. Otherwise the copy is simply the next group, as if
+//! segment s had been full. When recovery finds that the WAL ends with a copy, it restores the group to the offset in the "copy"
+//! record.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -117,7 +115,7 @@ use crate::planted::{PlantedBug, is_planted};
 pub(super) const MAGIC: [u8; 8] = *b"REEVEWAL";
 /// The version that this module writes and the only one it reads.
 pub(super) const VERSION: u32 = 1;
-/// Seed of the identity block's checksum: it cannot depend on what the block says.
+/// Seed of the identity block's checksum. It is constant because it cannot depend on the block's contents.
 pub(super) const IDENTITY_SEED: u64 = 0x5245_4556_4557_414c;
 /// Bytes before the payload of a group's block.
 pub(super) const BLOCK_HEADER_BYTES: usize = 40;
@@ -132,9 +130,8 @@ pub(super) const ENTRY_FIXED_BYTES: usize = 16;
 /// Bytes before the configuration in the body of a head.
 pub(super) const HEAD_FIXED_BYTES: usize = 64;
 
-/// The highest index, group or segment number: far beyond what can be reached, and far enough from
-/// the end of the integers that counting on is safe.
-pub(super) const HIGHEST: u64 = u64::MAX / 2;
+/// The maximum index, group number or segment ID. It is unreachable in practice, and low enough that increments cannot overflow.
+pub(super) const MAX_NUMBER: u64 = u64::MAX / 2;
 
 /// Kinds of record.
 pub(super) mod kind {
@@ -145,11 +142,11 @@ pub(super) mod kind {
     pub(in crate::wal) const SEAL: u8 = 5;
     pub(in crate::wal) const HEAD: u8 = 6;
     pub(in crate::wal) const COPY: u8 = 128;
-    /// Kinds from here on may be skipped by who does not know them.
+    /// A reader may skip unknown kinds from this value on.
     pub(in crate::wal) const OPTIONAL: u8 = 128;
 }
 
-/// The seed of the checksums of all blocks of one member's log.
+/// The checksum seed for all group blocks in one member's WAL.
 pub(super) fn seed_of(identity: Identity) -> u64 {
     let mut bytes = [0; 16];
     put_u64(&mut bytes, 0, identity.cluster_id);
@@ -165,7 +162,7 @@ pub(super) fn put_u32(bytes: &mut [u8], at: usize, value: u32) {
     bytes[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
-/// The integer at an offset; zero past the end, which callers have excluded.
+/// Reads an integer at `at`. Returns zero if it is out of bounds, which callers have ruled out.
 pub(super) fn get_u64(bytes: &[u8], at: usize) -> u64 {
     let slice = bytes
         .get(at..at + 8)
@@ -173,7 +170,7 @@ pub(super) fn get_u64(bytes: &[u8], at: usize) -> u64 {
     slice.map_or(0, u64::from_le_bytes)
 }
 
-/// The integer at an offset; zero past the end, which callers have excluded.
+/// Reads an integer at `at`. Returns zero if it is out of bounds, which callers have ruled out.
 pub(super) fn get_u32(bytes: &[u8], at: usize) -> u32 {
     let slice = bytes
         .get(at..at + 4)
@@ -181,7 +178,7 @@ pub(super) fn get_u32(bytes: &[u8], at: usize) -> u32 {
     slice.map_or(0, u32::from_le_bytes)
 }
 
-/// What an identity block says.
+/// The contents of an identity block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentIdentity {
     pub(super) identity: Identity,
@@ -189,12 +186,12 @@ pub(super) struct SegmentIdentity {
     pub(super) segment_bytes: u64,
 }
 
-/// Why a block is no identity block of this version.
+/// Why an identity block cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum IdentityError {
-    /// Not what was written.
+    /// The block is corrupt.
     Damaged(&'static str),
-    /// Intact, but of another release.
+    /// The block is intact but has a newer format.
     Newer(String),
 }
 
@@ -216,7 +213,9 @@ impl SegmentIdentity {
     /// Reads an identity block of [`BLOCK_BYTES`].
     pub(super) fn decode(block: &[u8]) -> Result<Self, IdentityError> {
         if block.len() != BLOCK_BYTES || block[8..16] != MAGIC {
-            return Err(IdentityError::Damaged("there is no segment identity here"));
+            return Err(IdentityError::Damaged(
+                "the segment's identity block is missing",
+            ));
         }
         if xxh3_64_with_seed(&block[8..], IDENTITY_SEED) != get_u64(block, 0) {
             return Err(IdentityError::Damaged(
@@ -284,7 +283,7 @@ impl BlockHeader {
             count: get_u32(block, 28),
             link: get_u64(block, 32),
         };
-        (header.index < header.count && header.group <= HIGHEST).then_some(header)
+        (header.index < header.count && header.group <= MAX_NUMBER).then_some(header)
     }
 }
 
@@ -293,30 +292,30 @@ pub(super) fn link_of(checksums: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(checksums, seed)
 }
 
-/// Whether nothing was ever written to a block.
+/// Whether a block is all zeros.
 pub(super) fn is_blank(block: &[u8]) -> bool {
-    // Each piece as a whole, which processors do many bytes at a time: a start looks at most of a segment in this way.
+    // Folding whole chunks vectorizes well. That matters because recovery scans most of a segment this way.
     let is_zero = |piece: &[u8]| piece.iter().fold(0, |all, byte| all | byte) == 0;
     block.chunks(256).all(is_zero)
 }
 
-/// Blocks that a group with so many payload bytes (its header included) takes.
+/// Blocks needed for a group with `payload` bytes, including its header.
 pub(super) fn blocks_for(payload: usize) -> usize {
     payload.div_ceil(BLOCK_PAYLOAD_BYTES)
 }
 
-/// Payload bytes (group header included) that fit into a segment of so many bytes.
+/// Payload bytes, including the group header, that fit in a segment of `segment_bytes`.
 pub(super) const fn segment_payload_bytes(segment_bytes: u64) -> usize {
     ((segment_bytes as usize / BLOCK_BYTES).saturating_sub(1)) * BLOCK_PAYLOAD_BYTES
 }
 
-/// Bytes of data that no entry exceeds: what early releases take, whose segments had 64 MiB and held two such entries.
+/// Maximum data size of an entry. It is the limit of early releases, whose 64 MiB segments held two such entries.
 const ENTRY_LIMIT: usize = segment_payload_bytes(64 << 20) / 2;
 
-/// The same for a configuration or a snapshot point. Real ones have some hundred bytes.
+/// Maximum data size of a configuration or snapshot point. Real ones have a few hundred bytes.
 const STATE_LIMIT: usize = 128 << 10;
 
-/// Bytes of data that a configuration or a snapshot point may have at most in a log whose segments have this length.
+/// Maximum data size of a configuration or snapshot point with this segment length.
 pub(super) const fn largest_state(segment_bytes: u64) -> usize {
     let eighth = segment_payload_bytes(segment_bytes) / 8;
     if eighth < STATE_LIMIT {
@@ -326,8 +325,8 @@ pub(super) const fn largest_state(segment_bytes: u64) -> usize {
     }
 }
 
-/// Bytes of data that an entry may have at most in a log whose segments have this length: it has to fit into one, behind a head
-/// with a configuration and a snapshot point. [`Wal::append`](super::Wal::append) refuses more.
+/// Maximum data size of an entry with this segment length. The entry must fit in one segment after a head with a configuration and
+/// a snapshot point. [`Wal::append`](super::Wal::append) rejects larger ones.
 #[must_use]
 pub const fn largest_entry(segment_bytes: u64) -> usize {
     let payload = segment_payload_bytes(segment_bytes);

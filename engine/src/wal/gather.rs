@@ -1,25 +1,25 @@
-//! Records on their way into the log: gathered into groups that wait for their flush.
+//! Collects appended records into groups, which wait in a queue to be written.
 
 use std::collections::VecDeque;
 
-use super::format::HIGHEST;
+use super::format::MAX_NUMBER;
 use super::group::GroupBuilder;
 use super::log::Log;
 use super::record::{HardState, Head, Record, SEAL_BYTES, encode_seal};
 use super::{AppendError, Position};
 use crate::disk::{BLOCK_BYTES, BufferPool};
 
-/// What is durable once a group is.
+/// The state that becomes durable with a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Mark {
-    /// The log is durable up to this entry, as far as it has not been superseded since.
+pub(super) struct Watermark {
+    /// The last durable entry. It is lowered when entries are superseded.
     pub(super) last_index: u64,
     pub(super) hard_state: HardState,
-    /// The log begins there.
+    /// The first index of the log.
     pub(super) first_index: u64,
 }
 
-impl Mark {
+impl Watermark {
     pub(super) fn of(log: &Log) -> Self {
         Self {
             last_index: log.last_index(),
@@ -29,45 +29,45 @@ impl Mark {
     }
 }
 
-/// What an append has done.
+/// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Appended {
     pub(super) position: Position,
-    /// Entries above this one have been superseded: what was written of them no longer counts.
+    /// Entries above this index were superseded, so their earlier writes no longer count as durable.
     pub(super) kept: Option<u64>,
 }
 
-/// A group that nothing is added to any more.
+/// A group that accepts no more records.
 #[derive(Debug)]
-pub(super) struct Gathered {
+pub(super) struct ClosedGroup {
     pub(super) builder: GroupBuilder,
     pub(super) number: u64,
-    /// The lowest and highest entry in it; zeros if it has none.
+    /// The group's lowest and highest entry index, or zeros if it has no entries.
     pub(super) min_index: u64,
     pub(super) max_index: u64,
-    pub(super) mark: Mark,
-    /// What a segment that begins after it has to repeat.
+    pub(super) mark: Watermark,
+    /// The head for a segment that starts after this group.
     pub(super) after: Head,
     pub(super) is_seal: bool,
 }
 
-/// The group being gathered, and those before it that wait.
+/// The open group, and the closed groups waiting to be written.
 #[derive(Debug)]
-pub(super) struct Gathering {
-    /// Number of the group being gathered.
+pub(super) struct GroupQueue {
+    /// Number of the open group.
     number: u64,
     builder: Option<GroupBuilder>,
     min_index: u64,
     max_index: u64,
-    queue: VecDeque<Gathered>,
-    /// A group of several records does not grow beyond so many payload bytes.
+    queue: VecDeque<ClosedGroup>,
+    /// Maximum payload bytes of a group with more than one record.
     limit: usize,
     waiting_bytes: usize,
-    /// Blocks of the last group: the next one will be about as long.
+    /// Blocks in the last group, as a size estimate for the next.
     last_blocks: usize,
 }
 
-impl Gathering {
+impl GroupQueue {
     pub(super) fn new(number: u64, limit: usize) -> Self {
         Self {
             number,
@@ -81,7 +81,7 @@ impl Gathering {
         }
     }
 
-    /// Bytes gathered and not yet being written.
+    /// Bytes appended but not yet submitted.
     pub(super) fn bytes(&self) -> usize {
         self.waiting_bytes + self.builder.as_ref().map_or(0, GroupBuilder::length)
     }
@@ -90,7 +90,7 @@ impl Gathering {
         self.builder.is_none() && self.queue.is_empty()
     }
 
-    /// Appends a record to the log and to the group being gathered.
+    /// Appends a record to the in-memory log and to the open group.
     pub(super) fn append(
         &mut self,
         record: Record,
@@ -100,7 +100,7 @@ impl Gathering {
         let mut resets = false;
         match &record {
             Record::Entry(entry) => log.check_entry(entry.index, entry.term)?,
-            Record::SnapshotPoint(point) if point.index > HIGHEST => {
+            Record::SnapshotPoint(point) if point.index > MAX_NUMBER => {
                 let (first, last) = (log.first_index(), log.last_index());
                 return Err(AppendError::Disconnected {
                     index: point.index,
@@ -146,26 +146,26 @@ impl Gathering {
         })
     }
 
-    /// Entries above an index have been superseded: groups written earlier no longer vouch for them.
+    /// Caps the queued groups' watermarks at `index`, because the entries above it were superseded.
     fn lower_marks(&mut self, index: u64) {
         for group in &mut self.queue {
             group.mark.last_index = group.mark.last_index.min(index);
         }
     }
 
-    /// Ends the group being gathered, if there is one.
+    /// Closes the open group, if there is one.
     pub(super) fn close(&mut self, log: &Log, is_seal: bool) {
         let Some(builder) = self.builder.take() else {
             return;
         };
         self.waiting_bytes += builder.length();
         self.last_blocks = builder.blocks().min(self.limit / BLOCK_BYTES);
-        self.queue.push_back(Gathered {
+        self.queue.push_back(ClosedGroup {
             builder,
             number: self.number,
             min_index: self.min_index,
             max_index: self.max_index,
-            mark: Mark::of(log),
+            mark: Watermark::of(log),
             after: log.head(),
             is_seal,
         });
@@ -174,7 +174,7 @@ impl Gathering {
         self.max_index = 0;
     }
 
-    /// Gathers a seal as a group of its own.
+    /// Queues a seal as its own group.
     pub(super) fn seal(&mut self, log: &Log, pool: &mut BufferPool) {
         self.close(log, false);
         let mut builder = GroupBuilder::new(pool);
@@ -184,13 +184,13 @@ impl Gathering {
         self.close(log, true);
     }
 
-    /// Whether what waits ends with a seal.
+    /// Whether the last pending record is a seal.
     pub(super) fn ends_with_seal(&self) -> bool {
         self.builder.is_none() && self.queue.back().is_some_and(|group| group.is_seal)
     }
 
     /// The next group to be written.
-    pub(super) fn next(&mut self, log: &Log) -> Option<Gathered> {
+    pub(super) fn next(&mut self, log: &Log) -> Option<ClosedGroup> {
         if self.queue.is_empty() {
             self.close(log, false);
         }
@@ -199,18 +199,18 @@ impl Gathering {
         Some(group)
     }
 
-    /// Whether records have been gathered into a group that is not closed.
+    /// Whether there is an open group.
     pub(super) fn is_open(&self) -> bool {
         self.builder.is_some()
     }
 
-    /// What the last group that waits will make durable.
-    pub(super) fn last_mark(&mut self) -> Option<&mut Mark> {
+    /// The watermark of the last queued group.
+    pub(super) fn last_mark(&mut self) -> Option<&mut Watermark> {
         self.queue.back_mut().map(|group| &mut group.mark)
     }
 
     /// Puts a group back that cannot be written yet.
-    pub(super) fn put_back(&mut self, group: Gathered) {
+    pub(super) fn put_back(&mut self, group: ClosedGroup) {
         self.waiting_bytes += group.builder.length();
         self.queue.push_front(group);
     }

@@ -1,4 +1,4 @@
-//! Flush groups: gathered into blocks ready to be written, and put together again when read.
+//! Encodes groups into blocks for writing, and reassembles them when reading.
 
 use bytes::Bytes;
 
@@ -8,13 +8,13 @@ use super::format::{
 };
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 
-/// What a group is taken for at first; it grows by doubling.
+/// Initial buffer size of a group. It grows by doubling.
 const FIRST_CAPACITY: usize = 4 * BLOCK_BYTES;
 
-/// Blocks of a group that is read for which there is room from the beginning: nearly all have fewer.
+/// Maximum blocks preallocated when reading a group. Almost all groups are smaller.
 const RESERVED_BLOCKS: usize = 256;
 
-/// A group being gathered. Its bytes lie in the buffer as they will lie on disk.
+/// A group being built. The buffer already has the on-disk layout.
 #[derive(Debug)]
 pub(super) struct GroupBuilder {
     buffer: AlignedBuffer,
@@ -27,7 +27,7 @@ impl GroupBuilder {
         Self::with_blocks(0, pool)
     }
 
-    /// One that need not grow before it has so many blocks.
+    /// A builder with capacity for `blocks` blocks.
     pub(super) fn with_blocks(blocks: usize, pool: &mut BufferPool) -> Self {
         let mut buffer = pool.take(FIRST_CAPACITY.max(blocks * BLOCK_BYTES));
         buffer.set_length(buffer.capacity());
@@ -46,12 +46,12 @@ impl GroupBuilder {
         blocks_for(self.length)
     }
 
-    /// Bytes of the last block that hold nothing.
+    /// Unused bytes in the last block.
     pub(super) fn padding(&self) -> usize {
         self.blocks() * BLOCK_PAYLOAD_BYTES - self.length
     }
 
-    /// Makes room for `more` payload bytes.
+    /// Reserves capacity for `more` payload bytes.
     pub(super) fn reserve(&mut self, more: usize, pool: &mut BufferPool) {
         let needed = blocks_for(self.length + more) * BLOCK_BYTES;
         if needed <= self.buffer.len() {
@@ -64,7 +64,7 @@ impl GroupBuilder {
         pool.give_back(std::mem::replace(&mut self.buffer, larger));
     }
 
-    /// Appends bytes, for which room has been made.
+    /// Appends bytes. Their capacity must have been reserved.
     pub(super) fn put(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (block, within) = (
@@ -80,8 +80,8 @@ impl GroupBuilder {
         }
     }
 
-    /// The same records behind `front`, in a new group.
-    pub(super) fn behind(self, front: &[u8], pool: &mut BufferPool) -> Self {
+    /// A new group that holds `front` followed by this group's records.
+    pub(super) fn with_prefix(self, front: &[u8], pool: &mut BufferPool) -> Self {
         let mut group = Self::new(pool);
         group.reserve(front.len() + self.length, pool);
         group.put(front);
@@ -101,7 +101,7 @@ impl GroupBuilder {
         group
     }
 
-    /// Completes the group's header and those of its blocks. Returns its bytes and its checksum.
+    /// Fills in the group header and block headers. Returns the group's bytes and checksum.
     pub(super) fn finish(
         mut self,
         segment: u64,
@@ -146,35 +146,35 @@ impl GroupBuilder {
     }
 }
 
-/// A group as read.
+/// A group read from disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Group {
     pub(super) number: u64,
     pub(super) checksum: u64,
-    /// The checksum of the group before, as this one names it.
+    /// The previous group's checksum, as stored in this group.
     pub(super) previous: u64,
     pub(super) blocks: u32,
-    /// The records, joined.
+    /// The concatenated records.
     pub(super) records: Bytes,
 }
 
-/// What a block means to the group that is being put together.
+/// The result of adding a block to a group being reassembled.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Assembly {
     /// The group needs another block.
     More,
     /// The group is complete.
     Complete(Group),
-    /// The block is not the one that belongs here; why.
+    /// The block does not belong here, for the given reason.
     Broken(&'static str),
 }
 
-/// Puts the blocks of one group together, in their order.
+/// Reassembles one group from its blocks, in order.
 #[derive(Debug)]
 pub(super) struct Assembler {
     seed: u64,
     segment: u64,
-    /// The group that has to be here; 0 for whichever it is.
+    /// The expected group number, or 0 for any.
     expected: u64,
     first: Option<BlockHeader>,
     taken: u32,
@@ -183,7 +183,7 @@ pub(super) struct Assembler {
 }
 
 impl Assembler {
-    /// For the group `expected` (0 for whichever comes) of a segment.
+    /// Starts reassembling group `expected` (0 for any) of a segment.
     pub(super) fn new(seed: u64, segment: u64, expected: u64) -> Self {
         Self {
             seed,
@@ -196,12 +196,12 @@ impl Assembler {
         }
     }
 
-    /// Blocks taken so far.
+    /// Number of blocks added so far.
     pub(super) fn taken(&self) -> u32 {
         self.taken
     }
 
-    /// Takes the next block.
+    /// Adds the next block.
     pub(super) fn push(&mut self, block: &[u8]) -> Assembly {
         let Some(header) = BlockHeader::decode(block, self.seed) else {
             return Assembly::Broken("a block's checksum does not match");
@@ -212,10 +212,10 @@ impl Assembler {
         let first = *self.first.get_or_insert(header);
         if header.index != self.taken || header.group != first.group || header.count != first.count
         {
-            return Assembly::Broken("a block is not the one that belongs here");
+            return Assembly::Broken("a block is out of sequence");
         }
         if self.expected != 0 && header.group != self.expected {
-            return Assembly::Broken("a block of another group stands here");
+            return Assembly::Broken("a block belongs to another group");
         }
         if self.taken == 0 {
             let blocks = (first.count as usize).min(RESERVED_BLOCKS);
@@ -245,7 +245,7 @@ impl Assembler {
             return Assembly::Broken("a group's length does not match its blocks");
         }
         payload.truncate(GROUP_HEADER_BYTES + length);
-        // Entries stay in memory as parts of it: they must not keep whole blocks.
+        // Cached entries are slices of this buffer, so they must not keep its padding alive.
         payload.shrink_to_fit();
         let records = Bytes::from(payload).slice(GROUP_HEADER_BYTES..);
         Assembly::Complete(Group {
@@ -264,7 +264,7 @@ mod group_test {
     use crate::disk::BufferPool;
 
     #[test]
-    fn what_is_read_takes_no_more_memory_than_its_records() {
+    fn a_read_group_has_no_excess_capacity() {
         for bytes in [100, BLOCK_PAYLOAD_BYTES, 10 * BLOCK_BYTES] {
             let mut pool = BufferPool::new(0);
             let mut builder = GroupBuilder::new(&mut pool);

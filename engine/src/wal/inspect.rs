@@ -1,5 +1,5 @@
-//! The records of a segment, block by block, for people who look into a log: what is damaged is named and passed over. Opening
-//! the log ([`Wal::open`](super::Wal::open)) says what counts, and mends its end; this changes nothing.
+//! Read-only inspection of a segment for diagnostic tools. Corrupt blocks are reported and skipped. Unlike
+//! [`Wal::open`](super::Wal::open), it neither decides which records are valid nor repairs the tail.
 
 use bytes::Bytes;
 
@@ -10,23 +10,23 @@ use super::record::{Decoded, Head, Record, RecordError, Records};
 use super::{HardState, SnapshotPoint};
 use crate::disk::BLOCK_BYTES;
 
-/// Something that stands in a segment.
+/// An item found in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspected {
-    /// Where its group begins in the file, or the damage.
+    /// The file offset of its group, or of the corruption.
     pub offset: u64,
-    /// The number of its group; 0 if nobody can tell.
+    /// Its group number, or 0 if unknown.
     pub group: u64,
-    /// What it is.
+    /// The item itself.
     pub finding: Finding,
 }
 
-/// What stands there.
+/// The kinds of item in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     /// A record.
     Record(Record),
-    /// With this a segment begins: where the log stood.
+    /// The first record of a segment: the state of the log at that point.
     Head {
         /// The hard state.
         hard_state: HardState,
@@ -34,22 +34,22 @@ pub enum Finding {
         last: (u64, u64),
         /// The snapshot point.
         snapshot: SnapshotPoint,
-        /// The configuration in force.
+        /// The current configuration.
         configuration: Bytes,
     },
     /// All groups up to this one are durable.
     Seal {
-        /// Its number.
+        /// The last group before the seal.
         last_group: u64,
     },
-    /// Its group is a copy of the log's last one, which a start that was interrupted has left.
+    /// This group is a copy of the last group, left by an interrupted recovery.
     Copy {
-        /// Where in the segment before this one the group belongs.
+        /// The original's offset in the previous segment.
         offset: u64,
     },
-    /// Something that cannot be read.
+    /// Data that cannot be decoded.
     Damaged {
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
 }
@@ -60,20 +60,20 @@ pub struct SegmentInspector {
     identity: SegmentIdentity,
     seed: u64,
     assembler: Assembler,
-    /// Where the group that is being put together begins, and its number.
+    /// The offset and number of the group being reassembled.
     open: Option<(u64, u64)>,
-    /// A group whose first blocks are damaged: the others say nothing new.
+    /// A group already reported as corrupt. Its remaining blocks are skipped.
     lost: u64,
-    /// The block before was damaged, too.
-    in_damage: bool,
+    /// The previous block was corrupt too.
+    in_corruption: bool,
     offset: u64,
 }
 
 impl SegmentInspector {
-    /// Begins with the first block of a segment.
+    /// Starts with a segment's first block.
     ///
     /// # Errors
-    /// Why it is none.
+    /// If it is not a valid identity block.
     pub fn new(block: &[u8]) -> Result<Self, String> {
         let identity = SegmentIdentity::decode(block).map_err(|error| match error {
             IdentityError::Damaged(what) => what.to_owned(),
@@ -86,57 +86,57 @@ impl SegmentInspector {
             assembler: Assembler::new(seed, identity.segment, 0),
             open: None,
             lost: 0,
-            in_damage: false,
+            in_corruption: false,
             offset: BLOCK_BYTES as u64,
         })
     }
 
-    /// Whose log it is.
+    /// The cluster and member that own the segment.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity.identity
     }
 
-    /// The number of the segment.
+    /// The segment ID.
     #[must_use]
     pub fn segment(&self) -> u64 {
         self.identity.segment
     }
 
-    /// Takes the next block of [`BLOCK_BYTES`], and answers what is known now.
+    /// Adds the next block of [`BLOCK_BYTES`], and returns the items that it completes.
     pub fn push(&mut self, block: &[u8]) -> Vec<Inspected> {
         let mut found = Vec::new();
         let offset = self.offset;
         self.offset += BLOCK_BYTES as u64;
         let header = BlockHeader::decode(block, self.seed);
         let is_blank = header.is_none() && is_blank(block);
-        let is_older = header.is_some_and(|it| it.segment != self.identity.segment);
+        let is_older = header.is_some_and(|header| header.segment != self.identity.segment);
         let header = match header {
             _ if is_blank || is_older => {
-                self.break_off(&mut found);
-                self.in_damage = false;
+                self.abort_group(&mut found);
+                self.in_corruption = false;
                 return found;
             }
             Some(header) => header,
             None => {
-                self.break_off(&mut found);
-                if !self.in_damage {
-                    let what = "a block's checksum does not match, or it was never written whole";
-                    found.push(damaged(offset, 0, what));
+                self.abort_group(&mut found);
+                if !self.in_corruption {
+                    let what = "a block's checksum does not match, or its write was torn";
+                    found.push(corrupt(offset, 0, what));
                 }
-                self.in_damage = true;
+                self.in_corruption = true;
                 return found;
             }
         };
-        self.in_damage = false;
+        self.in_corruption = false;
         if header.index == 0 {
-            self.break_off(&mut found);
+            self.abort_group(&mut found);
             self.open = Some((offset, header.group));
         } else if self.open.is_none() {
             if self.lost != header.group {
                 self.lost = header.group;
                 let what = "the first blocks of this group are corrupt";
-                found.push(damaged(offset, header.group, what));
+                found.push(corrupt(offset, header.group, what));
             }
             return found;
         }
@@ -156,7 +156,7 @@ impl SegmentInspector {
                 self.open = None;
                 self.lost = header.group;
                 self.restart();
-                found.push(damaged(offset, header.group, what));
+                found.push(corrupt(offset, header.group, what));
             }
         }
         found
@@ -166,17 +166,17 @@ impl SegmentInspector {
         self.assembler = Assembler::new(self.seed, self.identity.segment, 0);
     }
 
-    /// What follows does not belong to the group that was begun.
-    fn break_off(&mut self, found: &mut Vec<Inspected>) {
+    /// Reports the current group as incomplete, if there is one.
+    fn abort_group(&mut self, found: &mut Vec<Inspected>) {
         if let Some((offset, group)) = self.open.take() {
             self.lost = group;
             self.restart();
-            found.push(damaged(offset, group, "the group breaks off"));
+            found.push(corrupt(offset, group, "the group is incomplete"));
         }
     }
 }
 
-fn damaged(offset: u64, group: u64, what: &str) -> Inspected {
+fn corrupt(offset: u64, group: u64, what: &str) -> Inspected {
     let what = what.to_owned();
     Inspected {
         offset,

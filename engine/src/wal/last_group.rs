@@ -1,9 +1,9 @@
-//! The last group of a log that is being opened, and the copy that there is of it while it is written once more.
+//! The last group during recovery, and the copy that protects it while it is rewritten.
 //!
-//! It may have been read from a volatile cache, so it has to be written again in its place, where a loss of power may leave
-//! a block unreadable. Therefore it stands at the beginning of the next segment first: behind a head, as any first group, and
-//! with a record that tells what it is. If its place is lost, the log goes on there for every reader, and the next start puts
-//! the group back.
+//! The group may have been read from a volatile cache, so recovery rewrites it in place. A power loss during that write could leave
+//! a block unreadable. The group is therefore first copied to the start of the next segment, with a head like any first group and a
+//! record that marks it as a copy. If the original is lost, readers continue with the copy, and the next recovery restores the
+//! original.
 
 use bytes::Bytes;
 
@@ -13,35 +13,36 @@ use super::record::{COPY_BYTES, Head, encode_copy};
 use super::segments::FIRST_GROUP;
 use crate::disk::{AlignedBuffer, BufferPool};
 
-/// The last group, as read.
+/// The last group, as read from disk.
 #[derive(Debug)]
 pub(super) struct LastGroup {
     pub(super) number: u64,
-    /// Where it stands in its segment: first byte and length.
+    /// Its offset and length in the segment.
     pub(super) offset: u64,
     pub(super) bytes: u64,
-    /// The checksum of the group before it.
+    /// The previous group's checksum.
     pub(super) previous: u64,
-    /// What a segment that begins with it has to repeat; nothing if its own does, as its records say it then.
+    /// The head for a segment that starts with this group. `None` if it already starts a segment, because its records then include
+    /// the head.
     pub(super) before: Option<Head>,
     pub(super) records: Bytes,
-    /// For a copy: where in the segment before this one the group belongs.
+    /// For a copy, the original's offset in the previous segment.
     pub(super) copy_of: Option<u64>,
 }
 
 impl LastGroup {
-    /// Whether this is a copy of what belongs at an offset of the segment before.
+    /// Whether this is a copy of the group at `offset` in the previous segment.
     pub(super) fn is_copy_of(&self, offset: u64) -> bool {
         self.offset == FIRST_GROUP && self.copy_of == Some(offset)
     }
 
-    /// The blocks of its copy, for the beginning of the segment after its own.
+    /// Encodes the copy, for the start of the next segment.
     pub(super) fn copy(&self, segment: u64, seed: u64) -> AlignedBuffer {
         let head = self.before.as_ref().map_or_else(Vec::new, Head::encode);
         self.blocks(&head, &self.records, Some(self.offset), (segment, seed))
     }
 
-    /// The blocks of the group of which this is a copy, for the place where it belongs.
+    /// Encodes the original of this copy.
     pub(super) fn original(&self, segment: u64, seed: u64) -> AlignedBuffer {
         let head = match self.copy_of {
             Some(FIRST_GROUP) => 0,

@@ -1,4 +1,4 @@
-//! The log as its reader sees it: which indexes it holds, in which terms, and the newest entries.
+//! The in-memory view of the Raft log: its index range, its terms, and a cache of the newest entries.
 
 use std::collections::VecDeque;
 
@@ -7,20 +7,20 @@ use bytes::Bytes;
 use super::AppendError;
 use super::record::{Entry, HardState, Head, Record, SnapshotPoint};
 
-/// What an entry costs in memory beside its data.
+/// Memory per cached entry in addition to its data.
 const ENTRY_OVERHEAD: usize = std::mem::size_of::<Entry>();
 
-/// The logical log, with everything that has been appended, durable or not.
+/// The logical log, including entries that are not yet durable.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// First index held. Without entries it is one above `last`.
+    /// The first index, or `last + 1` if the log is empty.
     first: u64,
     last: u64,
     /// The term of the entry before `first`, where known.
     prior_term: Option<u64>,
-    /// Runs of entries of one term: the first index of each, ascending.
+    /// Runs of entries with the same term, in ascending order of first index.
     runs: VecDeque<Run>,
-    /// The newest entries, up to `last` without gap.
+    /// The newest entries, contiguous up to `last`.
     cached: VecDeque<Entry>,
     cached_bytes: usize,
     pub(super) hard_state: HardState,
@@ -35,7 +35,7 @@ struct Run {
 }
 
 impl Log {
-    /// The log as a segment's head tells it, without entries.
+    /// An empty log with the state from a segment's head.
     pub(super) fn from_head(head: &Head) -> Self {
         Self {
             first: head.last_index + 1,
@@ -50,7 +50,7 @@ impl Log {
         }
     }
 
-    /// What the head of a segment that began now would say.
+    /// The head for a segment that starts now.
     pub(super) fn head(&self) -> Head {
         Head {
             hard_state: self.hard_state,
@@ -69,7 +69,7 @@ impl Log {
         self.last
     }
 
-    /// The first entry kept in memory; one above the last if there is none.
+    /// The first cached index, or `last + 1` if the cache is empty.
     pub(super) fn cached_from(&self) -> u64 {
         self.last + 1 - self.cached.len() as u64
     }
@@ -78,8 +78,7 @@ impl Log {
         self.cached_bytes
     }
 
-    /// The term of the entry at an index, if the log knows it: of all it holds, of the one before, and
-    /// of the snapshot point.
+    /// The term at `index`. It is known for all entries in the log, the entry before them, and the snapshot point.
     pub(super) fn term_of(&self, index: u64) -> Option<u64> {
         if index >= self.first && index <= self.last {
             let after = self.runs.partition_point(|run| run.first <= index);
@@ -89,15 +88,14 @@ impl Log {
         prior.or_else(|| (index == self.snapshot.index).then_some(self.snapshot.term))
     }
 
-    /// The first index and the term of each run of entries of one term, from the log's first entry on.
+    /// The first index and term of each run of entries with the same term.
     pub(super) fn term_runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let first = self.first;
         let run = move |run: &Run| (run.first.max(first), run.term);
         self.runs.iter().map(run)
     }
 
-    /// Entries from the memory, `from` up to but without `to`, until they exceed `max_bytes` (one at
-    /// least). `from` must be cached.
+    /// Cached entries in `from..to`, limited to `max_bytes` but at least one. `from` must be cached.
     pub(super) fn cached(&self, from: u64, to: u64, max_bytes: usize) -> Vec<Entry> {
         let start = from.saturating_sub(self.cached_from()) as usize;
         let count = to.min(self.last + 1).saturating_sub(from) as usize;
@@ -136,8 +134,8 @@ impl Log {
         Ok(())
     }
 
-    /// Whether a snapshot point discards the entries: the log does not hold the entry it names.
-    /// Entries up to a point below the log have been truncated: they were there.
+    /// Whether a snapshot point discards all entries, because the log lacks the entry that it names. A point below the log's start
+    /// does not: its entry was in the log and has been truncated.
     pub(super) fn is_reset_by(&self, point: &SnapshotPoint) -> bool {
         if point.index + 1 < self.first {
             return false;
@@ -152,7 +150,7 @@ impl Log {
             Record::HardState(state) => self.hard_state = state,
             Record::Configuration(bytes) => self.configuration = bytes,
             Record::SnapshotPoint(point) => {
-                // The point replaced may be all that tells this term.
+                // The old snapshot point may be the only source of this term.
                 self.prior_term = self.term_of(self.first - 1);
                 if resets {
                     self.cut(self.first);
@@ -165,12 +163,12 @@ impl Log {
         }
     }
 
-    /// Applies a record found on disk; false if it does not connect.
+    /// Applies a record during recovery. Returns false if it is not consistent with the log.
     pub(super) fn replay(&mut self, record: Record, resets: bool) -> bool {
         match &record {
             Record::Entry(entry) if entry.index == 0 => return false,
             Record::Entry(entry) if entry.index < self.first => {
-                // It supersedes entries that stood in segments now gone.
+                // The entry supersedes entries in segments that have been removed.
                 self.cut(self.first);
                 self.first = entry.index;
                 self.last = entry.index - 1;
@@ -220,7 +218,7 @@ impl Log {
         }
     }
 
-    /// Forgets the entries below an index (at most one above the last).
+    /// Removes the entries below `index`, which is capped at `last + 1`.
     pub(super) fn truncate_before(&mut self, index: u64) {
         let index = index.min(self.last + 1);
         if index <= self.first {
@@ -237,7 +235,7 @@ impl Log {
         self.evict(0, index - 1);
     }
 
-    /// Drops entries from memory, oldest first, none above `up_to`, until they take `bound` bytes.
+    /// Evicts cached entries, oldest first, until the cache fits in `bound` bytes. Entries above `up_to` are kept.
     pub(super) fn evict(&mut self, bound: usize, up_to: u64) {
         while self.cached_bytes > bound
             && self
@@ -251,7 +249,7 @@ impl Log {
     }
 }
 
-/// A snapshot point that shares no memory with the group it was read from.
+/// Copies a snapshot point so that it does not keep its group's buffer alive.
 fn copied(point: &SnapshotPoint) -> SnapshotPoint {
     SnapshotPoint {
         data: Bytes::copy_from_slice(&point.data),
@@ -301,7 +299,7 @@ mod log_test {
     }
 
     #[test]
-    fn gaps_and_falling_terms_are_refused() {
+    fn gaps_and_decreasing_terms_are_rejected() {
         let log = log(&[(1, 1), (2, 4)]);
         assert!(matches!(
             log.check_entry(4, 4),
@@ -317,12 +315,12 @@ mod log_test {
         ));
         assert!(
             log.check_entry(2, 1).is_ok(),
-            "only the predecessor's term binds"
+            "only the predecessor's term matters"
         );
     }
 
     #[test]
-    fn what_a_snapshot_includes_is_not_superseded() {
+    fn entries_in_a_snapshot_cannot_be_superseded() {
         let mut log = log(&[(1, 1), (2, 1), (3, 1)]);
         log.apply(Record::SnapshotPoint(point(2, 1)), false);
         assert!(matches!(
@@ -355,7 +353,7 @@ mod log_test {
     }
 
     #[test]
-    fn memory_is_given_up_from_the_oldest_entry_and_never_beyond_what_is_durable() {
+    fn eviction_is_oldest_first_and_spares_non_durable_entries() {
         let mut log = log(&[(1, 1), (2, 1), (3, 1), (4, 1)]);
         log.evict(0, 2);
         assert_eq!((log.cached_from(), log.first_index()), (3, 1));

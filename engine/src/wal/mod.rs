@@ -1,55 +1,49 @@
-//! The write-ahead log: what has to survive a crash before anyone is told of it.
+//! The write-ahead log (WAL): stores Raft entries and hard state durably before they are acknowledged.
 //!
-//! # How it is used
+//! # Usage
 //!
 //! ```text
-//! Wal::peek(disk, directory)               whose log lies there
+//! Wal::peek(disk, directory)               the identity of the WAL in a directory
 //! Wal::open(disk, directory, options)      -> Recovered { wal, created, notices }; blocks
 //! Replay::new(from).next_batch(wal, disk)  the entries, in order and in bounded memory; blocks
 //!
-//! wal.append(record)   -> Position         gathered; no I/O
-//! wal.pump(disk)                           starts a flush if none is in flight, and background work
+//! wal.append(record)   -> Position         buffers the record; no I/O
+//! wal.pump(disk)                           writes the next group if none is in flight; background work
 //! wal.owns(token), wal.on_completion(disk, completion) -> Option<Event>; then pump again
 //! wal.durable_position(), durable_index(), durable_hard_state()
 //!
 //! wal.entries(from, to, max_bytes)         from memory
-//! wal.read(disk, from, to, max_bytes)      from disk; answers by Event::Read
-//! wal.truncate_before(index)               what is below is no longer wanted
-//! wal.seal()                               at a clean stop, and when idle
+//! wal.read(disk, from, to, max_bytes)      from disk; completes with Event::Read
+//! wal.truncate_before(index)               discards earlier entries
+//! wal.seal()                               on clean shutdown, and when idle
 //! ```
 //!
-//! Every record has the [`Position`] of its flush group: it is durable as soon as
-//! [`Wal::durable_position`] has reached it. A vote, for example, may be sent when the position that
-//! `append(Record::HardState(..))` gave is durable.
+//! Each record has the [`Position`] of its group, and is durable once [`Wal::durable_position`] reaches it. For example, a vote may
+//! be sent once the position returned by `append(Record::HardState(..))` is durable.
 //!
-//! # How it works
+//! # Group commit
 //!
-//! Records are gathered into a group. A group is written and flushed as a whole, with one submission,
-//! and the next one is written only after that flush has returned; whatever arrives meanwhile is the
-//! next group. So the log adapts to the disk by itself, without a timer (as in Helland et al., "Group
-//! Commit Timers and High Volume Transaction Systems", 1987, but with the disk as the timer).
+//! Records are collected into a group, which is written and fsynced with one submission. The next group is written only after that
+//! fsync returns, and holds everything appended in the meantime. Batching thus adapts to the disk's latency without a timer
+//! (compare Helland et al., "Group Commit Timers and High Volume Transaction Systems", 1987).
 //!
-//! Groups lie in segments, files of fixed length that are made ahead of time and recycled, so that a
-//! flush overwrites blocks and changes no metadata. A group begins at a block and no block is written
-//! twice: the space that this wastes with small groups (a group of one 300-byte record takes 4 KiB) is
-//! given back by recycling, and in return damage to one block never reaches a group acknowledged
-//! earlier. The bytes are drawn in the module `format`.
+//! Groups are stored in segments: preallocated, recycled files of fixed length, so that a commit overwrites blocks and changes no
+//! file metadata. Each group starts at a block boundary, and no block is written twice. This wastes space until the segment is
+//! recycled (one 300-byte record takes 4 KiB), but a bad write can never corrupt an earlier, acknowledged group. The module
+//! `format` describes the layout.
 //!
-//! # What recovery decides
+//! # Recovery
 //!
-//! The log is read from its oldest segment to the first group that is incomplete or damaged. If an
-//! intact block of any later group exists, the group had been flushed before, so this is rot: the log
-//! is refused ([`WalError::Damaged`]) and nothing is changed. Otherwise it is what a crash has left of
-//! the one group that was in flight, which nobody had been told of: it is cut
-//! ([`Notice::TornTail`]), overwritten with zeros, and the rest is flushed before anything is reported.
-//! A seal is a later group: whatever stands before it is never cut.
+//! Recovery reads from the oldest segment up to the first group that is incomplete or invalid. If any later group has an intact
+//! block, the bad group had been fsynced and is corrupt: opening fails ([`WalError::Damaged`]) and nothing is changed. Otherwise it
+//! is the torn write of the in-flight group, which was never acknowledged. It is overwritten with zeros ([`Notice::TornTail`]), and
+//! the rest is fsynced before recovery returns. A seal counts as a later group, so nothing before it is ever truncated.
 //!
-//! The last group may have been read from a cache, so it is written once more. As a loss of power may leave unreadable what is
-//! being written, there is a durable copy of it meanwhile, from which the next start would take it: see the module `format`.
+//! The last group may have been read from a volatile cache, so it is rewritten. A durable copy protects it against a power loss
+//! during that write; see the module `format`.
 //!
-//! A block that cannot be read counts like one with a wrong checksum: a loss of power may leave a few of them where it has
-//! interrupted a write. More than that, or a block that can be read at the second attempt, is the disk's trouble, and
-//! the log is refused.
+//! An unreadable block is treated like a checksum mismatch, because a power loss during a write can leave a few. If there are more,
+//! or a block is readable on the second attempt, the disk is faulty and opening fails.
 
 mod blocking;
 mod error;
@@ -74,15 +68,17 @@ mod zeros;
 use bytes::Bytes;
 
 use self::flush::InFlight;
-use self::gather::{Appended, Gathering, Mark};
+use self::gather::{Appended, GroupQueue, Watermark};
 use self::log::Log;
-use self::prepare::{News, Pace, Preparation};
+use self::prepare::{FlushState, Preparation, PreparationEvent};
 use self::read::{Access, Reads};
 use self::record::Head;
 use self::segments::Segments;
 use crate::disk::{BufferPool, Completion, Disk, Operation};
 
-pub use error::{AppendError, Damage, Notice, WalError};
+#[allow(deprecated)]
+pub use crate::deprecated::wal::{Damage, SegmentRoom};
+pub use error::{AppendError, Corruption, Notice, WalError};
 pub use format::largest_entry;
 pub use inspect::{Finding, Inspected, SegmentInspector};
 pub use options::{
@@ -93,30 +89,30 @@ pub use record::{Entry, HardState, Record, SnapshotPoint};
 pub use recovery::Recovered;
 pub use replay::Replay;
 
-/// A group of several records does not grow beyond this.
+/// Maximum size of a group with more than one record.
 const GROUP_BYTES: usize = 1 << 20;
 
 /// Free buffers kept for reuse.
 const POOL_BYTES: usize = 8 << 20;
 
-/// The number of a flush group: positions grow by one from group to group, for the life of the log.
+/// A group number. It increases by one per group over the life of the WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position(pub u64);
 
-/// Names a reading that [`Wal::read`] has begun.
+/// Identifies a read started by [`Wal::read`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Whose log this is. It stands in every segment.
+/// The owner of a WAL, stored in every segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// The member of it.
+    /// The member ID.
     pub member_id: u64,
 }
 
-/// What a completion has brought about.
+/// An event caused by a completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A group is durable.
@@ -126,102 +122,101 @@ pub enum Event {
         /// The log is durable up to this entry.
         durable_index: u64,
     },
-    /// A reading has ended.
+    /// A read has finished.
     Read {
-        /// Which one.
+        /// The ticket returned by [`Wal::read`].
         ticket: Ticket,
-        /// The entries from the first one asked for, without gap: at least one, and not necessarily
-        /// all. Empty if they have been superseded in the meantime.
+        /// Contiguous entries from the first one requested: at least one, but not necessarily all. Empty if they were superseded in
+        /// the meantime.
         entries: Result<Vec<Entry>, ReadError>,
     },
-    /// The next segment is ready, or cannot be made for lack of space.
+    /// The next segment is ready, or the disk is full.
     Space(Space),
 }
 
-/// Whether the log can go on when the current segment is full.
+/// Whether the WAL can continue when the current segment is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Space {
     /// The next segment is ready.
     Ready,
-    /// It is being made.
+    /// The next segment is being prepared.
     Preparing,
-    /// The disk is too full for it. The current segment goes on being written; when it is full, groups
-    /// wait. Free space, then call [`Wal::retry_space`]; or truncate the log: a segment that is no
-    /// longer needed becomes the next one by itself. Where overwriting takes new space (btrfs, ZFS, thin volumes), a
-    /// group may have to wait before that.
+    /// There is no disk space for the next segment. Writes continue until the current segment is full, and then wait. Either free
+    /// space and call [`Wal::retry_space`], or truncate the log, which recycles an old segment automatically. Where overwrites need
+    /// new space (btrfs, ZFS, thin volumes), a group may have to wait earlier.
     Full,
 }
 
-/// The segment that is being written.
+/// Space in the current segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SegmentRoom {
-    /// Its length in bytes.
+pub struct SegmentSpace {
+    /// The segment's length in bytes.
     pub segment: u64,
-    /// Bytes of it that neither hold anything nor will hold what has been gathered.
+    /// Free bytes, after subtracting the buffered records.
     pub left: u64,
 }
 
-/// Where entries are.
+/// The result of looking up entries in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup {
-    /// Here.
+    /// The entries were cached.
     Ready(Vec<Entry>),
-    /// No longer in memory: [`Wal::read`] gets them.
+    /// The entries are no longer cached. Use [`Wal::read`].
     OnDisk,
-    /// Below the log's first entry.
+    /// The entries are below the log's first index.
     Truncated,
 }
 
-/// Counts since the log was opened.
+/// Statistics since the WAL was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Statistics {
     /// Records appended.
     pub records: u64,
-    /// Groups flushed.
+    /// Groups fsynced.
     pub flushes: u64,
     /// Blocks of 4096 bytes written in groups.
     pub blocks: u64,
-    /// Bytes of these that only fill the last block of a group.
+    /// Padding bytes in those blocks.
     pub padding_bytes: u64,
-    /// Segments made, recycled and removed.
+    /// Segments created.
     pub made: u64,
     /// Segments recycled.
     pub recycled: u64,
     /// Segments removed.
     pub removed: u64,
-    /// Segments that hold the log now.
+    /// Segments currently in use.
     pub segments: u64,
-    /// Bytes of entries in memory.
+    /// Bytes of cached entries.
     pub cached_bytes: u64,
-    /// Bytes gathered whose flush has not begun.
+    /// Bytes appended but not yet submitted.
     pub waiting_bytes: u64,
 }
 
-/// Kinds of the log's operations, in the second highest byte of their tokens.
+/// Operation kinds, stored in the second-highest byte of a token.
 const TOKEN_FLUSH: u64 = 1;
 const TOKEN_PREPARE: u64 = 2;
 const TOKEN_READ: u64 = 3;
 
-/// The write-ahead log. See the module.
+/// The write-ahead log. See the module documentation.
 #[derive(Debug)]
 pub struct Wal {
     identity: Identity,
     seed: u64,
     owner: u8,
     cache_bytes: usize,
-    /// Largest data of an entry, and of a configuration or snapshot point.
+    /// Maximum data size of an entry, and of a configuration or snapshot point.
     entry_limit: usize,
     state_limit: usize,
     log: Log,
-    gathering: Gathering,
+    groups: GroupQueue,
     in_flight: Option<InFlight>,
-    /// The state after the last group whose flush was started: what a new segment has to repeat.
+    /// The state after the last submitted group: the head for a new segment.
     written: Head,
     /// The checksum of that group.
     previous: u64,
     durable_position: Position,
-    durable: Mark,
-    /// Entries below are not needed after a crash: neither they nor a record that makes them void.
+    durable: Watermark,
+    /// Recovery needs neither the entries below this index nor the records that superseded them.
     retire_below: u64,
     /// The last durable group is a seal.
     sealed: bool,
@@ -234,17 +229,17 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Whose log this is.
+    /// The cluster and member that own this WAL.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Takes a record into the group being gathered. Nothing is written before [`Wal::pump`]. The
-    /// record is durable when [`Wal::durable_position`] has reached the position returned.
+    /// Adds a record to the open group. Nothing is written until [`Wal::pump`]. The record is durable once
+    /// [`Wal::durable_position`] reaches the returned position.
     ///
     /// # Errors
-    /// If the record does not fit, does not connect, or the log has stopped. It is as it was then.
+    /// If the record is too large or inconsistent with the log, or the WAL is poisoned. The WAL is unchanged in that case.
     pub fn append(&mut self, record: Record) -> Result<Position, AppendError> {
         if let Some(error) = &self.poisoned {
             return Err(AppendError::Poisoned(Box::new(error.clone())));
@@ -258,11 +253,10 @@ impl Wal {
             return Err(AppendError::TooLarge { size, limit });
         }
         let Appended { position, kept } =
-            self.gathering
-                .append(record, &mut self.log, &mut self.pool)?;
+            self.groups.append(record, &mut self.log, &mut self.pool)?;
         if let Some(kept) = kept {
-            let flying = self.in_flight.as_mut().map(|flight| &mut flight.mark);
-            for mark in [Some(&mut self.durable), flying].into_iter().flatten() {
+            let in_flight = self.in_flight.as_mut().map(|write| &mut write.mark);
+            for mark in [Some(&mut self.durable), in_flight].into_iter().flatten() {
                 mark.last_index = mark.last_index.min(kept);
             }
         }
@@ -270,11 +264,10 @@ impl Wal {
         Ok(position)
     }
 
-    /// Takes the end of one of the log's operations ([`Wal::owns`]). Call [`Wal::pump`] afterwards.
+    /// Handles a completion that belongs to the WAL ([`Wal::owns`]). Call [`Wal::pump`] afterwards.
     ///
     /// # Errors
-    /// If a write or flush has failed: the log stops, now and for ever. (A failed reading does not
-    /// stop it; the error is in its event.)
+    /// If a write or fsync failed, which poisons the WAL. A failed read does not; its event carries the error.
     pub fn on_completion(
         &mut self,
         disk: &mut dyn Disk,
@@ -288,48 +281,51 @@ impl Wal {
         if kind == TOKEN_FLUSH {
             return self.flushed(completion);
         }
-        let pace = self.pace();
-        let news = match self.preparation.on_completion(completion, pace, disk) {
-            Ok(news) => news,
+        let flush_state = self.flush_state();
+        let event = match self
+            .preparation
+            .on_completion(completion, flush_state, disk)
+        {
+            Ok(event) => event,
             Err(error) => return Err(self.poison(error)),
         };
-        if let Some(flight) = self.in_flight.as_mut()
+        if let Some(write) = self.in_flight.as_mut()
             && self.preparation.is_idle()
         {
-            // A file may have gone.
-            flight.again = flight.is_refused();
+            // A file may have been removed, freeing space.
+            write.again = write.is_refused();
         }
-        Ok(news.map(|news| match news {
-            News::Ready => Event::Space(Space::Ready),
-            News::Full => Event::Space(Space::Full),
+        Ok(event.map(|event| match event {
+            PreparationEvent::Ready => Event::Space(Space::Ready),
+            PreparationEvent::Full => Event::Space(Space::Full),
         }))
     }
 
-    /// Whether a completion with this token is the log's.
+    /// Whether a completion with this token belongs to the WAL.
     #[must_use]
     pub fn owns(&self, token: u64) -> bool {
         token >> 56 == u64::from(self.owner)
     }
 
-    /// The last durable group: records whose position is not above it survive a crash.
+    /// The last durable group. Records up to this position survive a crash.
     #[must_use]
     pub fn durable_position(&self) -> Position {
         self.durable_position
     }
 
-    /// The log is durable up to this entry. It falls when entries are superseded.
+    /// The last durable entry. It decreases when entries are superseded.
     #[must_use]
     pub fn durable_index(&self) -> u64 {
         self.durable.last_index
     }
 
-    /// The hard state that would be found after a crash.
+    /// The last durable hard state.
     #[must_use]
     pub fn durable_hard_state(&self) -> HardState {
         self.durable.hard_state
     }
 
-    /// The first entry of the log; one above the last if there is none.
+    /// The first index, or `last_index() + 1` if the log is empty.
     #[must_use]
     pub fn first_index(&self) -> u64 {
         self.log.first_index()
@@ -341,14 +337,14 @@ impl Wal {
         self.log.last_index()
     }
 
-    /// The term of an entry: of all that the log holds, of the one before the first where it is known,
-    /// and of the snapshot point.
+    /// The term at `index`. It is available for all entries in the log, the snapshot point and, if known, the entry before the
+    /// first.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
         self.log.term_of(index)
     }
 
-    /// The first index and the term of each run of entries of one term, from the first entry on.
+    /// The first index and term of each run of entries with the same term.
     pub fn term_runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.log.term_runs()
     }
@@ -371,8 +367,7 @@ impl Wal {
         self.log.snapshot.clone()
     }
 
-    /// Entries `from` up to but without `to` from memory: at least one (if the range has any), and no
-    /// more than `max_bytes` of data beyond that.
+    /// Cached entries in `from..to`, limited to `max_bytes` of data but at least one if the range is not empty.
     #[must_use]
     pub fn entries(&self, from: u64, to: u64, max_bytes: usize) -> Lookup {
         if from < self.log.first_index() {
@@ -384,14 +379,14 @@ impl Wal {
         }
     }
 
-    /// Begins to read entries back from disk, as many as [`Wal::entries`] would give, but none that
-    /// are in memory. [`Event::Read`] brings them. Segments being read are not put away.
+    /// Starts reading uncached entries from disk, with the same limits as [`Wal::entries`]. They arrive in an [`Event::Read`].
+    /// Segments are not retired while they are being read.
     ///
     /// # Errors
-    /// If `from` is below the log's first entry.
+    /// If `from` is below the first index.
     ///
     /// # Panics
-    /// If `from` is in memory, or beyond the log: [`Wal::entries`] tells.
+    /// If `from` is cached or past the end of the log. Check with [`Wal::entries`] first.
     pub fn read(
         &mut self,
         disk: &mut dyn Disk,
@@ -406,7 +401,7 @@ impl Wal {
         let range = from..to.min(self.log.cached_from());
         assert!(
             !range.is_empty(),
-            "entries {from} to {to} are not on disk alone"
+            "entries {from} to {to} are cached or past the end of the log"
         );
 
         let owner = self.owner;
@@ -439,31 +434,29 @@ impl Wal {
         })
     }
 
-    /// Entries below `index` are no longer wanted, neither by the state machine nor by followers. The
-    /// segments that hold nothing else are recycled or removed in the background; until then, opening
-    /// the log anew brings their entries back.
+    /// Discards the entries below `index`, which neither the state machine nor followers need. Segments that hold only such entries
+    /// are recycled or removed in the background. Until then, reopening the WAL restores their entries.
     ///
-    /// The caller has made durable elsewhere what these entries said, and has appended a
-    /// [`Record::SnapshotPoint`] that says so.
+    /// The caller must have made their effects durable elsewhere, and recorded that with a [`Record::SnapshotPoint`].
     pub fn truncate_before(&mut self, index: u64) {
-        // Nothing that is not durable is given up.
+        // Never discard entries that are not durable yet.
         self.log
             .truncate_before(index.min(self.durable.last_index + 1));
-        // Segments go only when everything appended so far is durable: the record of a snapshot that
-        // replaces their entries may still be on its way.
+        // Retire segments only once everything appended so far is durable. The snapshot point that replaces their entries may still
+        // be in flight.
         let first = self.log.first_index();
-        let flying = self.in_flight.as_mut().map(|flight| &mut flight.mark);
-        if self.gathering.is_open() {
-            return; // the group being gathered takes note of it when it is closed
+        let in_flight = self.in_flight.as_mut().map(|write| &mut write.mark);
+        if self.groups.is_open() {
+            return; // the open group records the new first index when it is closed
         }
-        match self.gathering.last_mark().or(flying) {
+        match self.groups.last_mark().or(in_flight) {
             Some(mark) => mark.first_index = first,
             None => self.retire_below = first,
         }
     }
 
-    /// Closes the files; for a stop, after [`Wal::seal`]. Blocks; what has been appended and not
-    /// pumped is lost. The disk must be used by nobody else.
+    /// Closes the files at shutdown, after [`Wal::seal`]. It blocks and needs exclusive use of the disk. Records that were appended
+    /// but not pumped are lost.
     pub fn close(self, disk: &mut dyn Disk) {
         let mut completions = Vec::new();
         while disk.outstanding() > 0 {
@@ -478,35 +471,34 @@ impl Wal {
         }
     }
 
-    /// Ends the log with a seal, unless it ends with one: everything before the seal counts as
-    /// acknowledged, so damage to it is never taken for the torn end of a crash. For a clean stop, and
-    /// for a moment of idleness. Like a record, it is written by [`Wal::pump`].
+    /// Appends a seal, unless the WAL already ends with one. Everything before a seal counts as acknowledged, so corruption there
+    /// is never mistaken for a torn tail. Call it on clean shutdown and when idle. [`Wal::pump`] writes it like any record.
     pub fn seal(&mut self) {
-        let pending = !self.gathering.is_empty();
-        let flying_seal = self.in_flight.as_ref().is_some_and(InFlight::is_seal);
+        let pending = !self.groups.is_empty();
+        let is_seal_in_flight = self.in_flight.as_ref().is_some_and(InFlight::is_seal);
         let ends_sealed = match (pending, self.in_flight.is_some()) {
-            (true, _) => self.gathering.ends_with_seal(),
-            (false, true) => flying_seal,
+            (true, _) => self.groups.ends_with_seal(),
+            (false, true) => is_seal_in_flight,
             (false, false) => self.sealed || self.durable_position == Position(0),
         };
         if !ends_sealed && self.poisoned.is_none() {
-            self.gathering.seal(&self.log, &mut self.pool);
+            self.groups.seal(&self.log, &mut self.pool);
         }
     }
 
-    /// Whether all that was appended is durable and sealed.
+    /// Whether all appended records are durable and sealed.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
-        self.sealed && self.in_flight.is_none() && self.gathering.is_empty()
+        self.sealed && self.in_flight.is_none() && self.groups.is_empty()
     }
 
-    /// Whether something appended is not durable yet.
+    /// Whether any appended record is not durable yet.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        self.in_flight.is_some() || !self.gathering.is_empty()
+        self.in_flight.is_some() || !self.groups.is_empty()
     }
 
-    /// Whether the log can go on when the current segment is full.
+    /// Whether the WAL can continue when the current segment is full.
     #[must_use]
     pub fn space(&self) -> Space {
         if self.is_refused() {
@@ -520,40 +512,40 @@ impl Wal {
         }
     }
 
-    /// How much can be appended before the next segment is needed, about: groups are written in whole blocks.
+    /// Space left before the next segment is needed. It is approximate, because groups are padded to whole blocks.
     #[must_use]
-    pub fn segment_room(&self) -> SegmentRoom {
+    pub fn segment_space(&self) -> SegmentSpace {
         let current = self.segments.current();
         let gathered = self
-            .gathering
+            .groups
             .bytes()
             .next_multiple_of(crate::disk::BLOCK_BYTES) as u64;
-        SegmentRoom {
+        SegmentSpace {
             segment: current.bytes,
             left: current.bytes_left().saturating_sub(gathered),
         }
     }
 
-    /// Lets the log try again what the disk had no room for, after space was freed; [`Wal::pump`] begins.
+    /// Makes the next [`Wal::pump`] retry the operations that failed on a full disk. Call it after freeing space.
     pub fn retry_space(&mut self) {
         self.preparation.retry();
-        if let Some(flight) = &mut self.in_flight {
-            flight.again = flight.is_refused();
+        if let Some(write) = &mut self.in_flight {
+            write.again = write.is_refused();
         }
     }
 
-    /// Whether the disk has no room for the group in flight.
+    /// Whether the in-flight group is waiting for disk space.
     fn is_refused(&self) -> bool {
         self.in_flight.as_ref().is_some_and(InFlight::is_refused)
     }
 
-    /// Bytes of the segments that hold the log.
+    /// Total size of the segments in use.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// Counts since the log was opened.
+    /// Statistics since the WAL was opened.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         Statistics {
@@ -562,7 +554,7 @@ impl Wal {
             removed: self.preparation.removed,
             segments: self.segments.len() as u64,
             cached_bytes: self.log.cached_bytes() as u64,
-            waiting_bytes: self.gathering.bytes() as u64,
+            waiting_bytes: self.groups.bytes() as u64,
             ..self.statistics
         }
     }
@@ -578,28 +570,25 @@ impl Wal {
         token_of(self.owner, TOKEN_FLUSH, 0)
     }
 
-    fn pace(&self) -> Pace {
-        Pace {
+    fn flush_state(&self) -> FlushState {
+        FlushState {
             flushing: self.in_flight.is_some(),
             refused: self.is_refused(),
             filled: self.segments.current().end,
         }
     }
 
-    /// Work in the background: the next segment, and those no longer needed.
+    /// Background work: prepares the next segment and retires old ones.
     fn maintain(&mut self, disk: &mut dyn Disk) {
         if self.is_refused() {
-            self.preparation.give_up_stocking(disk);
+            self.preparation.cancel_stocking(disk);
         }
-        self.preparation.resume(self.pace(), disk);
+        self.preparation.resume(self.flush_state(), disk);
         if !self.preparation.is_idle() {
             return;
         }
         let next_id = self.segments.current().id + 1;
-        let begins = self
-            .in_flight
-            .as_ref()
-            .is_some_and(|flight| flight.is_first);
+        let begins = self.in_flight.as_ref().is_some_and(|write| write.is_first);
         let head_durable = !begins && !self.segments.current().is_unused();
         let lowest_read = self.reads.lowest_segment();
         let retired = self
@@ -608,10 +597,10 @@ impl Wal {
         if retired > 0
             && let Some(segment) = self.segments.take_front()
         {
-            self.preparation.put_away(segment, disk);
+            self.preparation.retire(segment, disk);
         } else if self.is_refused() {
-            // Overwriting takes new space here: a spare file is worth more when it is gone, and another would be in the way.
-            self.preparation.give_up_spare(disk);
+            // Overwrites need new space on this file system, so free a spare file rather than create another.
+            self.preparation.remove_spare(disk);
         } else {
             self.preparation.provide(next_id, disk);
             if !self.is_pending() {

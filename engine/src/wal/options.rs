@@ -1,36 +1,35 @@
-//! What a log is opened with.
+//! Options for opening a WAL.
 
 use super::{Identity, largest_entry};
 
-/// The default length of a segment: the shortest that holds the largest entry which any release sends. A log always takes some
-/// segments more than it holds, which is much beside a small store.
+/// The default segment length: the shortest that fits the largest entry that any release sends. It is kept small because a WAL
+/// always has a few spare segments, which matter next to a small store.
 pub const DEFAULT_SEGMENT_BYTES: u64 = 33 << 20;
 
 const _: () = assert!(largest_entry(DEFAULT_SEGMENT_BYTES) == largest_entry(MAXIMUM_SEGMENT_BYTES));
 
-/// The shortest segment: its identity and three blocks.
+/// The minimum segment length: the identity block and three more blocks.
 pub const MINIMUM_SEGMENT_BYTES: u64 = 4 * crate::disk::BLOCK_BYTES as u64;
-/// The longest segment.
+/// The maximum segment length.
 pub const MAXIMUM_SEGMENT_BYTES: u64 = 1 << 30;
 
-/// How a log is opened.
+/// Options for [`Wal::open`](super::Wal::open).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalOptions {
-    /// Whose log it is.
+    /// The cluster and member that own the WAL.
     pub identity: Identity,
-    /// Length of the segments to be made: a multiple of 4096 from [`MINIMUM_SEGMENT_BYTES`] to
-    /// [`MAXIMUM_SEGMENT_BYTES`]. Existing segments keep theirs. It bounds entries: [`largest_entry`].
+    /// Length of new segments: a multiple of 4096 from [`MINIMUM_SEGMENT_BYTES`] to [`MAXIMUM_SEGMENT_BYTES`]. Existing segments
+    /// keep their length. It limits the size of entries; see [`largest_entry`].
     pub segment_bytes: u64,
-    /// So many files of that length, all counted, are made while nothing else is to be done, even if fewer are needed yet.
+    /// Total number of segment files, including spares, to create in advance while the WAL is idle.
     pub stock: usize,
-    /// Entries kept in memory, in bytes. Entries that are not durable yet are kept beyond it.
+    /// Size limit of the entry cache. Entries that are not durable yet may exceed it.
     pub cache_bytes: usize,
-    /// The same from the opening to the first flush, if that is more: then a start need not read them twice.
+    /// The cache's size limit from opening until the first fsync, if larger. It saves reading the entries twice at startup.
     pub recovered_bytes: usize,
-    /// Entries below this one are not kept in memory at the opening.
+    /// Recovery does not cache entries below this index.
     pub recovered_from: u64,
-    /// The highest byte of the tokens with which the log submits its operations, so that a disk can be
-    /// shared: [`Wal::owns`](super::Wal::owns).
+    /// The highest byte of the WAL's operation tokens, so that it can share a disk; see [`Wal::owns`](super::Wal::owns).
     pub owner: u8,
 }
 

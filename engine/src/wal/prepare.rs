@@ -1,21 +1,17 @@
-//! The next segment, made before it is needed, and the old ones, put away. All of it happens in the
-//! background, one disk operation at a time.
+//! Prepares the next segment in advance and disposes of old ones. This runs in the background, one disk operation at a time.
 //!
-//! - *Making* a segment: create `next.spare`, reserve its space, fill it with zeros (so that later
-//!   writes overwrite blocks instead of changing the file's metadata), write and flush its identity,
-//!   give it its name, flush the directory.
-//! - *Retiring* one that is no longer needed: rename it to `<id>.spare`, flush the directory; from
-//!   here on it is gone for good. A few are kept for
-//! - *recycling*: overwrite the identity of a spare file, give it its name, flush the directory. The
-//!   blocks of its earlier life stay: each names the segment it was written for.
-//! - *Stocking* a spare file: as making a segment, but for the name, and only while nothing is flushed. A new log
-//!   gets the files that it will soon need before its first load, which would have to share the disk with their zeros.
-//! - *Removing* one: close, remove, flush the directory.
+//! - *Make* a segment: create `next.spare`, allocate it, fill it with zeros (so that later writes change no file metadata), write
+//!   and fsync its identity, rename it, and fsync the directory.
+//! - *Retire* a segment: rename it to `<id>.spare` and fsync the directory. A few such spare files are kept.
+//! - *Recycle* a spare file: overwrite its identity, rename it, and fsync the directory. Its old blocks stay, since each names the
+//!   segment that it was written for.
+//! - *Stock* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL thus gets
+//!   its files before the first load, which would otherwise compete with the zero-filling.
+//! - *Remove* a file: close it, unlink it, and fsync the directory.
 //!
-//! A full disk ends none of this: what can be undone is undone, and the rest waits until it is tried again.
+//! A full disk is not fatal: the job is rolled back if possible, and otherwise waits to be retried.
 //!
-//! The directory is flushed before the next segment is touched, so the segments that are left have no
-//! gap, whatever a crash undoes.
+//! The directory is fsynced before the next segment is touched, so a crash never leaves a gap in the segment sequence.
 
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -29,7 +25,7 @@ use crate::disk::{
     Outcome,
 };
 
-/// Spare files kept to be recycled. A checkpoint lets go of several segments at once.
+/// Maximum spare files kept for recycling. A checkpoint releases several segments at once.
 const KEPT_SPARES: usize = 6;
 
 /// A segment ready to be written to.
@@ -39,18 +35,18 @@ pub(super) struct Prepared {
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
     pub(super) bytes: u64,
-    /// Whether the file system has refused direct I/O.
+    /// The file system does not support direct I/O.
     pub(super) buffered: bool,
 }
 
-/// A file of a segment's length whose contents nobody needs.
+/// An unused segment file that can be recycled.
 #[derive(Debug)]
 pub(super) struct Spare {
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
 }
 
-/// What a job is for.
+/// The kind of job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Make,
@@ -58,11 +54,11 @@ enum Purpose {
     Retire,
     Recycle,
     Remove,
-    /// Clean up after a disk that was too full.
+    /// Remove an incomplete file after the disk was full.
     Discard,
 }
 
-/// The operation a job has under way, or, for `Zero`, is about to start.
+/// A job's current operation. A `Zero` step may still be waiting to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     MoveAway,
@@ -82,32 +78,32 @@ enum Step {
 struct Job {
     purpose: Purpose,
     step: Step,
-    /// The segment being made or retired, or the number of the spare file being stocked.
+    /// The ID of the segment being made or retired, or of the spare file being stocked.
     id: u64,
-    /// The name it has now.
+    /// The file's current path.
     path: PathBuf,
     file: Option<FileHandle>,
     buffered: bool,
-    /// The operation of the step is under way.
+    /// The step's operation is in flight.
     started: bool,
-    /// The disk had no room for the step.
+    /// The step failed because the disk was full.
     refused: bool,
 }
 
-/// How hurried the background is.
+/// The state of the foreground writes, which paces the background work.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
-    /// A flush is in flight, whose latency counts.
+pub(super) struct FlushState {
+    /// A latency-sensitive group commit is in flight.
     pub(super) flushing: bool,
-    /// The disk has no room for it.
+    /// That group is waiting for disk space.
     pub(super) refused: bool,
     /// Bytes written to the current segment.
     pub(super) filled: u64,
 }
 
-/// News from the background.
+/// A change in the availability of the next segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum PreparationEvent {
     Ready,
     Full,
 }
@@ -122,7 +118,7 @@ pub(super) struct Preparation {
     job: Option<Job>,
     ready: Option<Prepared>,
     spares: Vec<Spare>,
-    /// So many files are made ahead of need, all counted; none any more once the disk was full.
+    /// Total number of files to create in advance. Set to 0 once the disk has been full.
     stock: usize,
     /// The disk was too full for a new segment.
     full: bool,
@@ -151,7 +147,7 @@ impl Preparation {
         }
     }
 
-    /// Whether a job has an operation under way.
+    /// Whether a job has an operation in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.started)
     }
@@ -167,7 +163,7 @@ impl Preparation {
         }
     }
 
-    /// Tries again what the disk had no room for.
+    /// Allows retrying the work that failed on a full disk.
     pub(super) fn retry(&mut self) {
         self.full = false;
         if let Some(job) = &mut self.job {
@@ -181,21 +177,21 @@ impl Preparation {
         self.spares.iter().map(length).collect()
     }
 
-    /// A spare file, which is the caller's from now on.
+    /// Takes ownership of a spare file.
     pub(super) fn take_spare(&mut self) -> Option<Spare> {
         self.spares.pop()
     }
 
     /// Removes a spare file, if there is one.
-    pub(super) fn give_up_spare(&mut self, disk: &mut dyn Disk) {
+    pub(super) fn remove_spare(&mut self, disk: &mut dyn Disk) {
         self.stock = 0;
         if let Some(Spare { path, file }) = self.spares.pop() {
             self.begin(Purpose::Remove, Step::Close, 0, path, Some(file), disk);
         }
     }
 
-    /// Removes the spare file that is being stocked, if it waits for the flush in flight.
-    pub(super) fn give_up_stocking(&mut self, disk: &mut dyn Disk) {
+    /// Removes the file being stocked, if its job is waiting for the in-flight group.
+    pub(super) fn cancel_stocking(&mut self, disk: &mut dyn Disk) {
         let waits = |job: &&mut Job| job.purpose == Purpose::Stock && !job.started;
         if let Some(job) = self.job.as_mut().filter(waits) {
             (job.purpose, job.step) = (Purpose::Remove, Step::Close);
@@ -204,12 +200,12 @@ impl Preparation {
         }
     }
 
-    /// A segment found at start-up that nothing has been written to.
+    /// Uses an empty segment found during recovery as the next segment.
     pub(super) fn adopt(&mut self, prepared: Prepared) {
         self.ready = Some(prepared);
     }
 
-    /// A spare file found at start-up; it comes back if there are enough.
+    /// Keeps a spare file found during recovery. Returns it if there are enough already.
     pub(super) fn adopt_spare(&mut self, spare: Spare) -> Option<Spare> {
         if self.spares.len() >= KEPT_SPARES {
             return Some(spare);
@@ -218,7 +214,7 @@ impl Preparation {
         None
     }
 
-    /// The files held beside the segments in use.
+    /// The open files other than the segments in use.
     pub(super) fn files(&self) -> impl Iterator<Item = FileHandle> {
         let ready = self.ready.as_ref().map(|ready| ready.file);
         self.spares.iter().map(|spare| spare.file).chain(ready)
@@ -232,12 +228,13 @@ impl Preparation {
         self.job.is_none()
     }
 
-    /// Puts away a segment that is no longer needed: as a spare file, if it can be one.
-    pub(super) fn put_away(&mut self, segment: Segment, disk: &mut dyn Disk) {
+    /// Retires a segment that is no longer needed: keeps it as a spare if possible, and removes it otherwise.
+    pub(super) fn retire(&mut self, segment: Segment, disk: &mut dyn Disk) {
         let keeps = segment.bytes == self.segment_bytes && self.spares.len() < KEPT_SPARES;
-        let (purpose, step) = match keeps {
-            true => (Purpose::Retire, Step::MoveAway),
-            false => (Purpose::Remove, Step::Close),
+        let (purpose, step) = if keeps {
+            (Purpose::Retire, Step::MoveAway)
+        } else {
+            (Purpose::Remove, Step::Close)
         };
         self.begin(
             purpose,
@@ -249,7 +246,7 @@ impl Preparation {
         );
     }
 
-    /// Begins to make the next segment, if there is none and it is not known to be impossible.
+    /// Starts preparing the next segment, unless one is ready or the disk is known to be full.
     pub(super) fn provide(&mut self, id: u64, disk: &mut dyn Disk) {
         if self.job.is_some() || self.ready.is_some() {
             return;
@@ -262,13 +259,13 @@ impl Preparation {
         }
     }
 
-    /// Begins to make a spare file, if there are too few beside so many segments in use, and nothing else is to be done.
+    /// Starts stocking a spare file if no job is running and there are too few files. `segments` is the number in use.
     pub(super) fn stock_up(&mut self, segments: usize, disk: &mut dyn Disk) {
         let wanted = self.stock.saturating_sub(segments + 1).min(KEPT_SPARES);
         if self.job.is_some() || self.ready.is_none() || self.spares.len() >= wanted {
             return;
         }
-        // No segment gets such a number, so none that is retired wants the name.
+        // No segment reaches these IDs, so the name cannot collide with a retired one.
         let mut id = u64::MAX;
         let name = |id| spare_path(&self.directory, id);
         while self.spares.iter().any(|spare| spare.path == name(id)) {
@@ -287,10 +284,7 @@ impl Preparation {
         file: Option<FileHandle>,
         disk: &mut dyn Disk,
     ) {
-        assert!(
-            self.job.is_none(),
-            "the background does one thing at a time"
-        );
+        assert!(self.job.is_none(), "only one background job runs at a time");
         self.job = Some(Job {
             purpose,
             step,
@@ -304,16 +298,17 @@ impl Preparation {
         self.start_step(disk);
     }
 
-    /// Goes on with what was put off, if it is time.
-    pub(super) fn resume(&mut self, pace: Pace, disk: &mut dyn Disk) {
+    /// Resumes a deferred step if pacing allows it.
+    pub(super) fn resume(&mut self, flush_state: FlushState, disk: &mut dyn Disk) {
         let Some(job) = &self.job else { return };
         let is_time = match job.step {
-            Step::Zero { .. } if self.ready.is_some() => !pace.flushing,
-            // No segment is put away before this job has ended, and the group may wait for that room.
-            Step::Zero { .. } if pace.refused => true,
-            // Fill at least twice as fast as the log fills the current segment; beyond that, only while
-            // nobody waits for a flush.
-            Step::Zero { from } => !pace.flushing || from < pace.filled.saturating_mul(2),
+            Step::Zero { .. } if self.ready.is_some() => !flush_state.flushing,
+            // No segment can be retired until this job ends, and the group may be waiting for that space.
+            Step::Zero { .. } if flush_state.refused => true,
+            // Fill at least twice as fast as the current segment fills. Once ahead of that, write only while no group is in flight.
+            Step::Zero { from } => {
+                !flush_state.flushing || from < flush_state.filled.saturating_mul(2)
+            }
             _ => true,
         };
         if !job.started && !job.refused && is_time {
@@ -374,16 +369,16 @@ impl Preparation {
         disk.submit(self.token, operation);
     }
 
-    /// Takes the end of the step under way and starts the next.
+    /// Handles the current step's completion and starts the next step.
     ///
     /// # Errors
-    /// A failure other than a full disk. The background has stopped then.
+    /// Any failure other than a full disk. Background work stops in that case.
     pub(super) fn on_completion(
         &mut self,
         completion: Completion,
-        pace: Pace,
+        flush_state: FlushState,
         disk: &mut dyn Disk,
-    ) -> Result<Option<News>, DiskError> {
+    ) -> Result<Option<PreparationEvent>, DiskError> {
         let Some(mut job) = self.job.take() else {
             return Ok(None);
         };
@@ -394,14 +389,14 @@ impl Preparation {
                 job.file = Some(file);
                 job.buffered = !direct;
             }
-            // The zeros are there already.
+            // The allocation already wrote the zeros.
             Ok(Outcome::Zeroed) => {
                 job.step = Step::Zero {
                     from: self.segment_bytes,
                 }
             }
             Ok(_) => {}
-            // The file is closed all the same.
+            // A failed close still closes the file.
             Err(_) if step == Step::Close => {}
             Err(error) if error.is_no_space() => return Ok(self.no_space(job, disk)),
             Err(error) => return Err(error),
@@ -415,7 +410,7 @@ impl Preparation {
         job.step = next;
         self.job = Some(job);
         match next {
-            Step::Zero { .. } => self.resume(pace, disk),
+            Step::Zero { .. } => self.resume(flush_state, disk),
             _ => self.start_step(disk),
         }
         Ok(None)
@@ -449,7 +444,7 @@ impl Preparation {
         })
     }
 
-    fn finish(&mut self, job: Job) -> Option<News> {
+    fn finish(&mut self, job: Job) -> Option<PreparationEvent> {
         self.zeros.keep(None);
         let Job {
             purpose,
@@ -476,7 +471,7 @@ impl Preparation {
                     bytes,
                     buffered,
                 });
-                Some(News::Ready)
+                Some(PreparationEvent::Ready)
             }
             (Purpose::Retire | Purpose::Stock, Some(file)) => {
                 self.made += u64::from(purpose == Purpose::Stock);
@@ -484,8 +479,8 @@ impl Preparation {
                 None
             }
             (Purpose::Discard, _) => {
-                let told = mem::replace(&mut self.full, true);
-                (!told).then_some(News::Full)
+                let was_reported = mem::replace(&mut self.full, true);
+                (!was_reported).then_some(PreparationEvent::Full)
             }
             _ => {
                 self.removed += 1;
@@ -494,25 +489,25 @@ impl Preparation {
         }
     }
 
-    /// The disk is full: cleans up what the job has begun, or waits.
-    fn no_space(&mut self, mut job: Job, disk: &mut dyn Disk) -> Option<News> {
+    /// Handles a full disk: rolls the job back, or leaves it waiting for a retry.
+    fn no_space(&mut self, mut job: Job, disk: &mut dyn Disk) -> Option<PreparationEvent> {
         self.stock = 0;
         (job.purpose, job.step) = match (job.purpose, job.step) {
             (Purpose::Stock, Step::Open) => return None,
             (Purpose::Make, Step::Open) => {
                 self.full = true;
-                return Some(News::Full);
+                return Some(PreparationEvent::Full);
             }
-            // The segment has its old name, or both: it can at least be removed.
+            // The rename failed, so the segment still has its old name and can be removed instead.
             (Purpose::Retire, Step::MoveAway) => (Purpose::Remove, Step::Close),
             (Purpose::Make | Purpose::Stock | Purpose::Recycle, _) => {
                 (Purpose::Discard, Step::Close)
             }
-            // Segments go in their order, so the next one cannot be put away before this one.
+            // Segments must be removed in order, so this job has to wait rather than be skipped.
             (Purpose::Retire | Purpose::Remove | Purpose::Discard, _) => {
                 job.refused = true;
                 self.job = Some(job);
-                return Some(News::Full);
+                return Some(PreparationEvent::Full);
             }
         };
         self.job = Some(job);

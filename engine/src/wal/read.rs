@@ -1,4 +1,4 @@
-//! Entries that are no longer in memory, read back from the segments.
+//! Reads entries that are no longer cached from the segments.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,55 +7,55 @@ use super::group::{Assembler, Assembly};
 use super::log::Log;
 use super::record::{Decoded, Entry, Record, RecordError, Records};
 use super::segments::{FIRST_GROUP, Segments};
-use super::{Damage, Ticket};
+use super::{Corruption, Ticket};
 use crate::disk::{BLOCK_BYTES, BufferPool, Completion, Disk, DiskError, Operation, Outcome};
 
-/// Bytes read at a time.
+/// Bytes per read.
 const CHUNK_BYTES: u64 = 128 << 10;
 
-/// Why entries cannot be read back.
+/// Why entries cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// They have been truncated.
+    /// The entries have been truncated.
     #[error("the entries from {from} have been truncated; the log begins at {first}")]
     Truncated {
-        /// The first entry asked for.
+        /// The first index requested.
         from: u64,
-        /// The first entry the log holds.
+        /// The first index in the log.
         first: u64,
     },
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// What was written is not there any more.
+    /// The segment is corrupt.
     #[error("{0}")]
-    Damaged(Damage),
+    Damaged(Corruption),
 }
 
-/// One reading under way.
+/// A read in progress.
 #[derive(Debug)]
 struct Task {
     from: u64,
-    /// The next entry wanted, and the end of the range.
+    /// The next index wanted. `to` is the end of the range.
     next: u64,
     to: u64,
     max_bytes: usize,
     bytes: usize,
     entries: Vec<Entry>,
     segment: u64,
-    /// Where in the segment the next block to be looked at lies.
+    /// The segment offset of the next block to process.
     offset: u64,
     assembler: Assembler,
 }
 
-/// All readings under way.
+/// All reads in progress.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     tasks: BTreeMap<u64, Task>,
     next_ticket: u64,
 }
 
-/// The parts of the log that a reading touches.
+/// The parts of the WAL that a read uses.
 pub(super) struct Access<'a> {
     pub(super) log: &'a Log,
     pub(super) segments: &'a Segments,
@@ -64,20 +64,19 @@ pub(super) struct Access<'a> {
     pub(super) disk: &'a mut dyn Disk,
 }
 
-/// How a task goes on.
+/// A task's next action.
 enum Next {
     Read,
     Done,
 }
 
 impl Reads {
-    /// The lowest segment that a reading may still need.
+    /// The lowest segment that a read may still need.
     pub(super) fn lowest_segment(&self) -> Option<u64> {
         self.tasks.values().map(|task| task.segment).min()
     }
 
-    /// Starts to read `range`; all of its entries are on disk. `token` makes the disk's token of a
-    /// ticket.
+    /// Starts reading `range`, which must be entirely on disk. `token` converts a ticket into a disk token.
     pub(super) fn start(
         &mut self,
         range: std::ops::Range<u64>,
@@ -106,7 +105,7 @@ impl Reads {
         Ticket(ticket)
     }
 
-    /// Takes the end of a read, and gives the entries when there are enough.
+    /// Handles a disk read's completion. Returns the entries once the task is finished.
     pub(super) fn on_completion(
         &mut self,
         ticket: u64,
@@ -161,8 +160,8 @@ impl Task {
                 first,
             });
         }
-        // Entries superseded in the meantime are not to be found any more, and those that have taken their place are not
-        // on disk before they may leave the memory.
+        // Entries may have been superseded in the meantime. Their replacements may not be on disk while they are still cached, so
+        // stop at the cache.
         self.to = self.to.min(log.cached_from());
         let length = match &completion.result {
             Ok(Outcome::Read { length }) => *length,
@@ -174,7 +173,7 @@ impl Task {
             .get(..length - length % BLOCK_BYTES)
             .unwrap_or_default();
         if whole.is_empty() {
-            return Err(self.damage(segments, "the segment ends too early"));
+            return Err(self.corruption(segments, "the segment ends too early"));
         }
         for block in whole.chunks_exact(BLOCK_BYTES) {
             if self.next >= self.to || self.bytes > self.max_bytes {
@@ -182,11 +181,11 @@ impl Task {
             }
             match self.assembler.push(block) {
                 Assembly::More => {}
-                Assembly::Broken(what) => return Err(self.damage(segments, what)),
+                Assembly::Broken(what) => return Err(self.corruption(segments, what)),
                 Assembly::Complete(group) => {
                     self.assembler = Assembler::new(seed, self.segment, group.number + 1);
                     self.pick(Records::new(group.records), log)
-                        .map_err(|what| self.damage(segments, what))?;
+                        .map_err(|what| self.corruption(segments, what))?;
                 }
             }
             self.offset += BLOCK_BYTES as u64;
@@ -194,8 +193,7 @@ impl Task {
         self.advance(segments, seed)
     }
 
-    /// Takes the wanted entries of a group. Earlier versions of an entry have another term than the
-    /// log says.
+    /// Collects the wanted entries from a group. Superseded versions of an entry are recognized by their term.
     fn pick(&mut self, records: Records, log: &Log) -> Result<(), &'static str> {
         for record in records {
             let entry = match record {
@@ -220,7 +218,7 @@ impl Task {
         Ok(())
     }
 
-    /// Goes to the next segment at the end of one.
+    /// Decides whether to read on, moving to the next segment at the end of this one.
     fn advance(&mut self, segments: &Segments, seed: u64) -> Result<Next, ReadError> {
         if self.next >= self.to || self.bytes > self.max_bytes {
             return Ok(Next::Done);
@@ -230,7 +228,7 @@ impl Task {
             return Ok(Next::Read);
         }
         if segments.get(self.segment + 1).is_none() {
-            return Err(self.damage(segments, "an entry is missing"));
+            return Err(self.corruption(segments, "an entry is missing"));
         }
         self.segment += 1;
         self.offset = FIRST_GROUP;
@@ -238,19 +236,19 @@ impl Task {
         Ok(Next::Read)
     }
 
-    fn damage(&self, segments: &Segments, what: &str) -> ReadError {
+    fn corruption(&self, segments: &Segments, what: &str) -> ReadError {
         let path = segments
             .get(self.segment)
             .map_or(PathBuf::new(), |segment| segment.path.clone());
         let what = format!("{what} (looking for entry {})", self.next);
-        ReadError::Damaged(Damage {
+        ReadError::Damaged(Corruption {
             path,
             offset: self.offset,
             what,
         })
     }
 
-    /// What was found, as far as the log still says the same.
+    /// Returns the entries read, up to the first that has since been superseded.
     fn finish(mut self, log: &Log) -> Result<Vec<Entry>, ReadError> {
         let current = |entry: &Entry| log.term_of(entry.index) == Some(entry.term);
         let valid = self

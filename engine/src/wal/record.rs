@@ -1,64 +1,64 @@
-//! The records of the log and their bytes; the layout is drawn in the module `format`.
+//! WAL records and their encoding. The module `format` describes the layout.
 
 use bytes::Bytes;
 
 use super::format::{
-    ENTRY_FIXED_BYTES, HEAD_FIXED_BYTES, HIGHEST, RECORD_HEADER_BYTES, get_u32, get_u64, kind,
+    ENTRY_FIXED_BYTES, HEAD_FIXED_BYTES, MAX_NUMBER, RECORD_HEADER_BYTES, get_u32, get_u64, kind,
     put_u32, put_u64,
 };
 use super::group::GroupBuilder;
 
-/// One entry of the replicated log. The log knows its index and term and nothing else about it.
+/// A Raft log entry. The WAL interprets only its index and term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place, counted from 1.
+    /// The entry's index, starting at 1.
     pub index: u64,
-    /// The term in which a leader made it.
+    /// The term in which the leader created it.
     pub term: u64,
-    /// A byte kept for the caller, such as the kind of entry.
+    /// A caller-defined byte, such as the entry type.
     pub kind: u8,
-    /// What it carries.
+    /// The payload.
     pub data: Bytes,
 }
 
-/// What a member must remember across a restart, beside its log.
+/// The Raft state that must survive a restart, in addition to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     /// The latest term seen.
     pub term: u64,
-    /// Who got this member's vote in that term; 0 for nobody.
+    /// The member voted for in that term, or 0 for none.
     pub vote: u64,
     /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// The point up to which the state is held elsewhere, durably: a snapshot or a checkpoint.
+/// The log position up to which a snapshot or checkpoint durably holds the state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SnapshotPoint {
     /// The last entry it includes.
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// What the caller wants to know about it (its file, its configuration).
+    /// Caller-defined data, such as the snapshot's file or configuration.
     pub data: Bytes,
 }
 
-/// What can be appended to the log.
+/// A record that can be appended to the WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// An entry. It supersedes all entries at its index and above.
     Entry(Entry),
     /// A new hard state.
     HardState(HardState),
-    /// The configuration in force; opaque to the log.
+    /// The current cluster configuration, opaque to the WAL.
     Configuration(Bytes),
-    /// A new snapshot point. If the log holds the entry at that index and term, its entries stay; if
-    /// not, they are all discarded and the log goes on behind the point.
+    /// A new snapshot point. If the log has an entry with that index and term, its entries are kept. Otherwise all are discarded
+    /// and the log continues after the point.
     SnapshotPoint(SnapshotPoint),
 }
 
 impl Record {
-    /// Bytes of the part that has no fixed size.
+    /// Size of the variable-length part.
     pub(super) fn data_bytes(&self) -> usize {
         match self {
             Self::Entry(entry) => entry.data.len(),
@@ -68,7 +68,7 @@ impl Record {
         }
     }
 
-    /// Bytes in the log.
+    /// Encoded size.
     pub(super) fn encoded_bytes(&self) -> usize {
         let fixed = match self {
             Self::Entry(_) | Self::SnapshotPoint(_) => ENTRY_FIXED_BYTES,
@@ -78,8 +78,7 @@ impl Record {
         RECORD_HEADER_BYTES + fixed + self.data_bytes()
     }
 
-    /// Appends the record to a group that has room for it. `resets` says of a snapshot point that it
-    /// discards all entries.
+    /// Appends the record to a group with enough reserved capacity. `resets` marks a snapshot point that discards all entries.
     pub(super) fn encode(&self, resets: bool, group: &mut GroupBuilder) {
         match self {
             Self::Entry(Entry {
@@ -119,24 +118,25 @@ impl Record {
     }
 }
 
-/// Appends a seal to a group that has room for [`SEAL_BYTES`].
+/// Appends a seal to a group that has reserved [`SEAL_BYTES`].
 pub(super) fn encode_seal(last_group: u64, group: &mut GroupBuilder) {
     group.put(&header::<SEAL_BYTES>(kind::SEAL, 0, &[last_group], 0));
 }
 
-/// Bytes of a seal in the log.
+/// Encoded size of a seal.
 pub(super) const SEAL_BYTES: usize = RECORD_HEADER_BYTES + 8;
 
-/// Ends a group that has room for [`COPY_BYTES`]: it is a copy of what belongs at an offset of the segment before.
+/// Appends the final record that marks a group as a copy of the one at `offset` in the previous segment. The group must have
+/// reserved [`COPY_BYTES`].
 pub(super) fn encode_copy(offset: u64, group: &mut GroupBuilder) {
     group.put(&header::<COPY_BYTES>(kind::COPY, 0, &[offset], 0));
 }
 
-/// Bytes of that in the log.
+/// Encoded size of a copy record.
 pub(super) const COPY_BYTES: usize = RECORD_HEADER_BYTES + 8;
 
-/// A record's header and the numbers that begin its body, `LENGTH` bytes in all, for a body that goes
-/// on with `data` bytes.
+/// Encodes a record header and the integers that start its body, `LENGTH` bytes in total. `data` is the length of the rest of the
+/// body.
 fn header<const LENGTH: usize>(kind: u8, detail: u8, numbers: &[u64], data: usize) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     bytes[0] = kind;
@@ -148,7 +148,7 @@ fn header<const LENGTH: usize>(kind: u8, detail: u8, numbers: &[u64], data: usiz
     bytes
 }
 
-/// The state at the beginning of a segment: what the segments before it would tell.
+/// The state at the start of a segment, which summarizes all earlier segments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Head {
     pub(super) hard_state: HardState,
@@ -160,7 +160,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// The whole record.
+    /// Encodes the complete record.
     pub(super) fn encode(&self) -> Vec<u8> {
         let HardState { term, vote, commit } = self.hard_state;
         let numbers = [
@@ -191,7 +191,9 @@ impl Head {
         let (configuration, snapshot) = (get_u32(body, 56) as usize, get_u32(body, 60) as usize);
         let middle = HEAD_FIXED_BYTES.checked_add(configuration)?;
         let (last_index, snapshot_index) = (number(3), number(5));
-        if middle.checked_add(snapshot)? != body.len() || last_index.max(snapshot_index) > HIGHEST {
+        if middle.checked_add(snapshot)? != body.len()
+            || last_index.max(snapshot_index) > MAX_NUMBER
+        {
             return None;
         }
         Some(Self {
@@ -212,7 +214,7 @@ impl Head {
     }
 }
 
-/// A record as read.
+/// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decoded {
     Record { record: Record, resets: bool },
@@ -224,13 +226,13 @@ pub(super) enum Decoded {
 /// Why records cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RecordError {
-    /// The bytes are no records.
+    /// The bytes are not valid records.
     Malformed { at: usize, what: &'static str },
-    /// A record that must be understood and is not.
+    /// A mandatory record of an unknown kind.
     Unknown { kind: u8 },
 }
 
-/// Reads the records of a group, one after the other. After an error it gives nothing more.
+/// Iterates over the records of a group. It ends after the first error.
 #[derive(Debug)]
 pub(super) struct Records {
     bytes: Bytes,
@@ -247,7 +249,7 @@ impl Records {
         let malformed = |what| RecordError::Malformed { at, what };
         let rest = self.bytes.len() - at;
         if rest < RECORD_HEADER_BYTES {
-            return Err(malformed("a record's header is cut off"));
+            return Err(malformed("a record's header is truncated"));
         }
         let (kind, detail) = (self.bytes[at], self.bytes[at + 1]);
         let length = get_u32(&self.bytes, at + 4) as usize;
@@ -301,9 +303,9 @@ fn decode_body(kind: u8, detail: u8, body: Bytes) -> Result<Option<Decoded>, Bod
         ));
     }
     let number = |at: usize| get_u64(&body, at * 8);
-    // Each of these begins with an index or a group's number.
+    // Each of these starts with an index or a group number.
     let counted = matches!(kind, kind::ENTRY | kind::SNAPSHOT_POINT | kind::SEAL);
-    if counted && number(0) > HIGHEST {
+    if counted && number(0) > MAX_NUMBER {
         return Err(BodyError::Malformed("a number in a record is out of range"));
     }
     let record = match kind {
@@ -332,9 +334,7 @@ fn decode_body(kind: u8, detail: u8, body: Bytes) -> Result<Option<Decoded>, Bod
         kind::HEAD => match Head::decode(&body) {
             Some(head) => return Ok(Some(Decoded::Head(head))),
             None => {
-                return Err(BodyError::Malformed(
-                    "the numbers in a head do not fit together",
-                ));
+                return Err(BodyError::Malformed("a head record is inconsistent"));
             }
         },
         kind::COPY if body.len() == 8 => return Ok(Some(Decoded::Copy { offset: number(0) })),

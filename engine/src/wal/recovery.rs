@@ -1,49 +1,48 @@
-//! Opening a log: everything is checked before anything is changed.
+//! Opens and recovers a WAL. Everything is validated before anything is modified.
 
 use std::path::{Path, PathBuf};
 
 use super::blocking::Blocking;
 use super::format::{largest_entry, largest_state, seed_of, segment_payload_bytes};
-use super::gather::{Gathering, Mark};
+use super::gather::{GroupQueue, Watermark};
 use super::log::Log;
-use super::prepare::{Pace, Preparation, Prepared, Spare};
+use super::prepare::{FlushState, Preparation, Prepared, Spare};
 use super::read::Reads;
 use super::repair::{End, Repair};
-use super::scan::{Dirt, Found, Scan, damaged, open_segment};
+use super::scan::{Scan, SegmentFile, TornRange, corrupt, open_segment};
 use super::segments::{
     SEGMENT_SUFFIX, SPARE_NAME, SPARE_SUFFIX, Segment, Segments, segment_id, segment_path,
 };
 use super::{
-    Damage, GROUP_BYTES, Identity, MAXIMUM_SEGMENT_BYTES, MINIMUM_SEGMENT_BYTES, Notice,
+    Corruption, GROUP_BYTES, Identity, MAXIMUM_SEGMENT_BYTES, MINIMUM_SEGMENT_BYTES, Notice,
     POOL_BYTES, Position, Statistics, TOKEN_PREPARE, Wal, WalError, WalOptions, token_of,
 };
 use crate::disk::{BLOCK_BYTES, BufferPool, Disk, DiskError, OpenOptions, Operation, Outcome};
 
-/// A log that has been opened.
+/// The result of opening a WAL.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The log; what it holds is read from it.
+    /// The opened WAL.
     pub wal: Wal,
-    /// No group has ever been written to it.
+    /// The WAL is new: no group has ever been written to it.
     pub created: bool,
-    /// What an operator should be told.
+    /// Events to log for the operator.
     pub notices: Vec<Notice>,
 }
 
-/// The files of a log's directory.
+/// The files in a WAL directory.
 struct Directory {
-    /// Segments in the order of their ids.
+    /// Segments in ID order.
     segments: Vec<(u64, PathBuf)>,
-    /// Half-made segments.
+    /// Spare files and incomplete segments.
     spares: Vec<PathBuf>,
 }
 
 impl Wal {
-    /// Whose log lies in a directory; `None` if there is none. Blocks; the disk must have nothing
-    /// outstanding.
+    /// The identity of the WAL in `directory`, or `None` if there is no WAL. Blocks; the disk must be idle.
     ///
     /// # Errors
-    /// If the oldest segment is damaged or not one of this release's.
+    /// If the oldest segment is corrupt or has an unsupported format.
     pub fn peek(disk: &mut dyn Disk, directory: &Path) -> Result<Option<Identity>, WalError> {
         let mut blocking = Blocking::new(disk, 0);
         let Some(files) = list(&mut blocking, directory)? else {
@@ -57,13 +56,12 @@ impl Wal {
         Ok(Some(identity))
     }
 
-    /// Opens the log in a directory, and makes both if they do not exist (the directory's parent
-    /// must). Blocks; the disk must have nothing outstanding. Reads every segment once, in bounded
-    /// memory. What is reported as recovered is durable.
+    /// Opens the WAL in `directory`, creating both if needed; the parent directory must exist. Blocks; the disk must be idle. It
+    /// reads every segment once, in bounded memory. All recovered records are durable when it returns.
     ///
     /// # Errors
-    /// If acknowledged records are damaged, if the log is another member's or another release's, or if
-    /// the disk refuses. Unless the disk failed in the middle of a repair, nothing has been changed.
+    /// If acknowledged records are corrupt, the WAL belongs to another member or a newer release, or an I/O error occurs. Nothing
+    /// has been changed, unless the disk failed during a repair.
     pub fn open(
         disk: &mut dyn Disk,
         directory: &Path,
@@ -111,13 +109,13 @@ fn check_options(options: &WalOptions) -> Result<(), WalError> {
     Ok(())
 }
 
-/// The files of a log; `None` if the directory does not exist.
+/// Lists the WAL's files. Returns `None` if the directory does not exist.
 fn list(blocking: &mut Blocking<'_>, directory: &Path) -> Result<Option<Directory>, WalError> {
     let names = match blocking.run(Operation::List {
         path: directory.to_path_buf(),
     }) {
         Ok(Outcome::Listed(names)) => names,
-        Ok(other) => unreachable!("a listing ends with {other:?}"),
+        Ok(other) => unreachable!("a listing returned {other:?}"),
         Err(DiskError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
@@ -151,18 +149,21 @@ fn make_directory(blocking: &mut Blocking<'_>, directory: &Path) -> Result<(), W
     Ok(())
 }
 
-/// Opens all segments. Those opened are in `found`, whatever the result.
+/// Opens all segments. Even on error, `found` holds those that were opened.
 fn open_all(
     blocking: &mut Blocking<'_>,
     files: &Directory,
     expected: Identity,
-    found: &mut Vec<Found>,
+    found: &mut Vec<SegmentFile>,
 ) -> Result<(), WalError> {
     for (id, path) in &files.segments {
-        if let Some(before) = found.last().filter(|before: &&Found| before.id + 1 != *id) {
+        if let Some(before) = found
+            .last()
+            .filter(|before: &&SegmentFile| before.id + 1 != *id)
+        {
             let missing = segment_path(path.parent().unwrap_or(Path::new("")), before.id + 1);
             let what = format!("the segment is missing, while {} exists", path.display());
-            return Err(WalError::Damaged(Damage {
+            return Err(WalError::Damaged(Corruption {
                 path: missing,
                 offset: 0,
                 what,
@@ -181,43 +182,47 @@ fn open_all(
     Ok(())
 }
 
-/// Reads all segments. What cannot be read is taken for the end of the log only if it cannot be read twice: a disk that fails
-/// now and then must not cost what it holds.
+/// Scans all segments. Unreadable blocks count as a torn tail only if a second scan agrees, so that intermittent read errors cannot
+/// cause data loss.
 fn scan_all(
     blocking: &mut Blocking<'_>,
     options: &WalOptions,
-    found: &[Found],
-) -> Result<(Scan, Vec<Dirt>), WalError> {
+    found: &[SegmentFile],
+) -> Result<(Scan, Vec<TornRange>), WalError> {
     let first = found.first().map_or(1, |found| found.id);
     let begin = || Scan::new(options, first);
     let mut scan = begin();
-    let mut dirt = scan.run(blocking, found)?;
+    let mut torn = scan.run(blocking, found)?;
     if let Some(at) = scan.displaced {
-        put_back(blocking, &scan, &found[at])?;
+        restore_last_group(blocking, &scan, &found[at])?;
         scan = begin();
-        dirt = scan.run(blocking, found)?;
+        torn = scan.run(blocking, found)?;
         if scan.displaced.is_some() {
             let what = "its last group cannot be written back: check the disk";
-            return Err(damaged(&found[at], 0, what.into()));
+            return Err(corrupt(&found[at], 0, what.into()));
         }
     }
     if scan.unreadable > 0 {
         let mut again = begin();
-        let same = again.run(blocking, found)? == dirt && again.expected == scan.expected;
-        if let Some(first) = dirt.first().filter(|_| !same) {
-            return Err(WalError::Damaged(Damage {
+        let same = again.run(blocking, found)? == torn && again.expected == scan.expected;
+        if let Some(first) = torn.first().filter(|_| !same) {
+            return Err(WalError::Damaged(Corruption {
                 path: found[first.at].path.clone(),
                 offset: first.from,
-                what: "it is read differently the second time: check the disk".into(),
+                what: "two reads returned different data: check the disk".into(),
             }));
         }
     }
-    Ok((scan, dirt))
+    Ok((scan, torn))
 }
 
-/// Writes the last group to where it belongs: a loss of power has interrupted a start that wrote it there, and has left only
-/// the copy. That one stays until the place has been read.
-fn put_back(blocking: &mut Blocking<'_>, scan: &Scan, place: &Found) -> Result<(), WalError> {
+/// Restores the last group from its copy, after a power loss interrupted an earlier recovery's rewrite. The copy is kept until the
+/// original has been read back.
+fn restore_last_group(
+    blocking: &mut Blocking<'_>,
+    scan: &Scan,
+    segment: &SegmentFile,
+) -> Result<(), WalError> {
     let Some((last, offset)) = scan
         .last_group
         .as_ref()
@@ -225,32 +230,32 @@ fn put_back(blocking: &mut Blocking<'_>, scan: &Scan, place: &Found) -> Result<(
     else {
         return Ok(());
     };
-    let buffer = last.original(place.id, scan.seed);
-    if offset + buffer.len() as u64 > place.bytes {
-        return Err(damaged(
-            place,
+    let buffer = last.original(segment.id, scan.seed);
+    if offset + buffer.len() as u64 > segment.bytes {
+        return Err(corrupt(
+            segment,
             offset,
-            "the group that belongs here does not fit".into(),
+            "the last group does not fit at its original offset".into(),
         ));
     }
     blocking.run(Operation::WriteDurable {
-        file: place.file,
+        file: segment.file,
         offset,
         buffer,
     })?;
     Ok(())
 }
 
-/// Checks the segments found, repairs their end, and makes the log.
+/// Validates the segments, repairs the tail and builds the [`Wal`].
 #[allow(clippy::too_many_lines, reason = "the steps in their order")]
 fn recover(
     blocking: &mut Blocking<'_>,
     directory: &Path,
     options: &WalOptions,
     spares: &[PathBuf],
-    found: &mut Vec<Found>,
+    found: &mut Vec<SegmentFile>,
 ) -> Result<Recovered, WalError> {
-    let (mut scan, dirt) = scan_all(blocking, options, found)?;
+    let (mut scan, torn) = scan_all(blocking, options, found)?;
     let state_limit = largest_state(options.segment_bytes);
     let (expected, sealed, last_index) = (scan.expected, scan.sealed, scan.last_index());
     let last_group = scan.last_group.take();
@@ -262,7 +267,7 @@ fn recover(
         )));
     }
 
-    // From here on the disk is changed.
+    // The steps below modify the disk.
     let mut notices = Vec::new();
     let token = token_of(options.owner, TOKEN_PREPARE, 0);
     let mut preparation = Preparation::new(directory, options, token);
@@ -280,7 +285,7 @@ fn recover(
         last_group,
         identity: options.identity,
     };
-    let dirty = dirt.last().map_or(0, |dirt| dirt.at + 1);
+    let dirty = torn.last().map_or(0, |torn| torn.at + 1);
     let mut repair = Repair {
         blocking,
         directory,
@@ -288,7 +293,7 @@ fn recover(
         found,
         needed: end.used.max(dirty),
     };
-    notices.extend(repair.mend(&dirt, &end)?);
+    notices.extend(repair.repair_tail(&torn, &end)?);
     if !created && !sealed {
         notices.push(Notice::NotSealed {
             group: expected - 1,
@@ -324,7 +329,7 @@ fn recover(
     })
 }
 
-/// Keeps a spare file to be recycled; false if it is of no use.
+/// Keeps a spare file for recycling. Returns false if it is unusable or not needed.
 fn adopt_spare(
     blocking: &mut Blocking<'_>,
     path: &Path,
@@ -332,7 +337,7 @@ fn adopt_spare(
     preparation: &mut Preparation,
 ) -> Result<bool, WalError> {
     if path.ends_with(SPARE_NAME) {
-        return Ok(false); // half-made
+        return Ok(false); // incomplete
     }
     let options = OpenOptions::read_write().direct();
     let opened = blocking.run(Operation::Open {
@@ -340,7 +345,7 @@ fn adopt_spare(
         options,
     })?;
     let Outcome::Opened { file, length, .. } = opened else {
-        unreachable!("an open ends with a file")
+        unreachable!("an open returns a file")
     };
     let spare = Spare {
         path: path.to_path_buf(),
@@ -357,19 +362,18 @@ fn adopt_spare(
     Ok(rest.is_none())
 }
 
-/// Makes sure that there is a segment to write to, and that at most
-/// one unused segment that is long enough is behind it.
+/// Ensures that there is a current segment, followed by at most one unused segment of sufficient length.
 fn ready_segments(
     blocking: &mut Blocking<'_>,
     directory: &Path,
-    found: &mut Vec<Found>,
+    found: &mut Vec<SegmentFile>,
     mut segments: Segments,
     preparation: &mut Preparation,
     options: &WalOptions,
 ) -> Result<Segments, WalError> {
     let used = segments.len();
-    // A longer one is of an earlier release; the disk may have no room for another.
-    let fits = |found: &Found| found.bytes >= options.segment_bytes;
+    // Keep a longer segment from an earlier release: the disk may have no space for a new one.
+    let fits = |found: &SegmentFile| found.bytes >= options.segment_bytes;
     let keep = if found.get(used).is_some_and(fits) {
         used + 1
     } else {
@@ -387,7 +391,7 @@ fn ready_segments(
         path: directory.to_path_buf(),
     })?;
     if let Some(unused) = found.get(used) {
-        let Found {
+        let SegmentFile {
             id,
             path,
             file,
@@ -412,7 +416,7 @@ fn ready_segments(
         } = first_segment(blocking, preparation)?;
         segments.push(Segment::new(id, path.clone(), file, bytes));
         if found.is_empty() {
-            found.push(Found {
+            found.push(SegmentFile {
                 id,
                 path,
                 file,
@@ -424,7 +428,7 @@ fn ready_segments(
     Ok(segments)
 }
 
-/// The first segment of a new log.
+/// Creates the first segment of a new WAL.
 fn first_segment(
     blocking: &mut Blocking<'_>,
     preparation: &mut Preparation,
@@ -442,12 +446,12 @@ fn first_segment(
             {
                 refused.get_or_insert_with(|| error.clone());
             }
-            let pace = Pace {
+            let flush_state = FlushState {
                 flushing: false,
                 refused: false,
                 filled: 0,
             };
-            preparation.on_completion(completion, pace, blocking.disk)?;
+            preparation.on_completion(completion, flush_state, blocking.disk)?;
         }
     }
     match (preparation.take_ready(), refused) {
@@ -457,7 +461,7 @@ fn first_segment(
     }
 }
 
-/// What recovery has found, to be put together.
+/// The recovered state from which a [`Wal`] is built.
 struct Parts {
     log: Log,
     segments: Segments,
@@ -468,7 +472,7 @@ struct Parts {
 }
 
 impl Wal {
-    /// Bytes of data that an entry of this log may have at most.
+    /// Maximum data size of an entry in this WAL.
     #[must_use]
     pub fn largest_entry(&self) -> usize {
         self.entry_limit
@@ -484,7 +488,7 @@ impl Wal {
             sealed,
         } = parts;
         let payload = segment_payload_bytes(options.segment_bytes);
-        let durable = Mark::of(&log);
+        let durable = Watermark::of(&log);
         Self {
             identity: options.identity,
             seed: seed_of(options.identity),
@@ -494,7 +498,7 @@ impl Wal {
             state_limit: largest_state(options.segment_bytes),
             written: log.head(),
             log,
-            gathering: Gathering::new(expected, GROUP_BYTES.min(payload / 4)),
+            groups: GroupQueue::new(expected, GROUP_BYTES.min(payload / 4)),
             in_flight: None,
             previous,
             durable_position: Position(expected - 1),

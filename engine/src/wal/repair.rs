@@ -1,5 +1,5 @@
-//! The end of a log that is being opened: the last group is made durable, what a crash has left of the group in flight is
-//! overwritten, and room reserved for what will be written.
+//! Repairs the WAL's tail during recovery: makes the last group durable, overwrites the torn tail with zeros, and allocates space
+//! for future writes.
 
 use std::path::Path;
 
@@ -7,54 +7,58 @@ use super::blocking::{Block, BlockReader, Blocking};
 use super::format::{BlockHeader, SegmentIdentity, seed_of};
 use super::last_group::LastGroup;
 use super::prepare::{Preparation, Spare};
-use super::scan::{Dirt, Found, damaged};
+use super::scan::{SegmentFile, TornRange, corrupt};
 use super::segments::{FIRST_GROUP, SPARE_NAME, segment_path};
 use super::{Identity, Notice, WalError};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, FileHandle, OpenOptions, Operation, Outcome};
 
-/// Torn blocks are overwritten in pieces of this size.
+/// Size of each write that zeroes torn blocks.
 const CLEAR_BYTES: u64 = 1 << 20;
 
-/// What may be changed.
+/// The state that the repair may modify.
 pub(super) struct Repair<'a, 'd> {
     pub(super) blocking: &'a mut Blocking<'d>,
     pub(super) directory: &'a Path,
     pub(super) preparation: &'a mut Preparation,
-    pub(super) found: &'a mut Vec<Found>,
-    /// Of the segments found, those that hold something or have to be cleared.
+    pub(super) found: &'a mut Vec<SegmentFile>,
+    /// Number of leading segments in `found` that hold data or must be cleared.
     pub(super) needed: usize,
 }
 
-/// Where a log ends.
+/// The end of the valid log.
 pub(super) struct End {
-    /// Segments that hold groups.
+    /// Number of segments that hold groups.
     pub(super) used: usize,
     /// The number of the next group.
     pub(super) expected: u64,
     pub(super) last_index: u64,
-    /// In the last of these segments.
+    /// The last group, in the last used segment.
     pub(super) last_group: Option<LastGroup>,
-    /// Whose log it is.
+    /// The WAL's owner.
     pub(super) identity: Identity,
 }
 
 impl Repair<'_, '_> {
-    /// Puts the end of the log in order, and says what was cut.
-    pub(super) fn mend(&mut self, dirt: &[Dirt], end: &End) -> Result<Vec<Notice>, WalError> {
+    /// Repairs the tail, and returns a notice for each truncated range.
+    pub(super) fn repair_tail(
+        &mut self,
+        torn: &[TornRange],
+        end: &End,
+    ) -> Result<Vec<Notice>, WalError> {
         self.fill_holes()?;
-        // First of all: what is cleared then may hold a copy of it that an interrupted start has left, and relied on.
+        // This must come first: the torn ranges may hold a copy of the last group that an interrupted recovery relied on.
         let last = self.found.get(end.used.wrapping_sub(1)).cloned();
-        if let Some((place, last)) = last.zip(end.last_group.as_ref()) {
-            self.confirm(&place, last, end)?;
+        if let Some((segment, last)) = last.zip(end.last_group.as_ref()) {
+            self.confirm(&segment, last, end)?;
         }
         let mut notices = Vec::new();
-        for dirt in dirt {
-            let segment = self.found[dirt.at].clone();
-            self.clear(segment.file, dirt.from, dirt.to)?;
+        for torn in torn {
+            let segment = self.found[torn.at].clone();
+            self.clear(segment.file, torn.from, torn.to)?;
             notices.push(Notice::TornTail {
                 path: segment.path,
-                from: dirt.from,
-                to: dirt.to,
+                from: torn.from,
+                to: torn.to,
                 group: end.expected,
                 last_index: end.last_index,
             });
@@ -62,7 +66,7 @@ impl Repair<'_, '_> {
         Ok(notices)
     }
 
-    /// Overwrites what does not belong to the log, so that it is not found again.
+    /// Overwrites a range with zeros, so that a later recovery does not find it.
     fn clear(&mut self, segment: FileHandle, from: u64, to: u64) -> Result<(), WalError> {
         self.reclaiming_space(|blocking| {
             let mut offset = from;
@@ -81,25 +85,30 @@ impl Repair<'_, '_> {
         })
     }
 
-    /// Makes the last group durable. It may have been read from a volatile cache: the process that wrote it may have been
-    /// killed before its flush, or the flush has failed, and then a further one means nothing (Rebello et al., "Can
-    /// Applications Recover from fsync Failures?", ATC 2020). So the same bytes are written once more. All groups before it
-    /// were flushed before it was written.
+    /// Makes the last group durable by rewriting it.
     ///
-    /// If power fails meanwhile, a block may be unreadable afterwards, and what it held may have been acknowledged: so there
-    /// is a copy by then.
-    fn confirm(&mut self, place: &Found, last: &LastGroup, end: &End) -> Result<(), WalError> {
-        let (next, seed) = (place.id + 1, seed_of(end.identity));
+    /// It may have been read from a volatile cache: its writer may have been killed before the fsync, or the fsync may have failed,
+    /// in which case another one proves nothing (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). All
+    /// earlier groups were fsynced before it was written.
+    ///
+    /// A power loss during the rewrite could make acknowledged data unreadable, so a copy is written first.
+    fn confirm(
+        &mut self,
+        segment: &SegmentFile,
+        last: &LastGroup,
+        end: &End,
+    ) -> Result<(), WalError> {
+        let (next, seed) = (segment.id + 1, seed_of(end.identity));
         let copy = last.copy(next, seed);
         let needed = self.needed;
-        // There may be a copy already, of a start that was killed before it had flushed what it wrote here: then that one is
-        // needed until this is durable.
+        // An earlier recovery may have left a copy and been killed before fsyncing the original. That copy must not be overwritten
+        // until the original is durable.
         self.reclaiming_space(|blocking| {
-            blocking.run(Operation::Sync { file: place.file })?;
+            blocking.run(Operation::Sync { file: segment.file })?;
             Ok(())
         })?;
         let copied = self.keep_copy(&copy, next, end)?;
-        self.write_again(place, last, seed)?;
+        self.write_again(segment, last, seed)?;
         if let Some(file) = copied {
             self.clear(file, FIRST_GROUP, FIRST_GROUP + copy.len() as u64)?;
         }
@@ -107,8 +116,8 @@ impl Repair<'_, '_> {
         Ok(())
     }
 
-    /// Writes the copy of the last group to the beginning of the next segment, durably. Answers where it is; nothing if there
-    /// is no room for it: then the group can only be written without.
+    /// Durably writes the copy of the last group to the start of the next segment, and returns that file. Returns `None` if there
+    /// is no space, in which case the group is rewritten without a copy.
     fn keep_copy(
         &mut self,
         copy: &[u8],
@@ -119,7 +128,7 @@ impl Repair<'_, '_> {
         if self.found.len() == end.used && !self.recycle_spare(id, bytes, end.identity)? {
             self.make_segment(id, bytes, end.identity)?;
         }
-        // One that is too short is of a time when segments had another length.
+        // A segment may be too short if it was created with a different segment length.
         let next = self.found.get(end.used).filter(|next| next.bytes >= bytes);
         let Some(file) = next.map(|next| next.file) else {
             return Ok(None);
@@ -133,13 +142,13 @@ impl Repair<'_, '_> {
                 offset: FIRST_GROUP,
                 buffer: AlignedBuffer::copy_of(copy),
             })?;
-            // The segment may have got its name right before the process that made it was killed.
+            // The segment's creator may have been killed between the rename and the directory fsync.
             let path = directory.to_path_buf();
             blocking.run(Operation::SyncDirectory { path })?;
             Ok(())
         });
         match written {
-            // Such a disk does not overwrite anything in its place, so that nothing is at risk there.
+            // This is a copy-on-write file system, so the rewrite cannot destroy the original.
             Err(WalError::Disk(error)) if is_unused && error.is_no_space() => {
                 self.needed = end.used;
                 self.reclaim_file()?;
@@ -149,7 +158,7 @@ impl Repair<'_, '_> {
         }
     }
 
-    /// Makes the next segment of a spare file, if there is one of so many bytes at least: that works on a full disk, too.
+    /// Recycles a spare file of at least `bytes` bytes as the next segment, if there is one. This works on a full disk too.
     fn recycle_spare(&mut self, id: u64, bytes: u64, identity: Identity) -> Result<bool, WalError> {
         let length = self.preparation.spare_files().first().map(|spare| spare.1);
         let Some(length) = length.filter(|length| *length >= bytes) else {
@@ -158,7 +167,7 @@ impl Repair<'_, '_> {
         let Some(spare) = self.preparation.take_spare() else {
             return Ok(false);
         };
-        // Its old name must not come back, once it says that it is another segment.
+        // Make the spare name durable first. A crash must not restore the old segment name once the file has a new identity.
         let path = self.directory.to_path_buf();
         self.blocking.run(Operation::SyncDirectory { path })?;
         let path = segment_path(self.directory, id);
@@ -175,14 +184,14 @@ impl Repair<'_, '_> {
             match self.blocking.run(operation) {
                 Ok(_) => {}
                 Err(error) if error.is_no_space() => {
-                    // It is as good a spare as before.
+                    // The file is still a valid spare.
                     self.preparation.adopt_spare(spare);
                     return Ok(false);
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        self.found.push(Found {
+        self.found.push(SegmentFile {
             id,
             path,
             file: spare.file,
@@ -192,9 +201,9 @@ impl Repair<'_, '_> {
         Ok(true)
     }
 
-    /// Makes the next segment, if the disk has room for one of so many bytes. It is not kept when the log is open.
+    /// Creates a temporary next segment of `bytes` bytes, if the disk has space. It is removed before recovery finishes.
     fn make_segment(&mut self, id: u64, bytes: u64, identity: Identity) -> Result<(), WalError> {
-        // A half-made one that has just been removed must not come back under the name that this one gets.
+        // Make the removal of an incomplete spare durable first, because this file reuses its name.
         let path = self.directory.to_path_buf();
         self.blocking.run(Operation::SyncDirectory { path })?;
         let draft = self.directory.join(SPARE_NAME);
@@ -229,7 +238,7 @@ impl Repair<'_, '_> {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.found.push(Found {
+        self.found.push(SegmentFile {
             id,
             path,
             file,
@@ -239,9 +248,14 @@ impl Repair<'_, '_> {
         Ok(())
     }
 
-    /// Writes the last group to the place where it stands, durably.
-    fn write_again(&mut self, place: &Found, last: &LastGroup, seed: u64) -> Result<(), WalError> {
-        let (file, offset) = (place.file, last.offset);
+    /// Durably rewrites the last group in place.
+    fn write_again(
+        &mut self,
+        segment: &SegmentFile,
+        last: &LastGroup,
+        seed: u64,
+    ) -> Result<(), WalError> {
+        let (file, offset) = (segment.file, last.offset);
         self.reclaiming_space(|blocking| {
             let mut buffer = AlignedBuffer::zeroed(last.bytes as usize);
             let mut reader = BlockReader::new(blocking, file, offset, offset + last.bytes);
@@ -251,8 +265,8 @@ impl Repair<'_, '_> {
                         copy.copy_from_slice(block);
                     }
                     _ => {
-                        let what = "a group is read differently the second time";
-                        return Err(damaged(place, offset, what.into()));
+                        let what = "two reads of a group returned different data";
+                        return Err(corrupt(segment, offset, what.into()));
                     }
                 }
             }
@@ -266,8 +280,8 @@ impl Repair<'_, '_> {
         })
     }
 
-    /// Gives room to what has none in the segments that will be written: a copy may have left out zeros. On a full disk
-    /// groups may have to wait for it later.
+    /// Allocates the holes, which a sparse copy may have left, in the segments that will be written. If the disk is full, groups
+    /// may have to wait for space later.
     fn fill_holes(&mut self) -> Result<(), WalError> {
         let used = self.needed.saturating_sub(1);
         let segments = self.found.iter().skip(used);
@@ -287,7 +301,7 @@ impl Repair<'_, '_> {
         Ok(())
     }
 
-    /// Does what overwrites something. Where that takes new space and there is none, files go that hold nothing.
+    /// Runs an overwrite. If it fails for lack of space, removes unused files and retries.
     fn reclaiming_space(
         &mut self,
         mut action: impl FnMut(&mut Blocking<'_>) -> Result<(), WalError>,
@@ -304,13 +318,13 @@ impl Repair<'_, '_> {
         }
     }
 
-    /// Removes a spare file or an unused segment; false if there is none.
+    /// Removes a spare file or an unused segment. Returns false if there is none.
     fn reclaim_file(&mut self) -> Result<bool, WalError> {
         let (path, file) = match self.preparation.take_spare() {
             Some(Spare { path, file }) => (path, file),
             None if self.found.len() <= self.needed.max(1) => return Ok(false),
             None => match self.found.pop() {
-                Some(Found { path, file, .. }) => (path, file),
+                Some(SegmentFile { path, file, .. }) => (path, file),
                 None => return Ok(false),
             },
         };
@@ -322,7 +336,7 @@ impl Repair<'_, '_> {
     }
 }
 
-/// The first `length` bytes of a segment of `bytes` bytes: its identity, and zeros.
+/// The first `length` bytes of a segment of `bytes` bytes: its identity block, followed by zeros.
 fn identity_block(identity: Identity, segment: u64, bytes: u64, length: usize) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(length);
     let about = SegmentIdentity {

@@ -1,29 +1,28 @@
-//! All entries from an index on, in order and in bounded memory, for start-up.
+//! Replays the entries from an index on at startup, in order and in bounded memory.
 
 use super::{Entry, Event, Lookup, ReadError, Wal, WalError};
 use crate::disk::Disk;
 
-/// Bytes of entries in a batch.
+/// Maximum entry bytes per batch.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A walk through the log; it blocks.
+/// A blocking iterator over batches of entries.
 #[derive(Debug)]
 pub struct Replay {
     next: u64,
 }
 
 impl Replay {
-    /// Begins with the entry `from`.
+    /// Starts at index `from`.
     #[must_use]
     pub fn new(from: u64) -> Self {
         Self { next: from }
     }
 
-    /// The next entries; an empty batch at the end of the log. Completions of other users of the disk
-    /// must not be outstanding.
+    /// The next batch, which is empty at the end of the log. No other user of the disk may have operations outstanding.
     ///
     /// # Errors
-    /// If an entry cannot be read, or has been truncated; or if the log has stopped.
+    /// If an entry is unreadable or truncated, or the WAL is poisoned.
     pub fn next_batch(
         &mut self,
         wal: &mut Wal,
@@ -41,7 +40,7 @@ impl Replay {
     }
 }
 
-/// Reads entries that are on disk, and waits for them.
+/// Reads entries from disk, blocking until they arrive.
 fn wait_for(
     wal: &mut Wal,
     disk: &mut dyn Disk,
@@ -56,7 +55,7 @@ fn wait_for(
         for completion in completions.drain(..) {
             assert!(
                 wal.owns(completion.token),
-                "start-up needs the disk for itself"
+                "replay needs exclusive use of the disk"
             );
             if let Some(Event::Read {
                 ticket: ended,
@@ -71,7 +70,7 @@ fn wait_for(
     Ok(result.unwrap_or_else(|| Ok(Vec::new()))?)
 }
 
-/// Either kind of failure.
+/// A read error or a WAL error.
 enum ReplayError {
     Read(ReadError),
     Wal(WalError),

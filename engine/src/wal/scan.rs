@@ -1,5 +1,4 @@
-//! Reading a log from its first group to its last, and telling a torn end from damage. Nothing is
-//! changed here.
+//! Scans a WAL from its first group to its last, and distinguishes a torn tail from corruption. It modifies nothing.
 
 use std::path::PathBuf;
 
@@ -10,16 +9,16 @@ use super::last_group::LastGroup;
 use super::log::Log;
 use super::record::{Decoded, Head, Record, RecordError, Records};
 use super::segments::{FIRST_GROUP, Segment, Segments};
-use super::{Damage, Identity, WalError, WalOptions};
+use super::{Corruption, Identity, WalError, WalOptions};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, FileHandle, OpenOptions, Operation, Outcome};
 
-/// Blocks behind the last group that may be unreadable after a loss of power: a page of flash holds a few. Whoever has lost more
-/// has another trouble, and groups that were acknowledged may be among them.
-const UNREADABLE_BLOCKS: usize = 16;
+/// Maximum unreadable blocks after the last group that a power loss can explain; a flash page holds a few. More indicate a disk
+/// fault that may have destroyed acknowledged groups.
+const MAX_UNREADABLE_BLOCKS: usize = 16;
 
-/// A segment's file as found.
+/// A segment file found during recovery.
 #[derive(Debug, Clone)]
-pub(super) struct Found {
+pub(super) struct SegmentFile {
     pub(super) id: u64,
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
@@ -32,30 +31,30 @@ pub(super) struct Found {
 struct ScanEnd {
     /// Where the next group would begin.
     offset: u64,
-    /// The block that is not what it should be.
+    /// The offset of the invalid block.
     bad: u64,
     what: &'static str,
 }
 
-/// Bytes behind the last group that carry something unreadable or incomplete.
+/// A range after the last group with unreadable or incomplete blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Dirt {
-    /// Which of the segments found.
+pub(super) struct TornRange {
+    /// The segment's index among the files found.
     pub(super) at: usize,
     pub(super) from: u64,
     pub(super) to: u64,
 }
 
-/// What a log says.
+/// The state recovered by scanning the WAL.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) seed: u64,
     cache_bytes: usize,
-    /// Entries below this one are not kept.
+    /// Entries below this index are not cached.
     keep_from: u64,
     log: Option<Log>,
     pub(super) segments: Segments,
-    /// The number of the next group; 0 as long as it is unknown.
+    /// The next group number, or 0 while it is unknown.
     pub(super) expected: u64,
     /// The checksum of the last group, once known.
     previous: Option<u64>,
@@ -63,19 +62,19 @@ pub(super) struct Scan {
     pub(super) sealed: bool,
     /// The last group, in the last segment that has one.
     pub(super) last_group: Option<LastGroup>,
-    /// The last group was only found as a copy: it belongs behind the groups of this one of the segments found. The log is to
-    /// be read again when it is there.
+    /// Set if only a copy of the last group was found. It is the index of the segment file at whose end the original belongs. The
+    /// scan must be repeated after restoring it.
     pub(super) displaced: Option<usize>,
-    /// Blocks behind the last group that cannot be read.
+    /// Number of unreadable blocks after the last group.
     pub(super) unreadable: usize,
 }
 
-/// Opens a segment's file and checks what it says about itself.
+/// Opens a segment file and validates its identity block.
 pub(super) fn open_segment(
     blocking: &mut Blocking<'_>,
     id: u64,
     path: PathBuf,
-) -> Result<(Found, Identity), WalError> {
+) -> Result<(SegmentFile, Identity), WalError> {
     let options = OpenOptions::read_write().direct();
     let opened = blocking.run(Operation::Open {
         path: path.clone(),
@@ -87,9 +86,9 @@ pub(super) fn open_segment(
         direct,
     } = opened
     else {
-        unreachable!("an open ends with a file")
+        unreachable!("an open returns a file")
     };
-    let found = Found {
+    let found = SegmentFile {
         id,
         path,
         file,
@@ -105,16 +104,16 @@ pub(super) fn open_segment(
     }
 }
 
-fn check_identity(blocking: &mut Blocking<'_>, found: &Found) -> Result<Identity, WalError> {
-    let damaged = |offset, what: String| {
-        Err(WalError::Damaged(Damage {
+fn check_identity(blocking: &mut Blocking<'_>, found: &SegmentFile) -> Result<Identity, WalError> {
+    let corrupt = |offset, what: String| {
+        Err(WalError::Damaged(Corruption {
             path: found.path.clone(),
             offset,
             what,
         }))
     };
     if found.bytes < BLOCK_BYTES as u64 {
-        return damaged(
+        return corrupt(
             found.bytes,
             "the file ends within the segment's identity".into(),
         );
@@ -127,11 +126,11 @@ fn check_identity(blocking: &mut Blocking<'_>, found: &Found) -> Result<Identity
     drop(reader);
     let decoded = match block {
         Some(block) => SegmentIdentity::decode(&block),
-        None => return damaged(0, "the segment's identity cannot be read".into()),
+        None => return corrupt(0, "the segment's identity cannot be read".into()),
     };
     let identity = match decoded {
         Ok(identity) => identity,
-        Err(IdentityError::Damaged(what)) => return damaged(0, what.into()),
+        Err(IdentityError::Damaged(what)) => return corrupt(0, what.into()),
         Err(IdentityError::Newer(what)) => {
             return Err(WalError::Newer {
                 path: found.path.clone(),
@@ -141,11 +140,11 @@ fn check_identity(blocking: &mut Blocking<'_>, found: &Found) -> Result<Identity
     };
     if identity.segment != found.id {
         let what = format!("the file holds segment {:016x}", identity.segment);
-        return damaged(0, what);
+        return corrupt(0, what);
     }
     if identity.segment_bytes != found.bytes {
         let (is, should) = (found.bytes, identity.segment_bytes);
-        return damaged(
+        return corrupt(
             is.min(should),
             format!("the file has {is} bytes instead of {should}"),
         );
@@ -172,7 +171,7 @@ impl Scan {
         }
     }
 
-    /// The log, and the checksum of its last group.
+    /// Returns the log, its segments and the last group's checksum.
     pub(super) fn into_log(self) -> (Log, Segments, u64) {
         let log = self.log.unwrap_or_else(|| Log::from_head(&Head::default()));
         (log, self.segments, self.previous.unwrap_or(0))
@@ -182,13 +181,12 @@ impl Scan {
         self.log.as_ref().map_or(0, Log::last_index)
     }
 
-    /// Reads all groups. Returns the unreadable ranges behind the last one; the segments behind those
-    /// in `self.segments` hold no group.
+    /// Reads all groups, and returns the torn ranges after the last one. Files beyond those in `self.segments` hold no group.
     pub(super) fn run(
         &mut self,
         blocking: &mut Blocking<'_>,
-        found: &[Found],
-    ) -> Result<Vec<Dirt>, WalError> {
+        found: &[SegmentFile],
+    ) -> Result<Vec<TornRange>, WalError> {
         let mut stop: Option<(usize, ScanEnd)> = None;
         let mut refused: Option<(usize, ScanEnd)> = None;
         for (at, file) in found.iter().enumerate() {
@@ -198,7 +196,7 @@ impl Scan {
                 if refused.is_some() {
                     break;
                 }
-                // Its only group may have been the last one, of which the next segment has a copy.
+                // This segment's only group may have been the last group, with a copy in the next segment.
                 refused = Some((at, here));
                 continue;
             }
@@ -210,14 +208,14 @@ impl Scan {
                 .filter(|(_, stop)| self.ends_with_copy_of(stop.offset))
                 .map(|(at, _)| *at);
             if let Some((at, stop)) = before.filter(|_| skips && self.displaced.is_none()) {
-                return Err(headless(&found[at], &stop));
+                return Err(missing_first_group(&found[at], &stop));
             }
         }
         let Some((at, stop)) = stop else {
             return Ok(Vec::new());
         };
         if self.expected == 0 {
-            return Err(headless(&found[at], &stop));
+            return Err(missing_first_group(&found[at], &stop));
         }
         if self.displaced.is_some() {
             return Ok(Vec::new());
@@ -225,7 +223,7 @@ impl Scan {
         self.tail(blocking, found, (at, stop), refused)
     }
 
-    /// Whether all that there is of the last group is a copy of what belongs at an offset of the segment before.
+    /// Whether the last group read is a copy of the one at `offset` in the previous segment.
     fn ends_with_copy_of(&self, offset: u64) -> bool {
         self.last_group
             .as_ref()
@@ -233,7 +231,11 @@ impl Scan {
     }
 
     /// Reads the groups of one segment.
-    fn segment(&mut self, blocking: &mut Blocking<'_>, found: &Found) -> Result<ScanEnd, WalError> {
+    fn segment(
+        &mut self,
+        blocking: &mut Blocking<'_>,
+        found: &SegmentFile,
+    ) -> Result<ScanEnd, WalError> {
         let mut reader = BlockReader::new(blocking, found.file, FIRST_GROUP, found.bytes);
         let mut offset = FIRST_GROUP;
         loop {
@@ -258,11 +260,11 @@ impl Scan {
         }
     }
 
-    /// Takes an intact group. Whatever is wrong with it now is no tear: it was written so.
+    /// Applies a group with valid checksums. Any error in it cannot come from a torn write.
     #[allow(clippy::too_many_lines, reason = "all that can be wrong with a group")]
-    fn accept(&mut self, found: &Found, offset: u64, group: Group) -> Result<(), WalError> {
+    fn accept(&mut self, found: &SegmentFile, offset: u64, group: Group) -> Result<(), WalError> {
         let bad = |what: &str| {
-            Err(damaged(
+            Err(corrupt(
                 found,
                 offset,
                 format!("group {}: {what}", group.number),
@@ -302,7 +304,7 @@ impl Scan {
             match (decoded, &mut self.log) {
                 (Decoded::Head(head), log) if begins && position == 0 => match log {
                     Some(log) if log.head() != head => {
-                        return bad("its head contradicts the segments before it");
+                        return bad("its head record does not match the previous segments");
                     }
                     Some(_) => {}
                     None => *log = Some(Log::from_head(&head)),
@@ -317,14 +319,14 @@ impl Scan {
                         max = entry.index.max(max);
                     }
                     if !log.replay(record, resets) {
-                        return bad("an entry does not connect to the log");
+                        return bad("an entry is not contiguous with the log");
                     }
                 }
                 (Decoded::Seal { last_group }, Some(_)) if last_group + 1 == group.number => {
                     self.sealed = true;
                 }
                 (Decoded::Copy { offset }, _) => copy_of = Some(offset),
-                _ => return bad("a head or seal is not where it belongs"),
+                _ => return bad("a head or seal record is misplaced"),
             }
         }
         if begins && self.log.is_none() {
@@ -350,41 +352,40 @@ impl Scan {
         Ok(())
     }
 
-    /// Looks at everything behind the last group. One intact block of a group later than the next
-    /// proves that the next had been flushed, so that it is damaged and not torn.
+    /// Examines everything after the last valid group. An intact block from beyond the next group proves that the next group was
+    /// fsynced, and is therefore corrupt rather than torn.
     fn tail(
         &mut self,
         blocking: &mut Blocking<'_>,
-        found: &[Found],
+        found: &[SegmentFile],
         (last, stop): (usize, ScanEnd),
         refused: Option<(usize, ScanEnd)>,
-    ) -> Result<Vec<Dirt>, WalError> {
-        let mut dirt: Vec<Dirt> = Vec::new();
+    ) -> Result<Vec<TornRange>, WalError> {
+        let mut torn: Vec<TornRange> = Vec::new();
         for (at, file) in found.iter().enumerate().skip(last) {
             let start = if at == last { stop.offset } else { FIRST_GROUP };
             let mut reader = BlockReader::new(blocking, file.file, start, file.bytes);
             let mut offset = start;
             while let Some(block) = reader.next()? {
-                let trace = match block {
-                    Block::Readable(block) => self.judge(block, file.id),
-                    Block::Unreadable if self.unreadable == UNREADABLE_BLOCKS => {
+                let kind = match block {
+                    Block::Readable(block) => self.classify(block, file.id),
+                    Block::Unreadable if self.unreadable == MAX_UNREADABLE_BLOCKS => {
                         let what = format!(
-                            "more than {UNREADABLE_BLOCKS} blocks behind group {} cannot be read: check the disk",
+                            "more than {MAX_UNREADABLE_BLOCKS} blocks after group {} cannot be read: check the disk",
                             self.expected.saturating_sub(1)
                         );
-                        return Err(damaged(file, offset, what));
+                        return Err(corrupt(file, offset, what));
                     }
                     Block::Unreadable => {
                         self.unreadable += 1;
-                        Trace::Dirt
+                        TailBlock::Torn
                     }
                 };
-                match trace {
-                    Trace::None => {}
-                    Trace::Later(group) => {
-                        // The group is where the first trace of it is: if this segment's rest was
-                        // never written, at the beginning of the next.
-                        let clean = !dirt.iter().any(|dirt| dirt.at == last);
+                match kind {
+                    TailBlock::None => {}
+                    TailBlock::Later(group) => {
+                        // Locate the corrupt group. If the rest of this segment is unwritten, it is at the start of the next one.
+                        let clean = !torn.iter().any(|torn| torn.at == last);
                         let begun = refused.filter(|_| at > last && clean);
                         let (at_fault, fault) = begun.unwrap_or((last, stop));
                         let what = format!(
@@ -394,13 +395,13 @@ impl Scan {
                             fault.what,
                             file.path.display()
                         );
-                        return Err(damaged(&found[at_fault], fault.bad, what));
+                        return Err(corrupt(&found[at_fault], fault.bad, what));
                     }
-                    Trace::Dirt => {
+                    TailBlock::Torn => {
                         let to = offset + BLOCK_BYTES as u64;
-                        match dirt.last_mut().filter(|dirt| dirt.at == at) {
-                            Some(dirt) => dirt.to = to,
-                            None => dirt.push(Dirt {
+                        match torn.last_mut().filter(|torn| torn.at == at) {
+                            Some(torn) => torn.to = to,
+                            None => torn.push(TornRange {
                                 at,
                                 from: offset,
                                 to,
@@ -411,41 +412,41 @@ impl Scan {
                 offset += BLOCK_BYTES as u64;
             }
         }
-        Ok(dirt)
+        Ok(torn)
     }
 
-    fn judge(&self, block: &[u8], segment: u64) -> Trace {
+    fn classify(&self, block: &[u8], segment: u64) -> TailBlock {
         if is_blank(block) {
-            return Trace::None;
+            return TailBlock::None;
         }
         match BlockHeader::decode(block, self.seed) {
-            Some(header) if header.group > self.expected => Trace::Later(header.group),
-            // Left by the segment that this file was before it was recycled.
-            Some(header) if header.segment < segment => Trace::None,
-            Some(_) | None => Trace::Dirt,
+            Some(header) if header.group > self.expected => TailBlock::Later(header.group),
+            // A stale block from before the file was recycled.
+            Some(header) if header.segment < segment => TailBlock::None,
+            Some(_) | None => TailBlock::Torn,
         }
     }
 }
 
-/// What a block behind the last group tells.
-enum Trace {
-    /// Nothing was written here.
+/// The classification of a block after the last valid group.
+enum TailBlock {
+    /// Not written in this segment.
     None,
-    /// Something of the next group, or unreadable.
-    Dirt,
+    /// Part of the next group, or invalid.
+    Torn,
     /// A block of a later group.
     Later(u64),
 }
 
-/// A segment has no group, although it should: the oldest one, as those before it are put away only when its first group is
-/// durable; or one before another that goes on.
-fn headless(found: &Found, stop: &ScanEnd) -> WalError {
-    let what = format!("{}; the segment's first group is needed", stop.what);
-    damaged(found, stop.bad, what)
+/// The error for a segment that lacks a required first group. The oldest segment must have one, because its predecessors are
+/// retired only once that group is durable. So must any segment before one with groups.
+fn missing_first_group(found: &SegmentFile, stop: &ScanEnd) -> WalError {
+    let what = format!("{}; the segment's first group is missing", stop.what);
+    corrupt(found, stop.bad, what)
 }
 
-pub(super) fn damaged(found: &Found, offset: u64, what: String) -> WalError {
-    WalError::Damaged(Damage {
+pub(super) fn corrupt(found: &SegmentFile, offset: u64, what: String) -> WalError {
+    WalError::Damaged(Corruption {
         path: found.path.clone(),
         offset,
         what,

@@ -1,18 +1,18 @@
-//! The segments that hold the log, and where in them entries are found.
+//! The list of segments in use, with a sparse index from entries to file offsets.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use super::format::HIGHEST;
+use super::format::MAX_NUMBER;
 use crate::disk::{BLOCK_BYTES, FileHandle};
 
-/// Where a segment's first group begins.
+/// The offset of a segment's first group.
 pub(super) const FIRST_GROUP: u64 = BLOCK_BYTES as u64;
-/// At most one location is kept for so many bytes of log: 24 bytes of memory for 64 KiB of disk.
+/// Minimum distance between indexed locations: 24 bytes of memory per 64 KiB of WAL.
 const LOCATION_SPACING: u64 = 64 << 10;
-/// The name under which a segment is made, until it is complete.
+/// The temporary name of a segment being created.
 pub(super) const SPARE_NAME: &str = "next.spare";
-/// Ends of the names of half-made and of complete segments.
+/// File name suffixes of spare files and of segments.
 pub(super) const SPARE_SUFFIX: &str = ".spare";
 pub(super) const SEGMENT_SUFFIX: &str = ".wal";
 
@@ -21,7 +21,7 @@ pub(super) fn segment_path(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("{id:016x}{SEGMENT_SUFFIX}"))
 }
 
-/// The path of a segment's file once it is no longer needed.
+/// The path of a retired segment.
 pub(super) fn spare_path(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("{id:016x}{SPARE_SUFFIX}"))
 }
@@ -35,17 +35,17 @@ pub(super) fn segment_id(name: &str) -> Option<u64> {
     }
     u64::from_str_radix(digits, 16)
         .ok()
-        .filter(|id| (1..=HIGHEST).contains(id))
+        .filter(|id| (1..=MAX_NUMBER).contains(id))
 }
 
-/// The place of a group that begins with, or reaches back to, an entry.
+/// An entry of the sparse index: the position of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location {
-    /// The lowest entry of the group.
+    /// The group's lowest entry index.
     pub(super) index: u64,
-    /// The group's number; 0 if it is whichever stands there.
+    /// The group number, or 0 if unknown.
     pub(super) group: u64,
-    /// Its first byte in the segment.
+    /// The group's offset in the segment.
     pub(super) offset: u64,
 }
 
@@ -57,11 +57,11 @@ pub(super) struct Segment {
     pub(super) file: FileHandle,
     /// The file's length.
     pub(super) bytes: u64,
-    /// Where its last group ends, be it flushed or in flight.
+    /// The end of the last group, whether durable or in flight.
     pub(super) end: u64,
-    /// The highest entry ever written into it.
+    /// The highest entry index ever written to the segment.
     pub(super) max_index: u64,
-    /// Ascending in index and offset; sparse.
+    /// The sparse index, ascending by index and offset.
     locations: Vec<Location>,
 }
 
@@ -83,18 +83,18 @@ impl Segment {
         self.end == FIRST_GROUP
     }
 
-    /// Bytes to which nothing has been written.
+    /// Unwritten bytes.
     pub(super) fn bytes_left(&self) -> u64 {
         self.bytes.saturating_sub(self.end)
     }
 
-    /// Whether so many more blocks fit.
+    /// Whether `blocks` more blocks fit.
     pub(super) fn fits(&self, blocks: usize) -> bool {
         self.end + (blocks * BLOCK_BYTES) as u64 <= self.bytes
     }
 }
 
-/// The segments of the log in their order; the last is the one being written.
+/// The segments in use, in order. The last one is being written.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     list: VecDeque<Segment>,
@@ -132,8 +132,8 @@ impl Segments {
         self.list.get(usize::try_from(id.checked_sub(first)?).ok()?)
     }
 
-    /// Notes that a group with entries from `min` to `max` (none if `min` is 0) has been placed at the
-    /// end of the current segment and takes so many bytes.
+    /// Records a group of `bytes` bytes appended to the current segment. It holds the entries `min` to `max`, or none if `min` is
+    /// 0.
     pub(super) fn note_group(&mut self, number: u64, min: u64, max: u64, bytes: u64) {
         if min > 0 {
             self.supersede(min);
@@ -152,7 +152,7 @@ impl Segments {
         }
     }
 
-    /// Forgets where entries from an index on were.
+    /// Drops the locations of entries from `index` on.
     fn supersede(&mut self, index: u64) {
         for segment in self.list.iter_mut().rev() {
             let before = segment.locations.len();
@@ -166,7 +166,7 @@ impl Segments {
         }
     }
 
-    /// Where to start reading so as to meet an entry: the segment's id and the place in it.
+    /// The segment ID and location from which to scan for an entry.
     pub(super) fn locate(&self, index: u64) -> Option<(u64, Location)> {
         for segment in self.list.iter().rev() {
             let after = segment
@@ -190,16 +190,15 @@ impl Segments {
         ))
     }
 
-    /// Segments at the front that hold nothing from `index` on, whose successor holds a flushed
-    /// group (whose head repeats what they said), and which no reader needs.
+    /// Number of leading segments that can be retired. They hold no entry from `index` on, no read needs them, and their successor
+    /// has a durable group, whose head summarizes them.
     pub(super) fn retired(&self, index: u64, flushed: bool, lowest_read: Option<u64>) -> usize {
         let unneeded = |segment: &&Segment| {
             segment.max_index < index && lowest_read.is_none_or(|lowest| segment.id < lowest)
         };
         let count = self.list.iter().take_while(unneeded).count();
-        // The successor of the last one to go must have a flushed group of its own. Every segment but
-        // the current one has; the current one has if more than its first group was begun, or if that
-        // one is flushed.
+        // The successor of the last retired segment must have a durable group. All segments but the current one do, and `flushed`
+        // says whether that one does.
         let stay = if flushed { 1 } else { 2 };
         count.min(self.list.len().saturating_sub(stay))
     }
@@ -223,7 +222,7 @@ mod segments_test {
     }
 
     #[test]
-    fn names_round_trip_and_foreign_ones_are_told() {
+    fn names_round_trip_and_foreign_names_are_rejected() {
         let path = segment_path(Path::new("/wal"), 0x2f);
         assert_eq!(path, Path::new("/wal/000000000000002f.wal"));
         assert_eq!(segment_id("000000000000002f.wal"), Some(0x2f));

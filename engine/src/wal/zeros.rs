@@ -1,32 +1,32 @@
-//! The pieces in which a new segment is filled with zeros.
+//! Sizes the writes that fill a new segment with zeros.
 //!
-//! A flush of the log waits for what the disk was given before, so a piece is in proportion to the groups that it delays: beside
-//! one client it takes about as long as a flush. The longer no group comes, the larger the pieces become.
+//! A WAL fsync waits for earlier writes to the disk, so each write is sized in proportion to the groups that it delays. With a
+//! single client, it takes about as long as one fsync. The writes grow while the WAL is idle.
 
 use crate::disk::{AlignedBuffer, BLOCK_BYTES};
 
-/// Larger ones take a disk no less time for each byte.
+/// Maximum write size. Larger writes do not increase throughput.
 const LARGEST_PIECE: u64 = 1 << 20;
 
-/// A piece is so many times as long as the last group.
-const GROUP_TIMES: u64 = 8;
+/// A write is this many times the size of the last group.
+const GROUP_MULTIPLIER: u64 = 8;
 
-/// Or this part of the zeros that were written since.
-const UNDISTURBED_PART: u64 = 4;
+/// If larger, a write is instead the zeros written since the last group, divided by this.
+const IDLE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Zeros {
     buffer: Option<AlignedBuffer>,
-    /// Bytes of the last group of the log; 0 before the first.
+    /// Size of the last group, or 0 before the first.
     group: u64,
-    /// Bytes of zeros since.
+    /// Bytes of zeros written since that group.
     undisturbed: u64,
-    /// Bytes of the last piece.
+    /// Size of the last write.
     piece: u64,
 }
 
 impl Zeros {
-    /// The log writes a group of so many bytes.
+    /// Records that the WAL wrote a group of `bytes` bytes.
     pub(super) fn note_group(&mut self, bytes: u64) {
         (self.group, self.undisturbed) = (bytes, 0);
     }
@@ -35,11 +35,11 @@ impl Zeros {
         self.group
     }
 
-    /// The next piece, where so many bytes are left to be filled.
+    /// The buffer for the next write, when `left` bytes remain to be filled.
     pub(super) fn take_piece(&mut self, left: u64) -> AlignedBuffer {
         let wanted = match self.group {
             0 => LARGEST_PIECE,
-            group => (group * GROUP_TIMES).max(self.undisturbed / UNDISTURBED_PART),
+            group => (group * GROUP_MULTIPLIER).max(self.undisturbed / IDLE_DIVISOR),
         };
         let blocks = wanted.next_multiple_of(BLOCK_BYTES as u64);
         self.piece = blocks.min(LARGEST_PIECE).min(left);
@@ -54,7 +54,7 @@ impl Zeros {
         self.piece
     }
 
-    /// Keeps the memory of a piece for the next one, or none.
+    /// Keeps a write's buffer for reuse. `None` frees it.
     pub(super) fn keep(&mut self, buffer: Option<AlignedBuffer>) {
         self.buffer = buffer;
     }

@@ -1,4 +1,4 @@
-//! How much the long tests do: a part while somebody waits for them, everything where `REEVE_THOROUGH` is set, as in CI.
+//! Scales the long tests: a sample by default, and everything if `REEVE_THOROUGH` is set, as in CI.
 #![allow(dead_code, unreachable_pub)]
 
 use std::ops::Range;
@@ -7,18 +7,18 @@ fn is_thorough() -> bool {
     std::env::var_os("REEVE_THOROUGH").is_some()
 }
 
-/// Of all bytes or lengths one in so many is tried. It has no factor in common with the size of a block or page: of each
-/// another part has its turn.
+/// The step between tested bytes or lengths. It is coprime with the block and page sizes, so each block is tested at different
+/// offsets.
 pub fn stride() -> usize {
     if is_thorough() { 1 } else { 13 }
 }
 
-/// How often something is done.
+/// An iteration count: `many` in thorough mode, otherwise `few`.
 pub fn amount(few: u64, many: u64) -> u64 {
     if is_thorough() { many } else { few }
 }
 
-/// The seeds of a test, from `first` on. What has to happen in all of them together grows with their number.
+/// A test's seeds, starting at `first`. Coverage thresholds should scale with their number.
 pub fn seeds(first: u64, few: u64, many: u64) -> Range<u64> {
     first..first + amount(few, many)
 }

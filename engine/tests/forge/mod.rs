@@ -1,5 +1,4 @@
-//! Page files put together from any bytes, with all checksums right. Knows the format by its offsets, as
-//! it is described in `engine/src/pages`.
+//! Forges page files with valid checksums from arbitrary bytes. It uses the raw offsets documented in `engine/src/pages`.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
@@ -9,10 +8,10 @@ use std::path::Path;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The first page that is not of fixed purpose.
+/// The first page after the fixed pages.
 pub const FIRST: usize = 8;
 
-/// Pages of a forged file beyond those.
+/// Number of pages in a forged file after the fixed pages.
 const PAGES: usize = 24;
 
 const KIND: usize = 4;
@@ -21,7 +20,7 @@ const CELLS: usize = 6;
 const GENERATION: usize = 8;
 const HEADER: usize = 32;
 const ROOTS: usize = 128;
-const PLACES: usize = 1024;
+const LOCATIONS: usize = 1024;
 
 /// An empty page file.
 static EMPTY: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -38,8 +37,8 @@ fn u16_at(bytes: &[u8], at: usize) -> usize {
     usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]))
 }
 
-/// A file with these bytes as its pages from [`FIRST`] on. Each page knows its number; the first page of
-/// each tree (of the highest level) is its root.
+/// Builds a file with `input` as its pages from [`FIRST`] on, and sets each page's number. Each tree's root is its first page of
+/// the highest level.
 pub fn forge(input: &[u8]) -> Vec<u8> {
     let mut file = EMPTY.clone();
     let count = input.len().div_ceil(PAGE_BYTES).clamp(1, PAGES);
@@ -87,15 +86,15 @@ pub fn forge(input: &[u8]) -> Vec<u8> {
             root[24] = kind;
         }
     }
-    let map = 2 + usize::from(file[PAGE_BYTES + PLACES + 14]) % 3;
+    let map = 2 + usize::from(file[PAGE_BYTES + LOCATIONS + 14]) % 3;
     for number in FIRST..FIRST + count {
         page(&mut file, map)[HEADER + number / 8] |= 1 << (number % 8);
     }
-    mend(&mut file);
+    fix_checksums(&mut file);
     file
 }
 
-/// Fills in generation and checksum of the run or page that a reference names.
+/// Fills in a reference's generation and checksum.
 fn complete(file: &mut [u8], reference: &mut [u8], pages: usize) {
     let number =
         u32::from_le_bytes([reference[0], reference[1], reference[2], reference[3]]) as usize;
@@ -108,7 +107,7 @@ fn complete(file: &mut [u8], reference: &mut [u8], pages: usize) {
     }
 }
 
-/// Completes what a tree page refers to.
+/// Fills in all references in a tree page.
 fn complete_references(file: &mut [u8], number: usize, count: usize) {
     let own = page(file, number).to_vec();
     if own[KIND] >= 16 {
@@ -143,15 +142,15 @@ fn complete_references(file: &mut [u8], number: usize, count: usize) {
     }
 }
 
-/// Makes the checksums of the map, its directory and both meta pages right.
-pub fn mend(file: &mut [u8]) {
+/// Recomputes the checksums of the map, its directory and both meta pages.
+pub fn fix_checksums(file: &mut [u8]) {
     for meta in [0, 1] {
-        let directory = 5 + usize::from(file[meta * PAGE_BYTES + PLACES + 14]) % 3;
+        let directory = 5 + usize::from(file[meta * PAGE_BYTES + LOCATIONS + 14]) % 3;
         let map = 2 + usize::from(file[directory * PAGE_BYTES + HEADER + 14]) % 3;
         let checksum = xxh3_64(page(file, map));
         page(file, directory)[HEADER..HEADER + 8].copy_from_slice(&checksum.to_le_bytes());
         let checksum = xxh3_64(page(file, directory));
-        page(file, meta)[PLACES..PLACES + 8].copy_from_slice(&checksum.to_le_bytes());
+        page(file, meta)[LOCATIONS..LOCATIONS + 8].copy_from_slice(&checksum.to_le_bytes());
         let checksum = xxh3_64(&page(file, meta)[..PAGE_BYTES - 8]);
         page(file, meta)[PAGE_BYTES - 8..].copy_from_slice(&checksum.to_le_bytes());
     }

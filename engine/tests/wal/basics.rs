@@ -1,4 +1,4 @@
-//! Appending, flushing, reopening, reading back.
+//! Basic WAL tests: append, fsync, reopen and read.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ fn a_new_log_is_empty_and_stays_so() {
 }
 
 #[test]
-fn what_was_flushed_is_there_again() {
+fn durable_records_survive_reopening() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.append(vote(3, 9, 0));
     rig.append(Record::Configuration(Bytes::from_static(b"one voter")));
@@ -69,7 +69,7 @@ fn what_was_flushed_is_there_again() {
 }
 
 #[test]
-fn one_flush_is_in_flight_and_the_rest_is_the_next_group() {
+fn records_appended_during_an_fsync_form_the_next_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.medium
         .set_host(|request: &Request<'_>| match request.durable {
@@ -114,7 +114,7 @@ fn one_flush_is_in_flight_and_the_rest_is_the_next_group() {
 }
 
 #[test]
-fn many_segments_are_filled_and_found_again() {
+fn many_segments_are_written_and_recovered() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     for round in 0..60 {
         rig.extend(1 + round % 3, (round as usize * 131) % 2500);
@@ -154,9 +154,9 @@ fn large_records_take_groups_of_their_own() {
     reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
 }
 
-/// Members of earlier releases send entries of half of their longer segments.
+/// Members of earlier releases send entries of up to half their longer segments.
 #[test]
-fn the_largest_entry_of_any_release_fits_behind_the_largest_head() {
+fn the_largest_entry_of_any_release_fits_after_the_largest_head() {
     let bytes = reeve_engine::wal::DEFAULT_SEGMENT_BYTES;
     let mut rig = Rig::new(bytes);
     assert_eq!(rig.wal.largest_entry(), (16_384 - 1) * 4056 / 2);
@@ -193,7 +193,7 @@ fn entries_are_superseded_also_across_segments() {
 }
 
 #[test]
-fn a_superseding_entry_lowers_what_earlier_groups_vouch_for() {
+fn a_superseding_entry_lowers_the_durable_index() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.medium
         .set_host(|request: &Request<'_>| match request.durable {
@@ -212,7 +212,7 @@ fn a_superseding_entry_lowers_what_earlier_groups_vouch_for() {
     assert_eq!(
         rig.wal.durable_index(),
         2,
-        "3 to 5 were flushed, but they are not the log's any more"
+        "3 to 5 were fsynced but have been superseded"
     );
     rig.medium.release();
     rig.turn().unwrap();
@@ -260,7 +260,7 @@ fn old_segments_are_recycled_and_nothing_of_the_state_is_lost() {
 }
 
 #[test]
-fn entries_are_read_back_when_memory_has_given_them_up() {
+fn evicted_entries_are_read_from_disk() {
     let options = WalOptions {
         cache_bytes: 3000,
         ..options(SMALL_SEGMENT)
@@ -298,7 +298,7 @@ fn entries_are_read_back_when_memory_has_given_them_up() {
 }
 
 #[test]
-fn entries_that_nobody_needs_are_not_kept_by_a_start() {
+fn recovery_does_not_cache_unneeded_entries() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(30, 1000);
     rig.settle().unwrap();
@@ -313,7 +313,7 @@ fn entries_that_nobody_needs_are_not_kept_by_a_start() {
     };
     assert_eq!(kept.len(), 10);
     assert_eq!(rig.read(20, 31, usize::MAX).len(), 1);
-    // Beyond the end of the log it means all.
+    // An index past the end of the log means that nothing is cached.
     let options = WalOptions {
         recovered_from: u64::MAX,
         ..options
@@ -363,7 +363,7 @@ fn a_segment_being_read_is_not_recycled_under_the_reader() {
 }
 
 #[test]
-fn a_reading_ends_where_entries_were_superseded_meanwhile() {
+fn a_read_stops_at_entries_superseded_meanwhile() {
     let options = WalOptions {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
@@ -398,7 +398,7 @@ fn a_reading_ends_where_entries_were_superseded_meanwhile() {
 }
 
 #[test]
-fn rot_met_while_reading_back_is_an_error_of_that_reading_only() {
+fn corruption_during_a_read_fails_only_that_read() {
     let options = WalOptions {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
@@ -420,11 +420,11 @@ fn rot_met_while_reading_back_is_an_error_of_that_reading_only() {
     assert_eq!((*ended, &damage.path, damage.offset), (ticket, &file, 4096));
     rig.extend(1, 10);
     rig.settle().unwrap();
-    assert_eq!(rig.wal.durable_index(), 7, "the log goes on");
+    assert_eq!(rig.wal.durable_index(), 7, "the WAL still works");
 }
 
 #[test]
-fn a_failed_flush_stops_the_log_for_good() {
+fn a_failed_fsync_poisons_the_wal() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(1, 10);
     rig.settle().unwrap();
@@ -477,7 +477,7 @@ fn a_seal_is_written_once_until_there_is_something_new() {
 }
 
 #[test]
-fn a_log_knows_whose_it_is() {
+fn the_identity_is_stored_and_checked() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(1, 10);
     let (medium, _) = rig.stop();
@@ -516,7 +516,7 @@ fn foreign_files_and_bad_options_are_refused() {
 }
 
 #[test]
-fn a_file_system_without_direct_access_is_named() {
+fn missing_direct_io_is_reported() {
     let medium = medium();
     medium.refuse_direct();
     let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));

@@ -1,5 +1,5 @@
-//! Crashes after every operation of a long script, in every state that the disk may be left in;
-//! crashes during recovery; and every single operation failing in turn.
+//! WAL crash tests: a crash after every operation of a long script, in every possible disk state; crashes during recovery; and
+//! every operation failing in turn.
 
 use std::collections::BTreeMap;
 
@@ -11,44 +11,44 @@ use reeve_engine::wal::{Event, Notice, Record, Space, WalError, WalOptions};
 use super::harness::*;
 use crate::effort::seeds;
 
-/// Does something random to the log.
-fn act(rig: &mut Rig, chance: &mut Chance) {
+/// Performs a random action on the WAL.
+fn act(rig: &mut Rig, rng: &mut Rng) {
     let (last, term) = (rig.state.last, rig.state.last_term().max(1));
-    match chance.below(16) {
+    match rng.below(16) {
         0..8 => {
-            let term = term + u64::from(chance.below(8) == 0);
-            for ahead in 1..=1 + chance.below(3) {
-                let data = vec![chance.below(256) as u8; chance.below(1800) as usize];
+            let term = term + u64::from(rng.below(8) == 0);
+            for ahead in 1..=1 + rng.below(3) {
+                let data = vec![rng.below(256) as u8; rng.below(1800) as usize];
                 rig.append(entry(last + ahead, term, &data));
             }
         }
         8 => {
-            rig.append(vote(term, chance.below(4), last));
+            rig.append(vote(term, rng.below(4), last));
         }
         9 if last > rig.state.replaceable_from() => {
-            let index = last - chance.below(last - rig.state.replaceable_from());
+            let index = last - rng.below(last - rig.state.replaceable_from());
             rig.append(entry(index, term + 1, b"supersedes"));
         }
         10 => {
-            let configuration = Bytes::from(vec![7; chance.below(300) as usize]);
+            let configuration = Bytes::from(vec![7; rng.below(300) as usize]);
             rig.append(Record::Configuration(configuration));
         }
         11 | 12 if last > rig.state.first + 12 => {
-            let index = last - 1 - chance.below(10);
+            let index = last - 1 - rng.below(10);
             let term = rig.state.term_of(index).unwrap();
             rig.append(point(index, term));
-            rig.truncate_before(index - chance.below(5));
+            rig.truncate_before(index - rng.below(5));
         }
-        13 if chance.below(4) == 0 => {
-            rig.append(point(last + 1 + chance.below(50), term + 1));
+        13 if rng.below(4) == 0 => {
+            rig.append(point(last + 1 + rng.below(50), term + 1));
         }
         14 => rig.wal.seal(),
         _ => {}
     }
 }
 
-/// Lets some of the operations under way complete, and calls `look` after each step.
-fn go_on(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), WalError> {
+/// Completes some in-flight operations, and calls `look` after each step.
+fn advance(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), WalError> {
     rig.wal.pump(&mut rig.disk)?;
     look(rig);
     for _ in 0..steps {
@@ -73,14 +73,13 @@ fn go_on(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), Wa
     Ok(())
 }
 
-/// Operations take from 1 to 50 nanoseconds, so that they overtake each other.
+/// Operations take 1 to 50 nanoseconds, so that they complete out of order.
 fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
-    let mut chance = Chance::new(seed);
-    move |_: &Request<'_>| Verdict::after(1 + chance.below(50))
+    let mut rng = Rng::new(seed);
+    move |_: &Request<'_>| Verdict::after(1 + rng.below(50))
 }
 
-/// Opens a log as a crash has left it. It must hold all that was acknowledged, and at most the one
-/// group more that was in flight. Returns that last group.
+/// Recovers a crash image. It must hold every acknowledged group, plus at most the one in flight. Returns the last group's number.
 fn check_image(rig: &Rig, image: &SimulatedMedium) -> u64 {
     let acknowledged = rig.wal.durable_position().0;
     let (mut disk, recovered) = open(image, options(SMALL_SEGMENT));
@@ -106,7 +105,7 @@ fn with_stock(stock: usize) -> WalOptions {
     }
 }
 
-/// Crash images looked at, per call.
+/// Crash images per crash point.
 const IMAGES: usize = 1000;
 
 #[test]
@@ -114,14 +113,14 @@ fn every_crash_leaves_all_that_was_acknowledged() {
     let (mut operations, mut images) = (0, 0);
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut rig = Rig::on(medium(), with_stock(seed as usize % 2 * 6));
         rig.medium.set_host(jitter(seed));
         let mut seen = (0, 0);
         while rig.medium.operations() < 700 {
-            act(&mut rig, &mut chance);
-            let steps = chance.below(4);
-            go_on(&mut rig, steps, &mut |rig| {
+            act(&mut rig, &mut rng);
+            let steps = rng.below(4);
+            advance(&mut rig, steps, &mut |rig| {
                 let now = (rig.medium.operations(), rig.medium.at_risk());
                 if now != seen {
                     seen = now;
@@ -142,12 +141,12 @@ fn every_crash_leaves_all_that_was_acknowledged() {
     );
 }
 
-/// All that a loss of power could leave if one block of a write that was on its way cannot be read afterwards.
+/// All crash images in which one block of an in-flight write is unreadable.
 fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
     unreadable_among(medium, &Fate::Kept)
 }
 
-/// The same, with this fate of all other writes.
+/// Like `unreadable_images`, with the fate `others` for all other writes.
 fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
     let mut writes = Vec::new();
     let _ = medium.crash_image(|unit| {
@@ -172,21 +171,21 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
 }
 
 #[test]
-fn a_block_that_a_crash_leaves_unreadable_costs_nothing() {
+fn an_unreadable_block_after_a_crash_loses_nothing() {
     let (mut images, mut cut) = (0, 0);
     let seeds = seeds(300, 1, 4);
     for seed in seeds.clone() {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.medium.set_host(jitter(seed));
         while rig.medium.operations() < 500 {
-            act(&mut rig, &mut chance);
-            go_on(&mut rig, chance.below(4), &mut |rig| {
+            act(&mut rig, &mut rng);
+            advance(&mut rig, rng.below(4), &mut |rig| {
                 for image in unreadable_images(&rig.medium) {
                     images += 1;
                     let found = check_image(rig, &image);
                     cut += u32::from(found == rig.wal.durable_position().0);
-                    assert_eq!(check_image(rig, &image), found, "it is mended");
+                    assert_eq!(check_image(rig, &image), found, "the WAL was repaired");
                 }
             })
             .unwrap();
@@ -200,13 +199,13 @@ fn a_block_that_a_crash_leaves_unreadable_costs_nothing() {
     );
 }
 
-/// Lets the power fail at each operation of a start in turn, with a block of what it was writing unreadable afterwards, and
-/// then in the same way at the start after that, `depth` times over. All that was acknowledged must be there each time.
+/// Cuts the power at each operation of a recovery in turn, leaving a block that it was writing unreadable, and repeats this for
+/// `depth` consecutive recoveries. All acknowledged records must survive each time.
 fn crash_starts(rig: &Rig, image: &SimulatedMedium, depth: u32) -> u32 {
     crash_starts_on(rig, image, depth, u64::MAX)
 }
 
-/// The same on a disk with so many bytes.
+/// Like `crash_starts`, on a disk of `capacity` bytes.
 fn crash_starts_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64) -> u32 {
     let mut images = 0;
     for number in 0.. {
@@ -230,16 +229,16 @@ fn crash_starts_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64
 }
 
 #[test]
-fn a_block_that_a_crash_leaves_unreadable_in_the_midst_of_a_start_costs_nothing() {
+fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
     let mut images = 0;
     let seeds = seeds(400, 1, 2);
     for seed in seeds.clone() {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.medium.set_host(jitter(seed));
         for round in 0..48 {
-            act(&mut rig, &mut chance);
-            go_on(&mut rig, 3, &mut |_| {}).unwrap();
+            act(&mut rig, &mut rng);
+            advance(&mut rig, 3, &mut |_| {}).unwrap();
             if round % 8 == 7 {
                 let left = unreadable_images(&rig.medium).into_iter().take(1);
                 for image in left.chain([rig.medium.copy()]) {
@@ -252,8 +251,7 @@ fn a_block_that_a_crash_leaves_unreadable_in_the_midst_of_a_start_costs_nothing(
     assert!(images as usize > 200 * seeds.count(), "{images}");
 }
 
-/// Has a start killed before it has flushed one of its writes, which the next start sees all the same; and that one loses power
-/// at each of its operations in turn.
+/// Kills a recovery before it fsyncs a write, which stays visible. The next recovery then loses power at each operation in turn.
 fn kill_starts(rig: &Rig, image: &SimulatedMedium) -> u32 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..60).map(move |number| (killed, number))) {
@@ -261,9 +259,10 @@ fn kill_starts(rig: &Rig, image: &SimulatedMedium) -> u32 {
         let mut writes = 0;
         trial.set_host(move |request: &Request<'_>| {
             writes += u32::from(request.durable);
-            match request.durable && writes == killed + 1 {
-                true => Verdict::fault(Fault::Killed),
-                false => Verdict::PROMPT,
+            if request.durable && writes == killed + 1 {
+                Verdict::fault(Fault::Killed)
+            } else {
+                Verdict::PROMPT
             }
         });
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
@@ -282,9 +281,9 @@ fn kill_starts(rig: &Rig, image: &SimulatedMedium) -> u32 {
     images
 }
 
-/// The first of three starts loses power, the second is killed, and the third loses power again.
+/// Of three recoveries, the first loses power, the second is killed, and the third loses power again.
 #[test]
-fn a_start_that_is_killed_between_crashes_costs_nothing() {
+fn a_recovery_killed_between_crashes_loses_nothing() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(2, 3000);
     rig.settle().unwrap();
@@ -304,7 +303,7 @@ fn a_start_that_is_killed_between_crashes_costs_nothing() {
     assert!(images > 20, "{images}");
 }
 
-/// A log whose next segment is still to be made, on a full disk.
+/// The disk is full and the WAL has no next segment yet.
 #[test]
 fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
@@ -313,7 +312,7 @@ fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
     for round in 0..60 {
         rig.extend(1, 3000);
         let mut seen = 0;
-        go_on(&mut rig, 1000, &mut |rig| {
+        advance(&mut rig, 1000, &mut |rig| {
             let image = rig.medium.copy();
             let is_spare = |path: &std::path::PathBuf| {
                 let name = path.to_string_lossy();
@@ -338,9 +337,9 @@ fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
     assert!(images > 10, "{images}");
 }
 
-/// The oldest segment may hold nothing but the last group.
+/// The oldest segment may hold only the last group.
 #[test]
-fn a_start_that_is_interrupted_does_not_lose_the_only_group() {
+fn an_interrupted_recovery_keeps_the_only_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     while rig.wal.statistics().segments < 3 {
         rig.extend(1, 3000);
@@ -354,27 +353,23 @@ fn a_start_that_is_interrupted_does_not_lose_the_only_group() {
 }
 
 #[test]
-fn a_recovered_log_goes_on_and_crashes_again() {
+fn a_recovered_wal_survives_further_crashes() {
     for seed in seeds(100, 10, 40) {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         for life in 0..12 {
             rig.medium.set_host(jitter(seed * 100 + life));
-            for _ in 0..chance.below(40) {
-                act(&mut rig, &mut chance);
-                let steps = chance.below(5);
-                go_on(&mut rig, steps, &mut |_| {}).unwrap();
+            for _ in 0..rng.below(40) {
+                act(&mut rig, &mut rng);
+                let steps = rng.below(5);
+                advance(&mut rig, steps, &mut |_| {}).unwrap();
             }
             let mut images = rig.medium.crash_images(1000);
-            let image = images.swap_remove(chance.below(images.len() as u64) as usize);
+            let image = images.swap_remove(rng.below(images.len() as u64) as usize);
             let last = check_image(&rig, &image.copy());
             let (disk, recovered) = open(&image, options(SMALL_SEGMENT));
             let wal = recovered.unwrap().wal;
-            assert_eq!(
-                wal.durable_position().0,
-                last,
-                "recovery says the same twice"
-            );
+            assert_eq!(wal.durable_position().0, last, "recovery is idempotent");
             let state = rig.state_at(last).clone();
             rig = Rig::found(image, disk, wal, state, &rig.history, rig.appended);
         }
@@ -384,14 +379,14 @@ fn a_recovered_log_goes_on_and_crashes_again() {
     }
 }
 
-/// Recovers an image with the power failing at one operation of the recovery, and each of some states
-/// that this leaves in the same way, `depth` times over. False if the recovery was over before.
+/// Cuts the power at one operation of a recovery, then recurses into some of the resulting states, `depth` levels deep. Returns
+/// false if the recovery finished before that operation.
 fn crash_recovery(
     rig: &Rig,
     image: &SimulatedMedium,
     number: u64,
     depth: u32,
-    chance: &mut Chance,
+    rng: &mut Rng,
     count: &mut u64,
 ) -> bool {
     let trial = image.copy();
@@ -401,7 +396,7 @@ fn crash_recovery(
     });
     let (disk, recovered) = open(&trial, options(SMALL_SEGMENT));
     if let Ok(recovered) = recovered {
-        // What it has reported is there for good.
+        // Whatever recovery reported must be durable.
         let reported = recovered.wal.durable_position().0;
         drop((recovered, disk));
         for left in trial.crash_images(20) {
@@ -413,8 +408,8 @@ fn crash_recovery(
         *count += 1;
         check_image(rig, &left.copy());
         if depth > 1 {
-            let number = chance.below(40);
-            crash_recovery(rig, &left, number, depth - 1, chance, count);
+            let number = rng.below(40);
+            crash_recovery(rig, &left, number, depth - 1, rng, count);
         }
     }
     true
@@ -425,16 +420,16 @@ fn recovery_may_crash_at_any_point() {
     let mut count = 0;
     let seeds = seeds(200, 1, 4);
     for seed in seeds.clone() {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.medium.set_host(jitter(seed));
         for round in 0..60 {
-            act(&mut rig, &mut chance);
-            go_on(&mut rig, 2, &mut |_| {}).unwrap();
+            act(&mut rig, &mut rng);
+            advance(&mut rig, 2, &mut |_| {}).unwrap();
             if round % 6 == 5 {
                 for image in rig.medium.crash_images(5) {
                     let mut crash =
-                        |number| crash_recovery(&rig, &image, number, 3, &mut chance, &mut count);
+                        |number| crash_recovery(&rig, &image, number, 3, &mut rng, &mut count);
                     assert!((0..).take_while(|number| crash(*number)).count() > 5);
                 }
             }
@@ -444,8 +439,7 @@ fn recovery_may_crash_at_any_point() {
     assert!(count > 1_000 * seeds.count() as u64, "{count}");
 }
 
-/// Runs a script during which one operation fails, and checks what is left. False if the script has
-/// fewer operations than that.
+/// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
 fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     let medium = medium();
     medium.set_host(FailNth { number, fault });
@@ -471,18 +465,18 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
         events: Vec::new(),
         appended: BTreeMap::new(),
     };
-    let mut chance = Chance::new(5);
-    // A stock is made while nothing else is to be done.
-    let mut outcome = go_on(&mut rig, 8 * stock as u64, &mut |_| {});
+    let mut rng = Rng::new(5);
+    // Spare files are stocked only while the WAL is idle.
+    let mut outcome = advance(&mut rig, 8 * stock as u64, &mut |_| {});
     for _ in 0..90 {
         if outcome.is_err() {
             break;
         }
-        act_if_alive(&mut rig, &mut chance);
-        outcome = go_on(&mut rig, 4, &mut |_| {});
+        act_if_alive(&mut rig, &mut rng);
+        outcome = advance(&mut rig, 4, &mut |_| {});
     }
     if outcome.is_ok() {
-        outcome = go_on(&mut rig, 10_000, &mut |_| {});
+        outcome = advance(&mut rig, 10_000, &mut |_| {});
     }
     if outcome.is_ok() {
         assert!(
@@ -492,7 +486,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     } else {
         assert!(
             rig.wal.append(entry(1, 1, b"")).is_err(),
-            "a log that has failed stays so"
+            "a poisoned WAL stays poisoned"
         );
     }
     for image in rig.medium.crash_images(20) {
@@ -506,8 +500,8 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     has_failed
 }
 
-/// The process starts again on the disk as it is, and power fails only then: what the start has reported is still there,
-/// although a flush of it may have failed before.
+/// Restarts the process without a power loss, and then cuts the power. Everything that recovery reported must survive, even if its
+/// earlier fsync failed.
 fn check_next_start(rig: &Rig) {
     rig.medium.set_host(|_: &Request<'_>| Verdict::PROMPT);
     let (disk, recovered) = open(&rig.medium, options(SMALL_SEGMENT));
@@ -519,9 +513,9 @@ fn check_next_start(rig: &Rig) {
     }
 }
 
-fn act_if_alive(rig: &mut Rig, chance: &mut Chance) {
+fn act_if_alive(rig: &mut Rig, rng: &mut Rng) {
     if rig.wal.pump(&mut rig.disk).is_ok() {
-        act(rig, chance);
+        act(rig, rng);
     }
 }
 
@@ -543,7 +537,7 @@ fn a_log_read_from_a_volatile_cache_is_flushed_before_it_is_reported() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(2, 10);
     rig.settle().unwrap();
-    // The next group is written, and the process is killed before its flush: a read finds it.
+    // The process is killed after writing the next group but before its fsync, so the group is visible.
     let number = rig.medium.operations();
     rig.medium.set_host(FailNth {
         number,
@@ -571,13 +565,13 @@ fn a_log_read_from_a_volatile_cache_is_flushed_before_it_is_reported() {
     }
 }
 
-/// The same disk with its first group's blocks written again, but not flushed.
+/// A copy of the disk on which the last group is visible but not durable.
 fn unflush(image: &SimulatedMedium) -> SimulatedMedium {
     use reeve_engine::disk::{AlignedBuffer, OpenOptions, Operation, Outcome};
     let copy = image.copy();
     let path = copy.files()[0].clone();
     let bytes = copy.read_file(&path).unwrap();
-    // Take the last group away durably, then write it back without a flush.
+    // Durably erase the last group, then write it back without an fsync.
     let (offset, block) = (2 * 4096, AlignedBuffer::copy_of(&bytes[2 * 4096..3 * 4096]));
     for at in 0..4096 {
         copy.damage(&path, offset + at, |byte| byte.fill(0));

@@ -1,5 +1,5 @@
-//! Segments that this code has not written: made by hand after the documentation of the format, by a
-//! newer release, or by a fuzzer.
+//! Tests with segments that this code did not write: built by hand from the format documentation, written by a newer release, or
+//! fuzzed.
 
 use reeve_engine::disk::SimulatedMedium;
 use reeve_engine::wal::{WalError, WalOptions};
@@ -23,7 +23,7 @@ fn seed() -> u64 {
     xxh3_64_with_seed(&bytes, IDENTITY_SEED)
 }
 
-/// An identity block, as the documentation of the format draws it.
+/// Encodes an identity block according to the format documentation.
 fn identity(segment: u64, change: impl Fn(&mut [u8])) -> Vec<u8> {
     let mut block = vec![0; BLOCK];
     block[8..16].copy_from_slice(b"REEVEWAL");
@@ -39,7 +39,7 @@ fn identity(segment: u64, change: impl Fn(&mut [u8])) -> Vec<u8> {
     block
 }
 
-/// A record, as drawn.
+/// Encodes a record.
 fn record(kind: u8, detail: u8, numbers: &[u64], data: &[u8]) -> Vec<u8> {
     let mut bytes = vec![kind, detail, 0, 0];
     bytes.extend(((numbers.len() * 8 + data.len()) as u32).to_le_bytes());
@@ -50,7 +50,7 @@ fn record(kind: u8, detail: u8, numbers: &[u64], data: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A group, as drawn. Returns its blocks and its checksum.
+/// Encodes a group. Returns its blocks and checksum.
 fn group(segment: u64, number: u64, previous: u64, records: &[Vec<u8>]) -> (Vec<u8>, u64) {
     let records = records.concat();
     let mut payload = previous.to_le_bytes().to_vec();
@@ -74,7 +74,7 @@ fn group(segment: u64, number: u64, previous: u64, records: &[Vec<u8>]) -> (Vec<
     (blocks, checksum)
 }
 
-/// Computes the checksums of a group's blocks, as drawn.
+/// Computes the checksums of a group's blocks.
 fn stamp(blocks: &mut [u8]) {
     let seed = seed();
     let mut checksums = Vec::new();
@@ -99,7 +99,7 @@ fn disk_with(mut segment: Vec<u8>) -> SimulatedMedium {
     medium
 }
 
-/// A log of two groups: one of several blocks, one with everything else.
+/// A segment with two groups: one that spans several blocks, and one with the remaining records.
 fn segment_by_hand(more: &[Vec<u8>]) -> Vec<u8> {
     let mut segment = identity(1, |_| {});
     let long = vec![9; 5000];
@@ -122,7 +122,7 @@ fn segment_by_hand(more: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn a_segment_made_after_the_documentation_is_read() {
+fn a_segment_built_from_the_documentation_is_readable() {
     let medium = disk_with(segment_by_hand(&[]));
     let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
     let wal = recovered.unwrap().wal;
@@ -152,7 +152,7 @@ fn a_segment_made_after_the_documentation_is_read() {
 }
 
 #[test]
-fn what_a_newer_release_wrote_is_refused_or_skipped_as_it_asks() {
+fn unknown_formats_are_rejected_unless_optional() {
     for (at, value) in [(16, 2), (20, 1), (24, 9), (28, 8192)] {
         let mut segment = segment_by_hand(&[]);
         segment[..BLOCK].copy_from_slice(&identity(1, |block| put(block, at, value, 4)));
@@ -182,7 +182,7 @@ fn what_a_newer_release_wrote_is_refused_or_skipped_as_it_asks() {
 }
 
 #[test]
-fn intact_blocks_with_senseless_records_are_damage() {
+fn intact_blocks_with_invalid_records_are_corruption() {
     let senseless = [
         record(1, 0, &[9, 3], b"a gap"),
         record(1, 0, &[3, 2], b"the term falls"),
@@ -207,8 +207,8 @@ fn intact_blocks_with_senseless_records_are_damage() {
     }
 }
 
-/// Opens whatever the bytes are as the only segment of a log. With an odd first byte, the checksums
-/// are made right first, so that the parsers behind them are reached. A log that opens must work.
+/// Opens arbitrary bytes as the only segment of a WAL. If the first byte is odd, the checksums are fixed first, so that the input
+/// reaches the parsers. A WAL that opens must work.
 fn fuzz_wal(bytes: &[u8]) -> u64 {
     let Some((mode, bytes)) = bytes.split_first() else {
         return 0;

@@ -1,4 +1,4 @@
-//! A log on a simulated disk beside a plain model of what it should hold.
+//! Test harness: a WAL on a simulated disk, and a simple model of its expected contents.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub fn options(segment_bytes: u64) -> WalOptions {
     }
 }
 
-/// An empty disk with the directory that the log's directory is made in.
+/// An empty disk with the parent of the WAL directory.
 pub fn medium() -> SimulatedMedium {
     let medium = SimulatedMedium::new();
     medium.make_directory(Path::new("/data"));
@@ -62,7 +62,7 @@ pub fn point(index: u64, term: u64) -> Record {
     Record::SnapshotPoint(SnapshotPoint { index, term, data })
 }
 
-/// What a log holds, said as simply as possible.
+/// The model of a WAL's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
     pub first: u64,
@@ -136,7 +136,7 @@ impl State {
     }
 }
 
-/// The state that the log has been opened with, or the difference to `expected`.
+/// Compares an opened WAL with `expected`, and describes any difference.
 pub fn compare(wal: &mut Wal, disk: &mut dyn Disk, expected: &State) -> Result<(), String> {
     macro_rules! ensure {
         ($found:expr, $operator:tt, $wanted:expr) => {
@@ -173,13 +173,13 @@ pub fn compare(wal: &mut Wal, disk: &mut dyn Disk, expected: &State) -> Result<(
     Ok(())
 }
 
-/// A log under test, the model beside it, and the model's states by position.
+/// A WAL under test, its model, and the model's state at each position.
 pub struct Rig {
     pub medium: SimulatedMedium,
     pub disk: SimulatedDisk,
     pub wal: Wal,
     pub state: State,
-    /// What the log holds once the group of that number is durable.
+    /// The expected state once each group is durable, by group number.
     pub history: BTreeMap<u64, State>,
     pub events: Vec<Event>,
     /// Every entry ever appended, by index and term.
@@ -191,7 +191,7 @@ impl Rig {
         Self::on(medium(), options(segment_bytes))
     }
 
-    /// A new log.
+    /// Creates a new WAL on `medium`.
     pub fn on(medium: SimulatedMedium, options: WalOptions) -> Self {
         let (disk, recovered) = open(&medium, options);
         let wal = recovered.unwrap().wal;
@@ -219,7 +219,7 @@ impl Rig {
         position
     }
 
-    /// Appends entries behind the last one, in its term.
+    /// Appends entries after the last one, in the same term.
     pub fn extend(&mut self, count: u64, bytes: usize) {
         for _ in 0..count {
             let (index, term) = (self.state.last + 1, self.state.last_term().max(1));
@@ -232,13 +232,13 @@ impl Rig {
         self.state
             .truncate_before(index.min(self.wal.durable_index() + 1));
         assert_eq!(self.wal.first_index(), self.state.first);
-        // It takes effect on disk when all that has been appended so far is durable.
+        // The truncation takes effect on disk once everything appended so far is durable.
         if let Some(mut latest) = self.history.last_entry() {
             latest.insert(self.state.clone());
         }
     }
 
-    /// Pumps, and takes what has completed by now.
+    /// Pumps the WAL and handles the available completions.
     pub fn turn(&mut self) -> Result<(), WalError> {
         self.wal.pump(&mut self.disk)?;
         let mut completions = Vec::new();
@@ -256,7 +256,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Goes on until nothing is under way.
+    /// Runs until nothing is in flight.
     pub fn settle(&mut self) -> Result<(), WalError> {
         self.wal.pump(&mut self.disk)?;
         while self.disk.outstanding() > 0 {
@@ -267,7 +267,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Appends nothing more, waits for all, and ends the log cleanly.
+    /// Waits for all writes and closes the WAL cleanly.
     pub fn stop(mut self) -> (SimulatedMedium, State) {
         self.wal.seal();
         self.settle().unwrap();
@@ -276,7 +276,7 @@ impl Rig {
         (self.medium, self.state)
     }
 
-    /// Kills the process and opens the log anew; it must hold what the model says.
+    /// Kills the process and reopens the WAL, which must match the model.
     pub fn restarted(self, options: WalOptions) -> Self {
         let Self {
             medium,
@@ -294,8 +294,7 @@ impl Rig {
         Self::found(medium, disk, wal, state, &history, appended)
     }
 
-    /// A log that was found to hold `state`. Truncation is not remembered by the log: entries that
-    /// were in it once may be back in front.
+    /// Wraps a recovered WAL that holds `state`. Truncation is not persisted, so truncated entries may reappear at the front.
     pub fn found(
         medium: SimulatedMedium,
         disk: SimulatedDisk,
@@ -328,7 +327,7 @@ impl Rig {
         }
     }
 
-    /// What the log holds when the group of a number is its last.
+    /// The expected state when `group` is the last group.
     pub fn state_at(&self, group: u64) -> &State {
         self.history.range(..=group).next_back().unwrap().1
     }
@@ -361,10 +360,10 @@ impl Rig {
     }
 }
 
-/// Repeatable chance (xorshift64*, Vigna 2016).
-pub struct Chance(u64);
+/// A seeded random number generator (xorshift64*, Vigna 2016).
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }

@@ -1,9 +1,9 @@
-//! The write-ahead log from outside: what it promises, under everything a disk can do to it.
+//! Black-box tests of the WAL's guarantees under disk faults.
 #![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub)]
 
 mod basics;
+mod corruption;
 mod crash;
-mod damage;
 mod foreign;
 mod harness;
 mod model;

@@ -1,4 +1,4 @@
-//! Random histories against the model, with restarts in between.
+//! Model-based tests: random histories with restarts.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use reeve_engine::wal::{Lookup, Record, WalOptions};
 
 use super::harness::*;
 
-/// One step of a history. Numbers are taken modulo what is possible at that moment.
+/// One step of a history. Numbers are reduced modulo the valid range at that point.
 #[derive(Debug, Clone)]
 enum Step {
     Extend {
@@ -140,10 +140,10 @@ fn take(mut rig: Rig, step: Step, options: &mut WalOptions) -> Rig {
     rig
 }
 
-/// Entries of a range, wherever they are, are those of the model.
+/// Checks a range of entries, cached or on disk, against the model.
 fn read(rig: &mut Rig, from: u64, count: u64, max_bytes: usize) {
     if rig.wal.entries(from, from + count, max_bytes) == Lookup::OnDisk {
-        // A reading may overtake a flush; it ends before anything else is done here.
+        // A read could overtake an in-flight group, so let that finish first.
         rig.settle().unwrap();
     }
     let entries = rig.read(from, from + count, max_bytes);
@@ -159,7 +159,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_is_what_the_model_says(
+    fn the_wal_matches_the_model(
         steps in proptest::collection::vec(step(), 1..120),
         cache_bytes in prop_oneof![Just(0usize), Just(5000), Just(1 << 20)],
     ) {

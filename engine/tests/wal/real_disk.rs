@@ -1,4 +1,4 @@
-//! The log on real files, by both ways to the disk, on whatever file system the temporary directory is on.
+//! Tests the WAL on real files with both I/O backends, on the temporary directory's file system.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +18,7 @@ fn open(disk: &mut FileDisk, directory: &Path, segment_bytes: u64) -> Recovered 
     Wal::open(disk, directory, options).unwrap()
 }
 
-/// Goes on until everything appended is durable.
+/// Runs until all appended records are durable.
 fn flush(wal: &mut Wal, disk: &mut FileDisk) {
     let mut completions = Vec::new();
     wal.pump(disk).unwrap();
@@ -99,7 +99,7 @@ fn survives_stops_and_kills(access: Access) {
 }
 
 #[test]
-fn damage_on_a_real_disk_is_refused_and_nothing_is_changed() {
+fn corruption_on_a_real_disk_is_reported_and_nothing_is_changed() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("wal");
     let mut disk = FileDisk::for_this_host().unwrap();
@@ -125,7 +125,7 @@ fn damage_on_a_real_disk_is_refused_and_nothing_is_changed() {
     assert_eq!(fs::read(&segment).unwrap(), bytes);
 }
 
-/// The statistics file of the disk that a directory lies on, if it is one that takes flushes.
+/// The statistics file of the device that holds `directory`, if the device has a volatile write cache.
 fn flushing_device(directory: &Path) -> Result<PathBuf, String> {
     let device = fs::metadata(directory)
         .map_err(|error| error.to_string())?
@@ -133,7 +133,7 @@ fn flushing_device(directory: &Path) -> Result<PathBuf, String> {
     let (major, minor) = (libc::major(device), libc::minor(device));
     let link = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
     let mut node =
-        fs::canonicalize(&link).map_err(|_| format!("{major}:{minor} is no block device"))?;
+        fs::canonicalize(&link).map_err(|_| format!("{major}:{minor} is not a block device"))?;
     if node.join("partition").exists() {
         node.pop(); // flushes are counted for whole disks only
     }
@@ -159,7 +159,7 @@ fn flushes(statistics: &Path) -> Option<u64> {
 }
 
 #[test]
-fn every_durable_put_is_a_flush_of_the_device() {
+fn every_durable_put_flushes_the_device_cache() {
     flushes_for_every_put(Access::Ring);
     flushes_for_every_put(Access::Threads);
 }

@@ -1,4 +1,4 @@
-//! A disk that fills up.
+//! Tests of the WAL on a full disk.
 
 use reeve_engine::disk::simulated::{Fault, Request, Verdict};
 use reeve_engine::wal::{Event, Space, WalError, WalOptions};
@@ -7,7 +7,7 @@ use super::harness::*;
 
 const SEGMENT: u64 = 64 << 10;
 
-/// A log that has just begun a new segment, on a disk without room for another one.
+/// A WAL that has just started a new segment, on a disk with no space for another.
 fn nearly_full() -> Rig {
     let mut rig = Rig::new(SEGMENT);
     rig.settle().unwrap();
@@ -21,12 +21,12 @@ fn nearly_full() -> Rig {
 }
 
 #[test]
-fn a_full_disk_is_reported_while_there_is_still_room_for_a_segment() {
+fn a_full_disk_is_reported_one_segment_in_advance() {
     let mut rig = nearly_full();
     assert!(rig.events.contains(&Event::Space(Space::Full)));
     assert_eq!(rig.wal.space(), Space::Full);
     let files = rig.medium.files();
-    assert_eq!(files.len(), 2, "nothing half-made is left: {files:?}");
+    assert_eq!(files.len(), 2, "no incomplete file is left: {files:?}");
     let before = rig.wal.durable_index();
     rig.extend(10, 3000);
     rig.settle().unwrap();
@@ -38,7 +38,7 @@ fn a_full_disk_is_reported_while_there_is_still_room_for_a_segment() {
 }
 
 #[test]
-fn groups_wait_for_space_and_go_on_with_it() {
+fn groups_wait_for_space_and_then_continue() {
     let mut rig = nearly_full();
     for _ in 0..20 {
         rig.extend(1, 3000);
@@ -51,7 +51,7 @@ fn groups_wait_for_space_and_go_on_with_it() {
     assert_eq!(rig.wal.space(), Space::Full, "still full");
     rig.medium.set_capacity(u64::MAX);
     rig.settle().unwrap();
-    assert!(rig.wal.is_pending(), "it does not try by itself");
+    assert!(rig.wal.is_pending(), "there is no automatic retry");
     rig.wal.retry_space();
     rig.settle().unwrap();
     assert_eq!(
@@ -64,7 +64,7 @@ fn groups_wait_for_space_and_go_on_with_it() {
 }
 
 #[test]
-fn truncation_makes_room_by_itself() {
+fn truncation_frees_space_automatically() {
     let mut rig = nearly_full();
     for round in 0..200 {
         rig.extend(1, 3000);
@@ -115,7 +115,7 @@ fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros() {
     assert_eq!(
         rig.wal.space(),
         Space::Full,
-        "the zeros have met the end of the disk"
+        "writing zeros filled the disk"
     );
     assert!(
         rig.medium
@@ -125,7 +125,7 @@ fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros() {
     );
 }
 
-/// A log on a file system that never overwrites, with a spare file, on a disk that has just become full.
+/// A WAL with a spare file on a copy-on-write file system that has just become full.
 fn full_copy_on_write() -> Rig {
     let medium = medium();
     medium.copy_on_write();
@@ -152,9 +152,9 @@ fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
     assert_eq!(
         rig.wal.durable_index(),
         rig.state.last,
-        "a spare file has made room"
+        "a spare file was removed to free space"
     );
-    // Somebody else takes it all.
+    // Another process uses up the free space.
     loop {
         rig.medium.set_capacity(0);
         rig.extend(1, 3000);
@@ -168,7 +168,7 @@ fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
     rig.wal.retry_space();
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Full, "still full");
-    // What was not reported is not owed, and what was reported is there.
+    // Every acknowledged record must survive. The others may be lost.
     for image in rig.medium.crash_images(100) {
         let (mut disk, recovered) = open(&image, options(SEGMENT));
         let mut wal = recovered.unwrap().wal;
@@ -189,7 +189,7 @@ fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
 }
 
 #[test]
-fn a_log_opens_on_a_full_disk_that_never_overwrites() {
+fn a_wal_opens_on_a_full_copy_on_write_disk() {
     let mut rig = full_copy_on_write();
     rig.extend(3, 100);
     rig.settle().unwrap();
@@ -202,7 +202,7 @@ fn a_log_opens_on_a_full_disk_that_never_overwrites() {
 }
 
 #[test]
-fn a_copy_without_its_zeros_gets_room_again() {
+fn holes_in_a_sparse_copy_are_allocated() {
     let mut rig = Rig::new(SEGMENT);
     rig.extend(3, 3000);
     rig.settle().unwrap();
@@ -232,9 +232,9 @@ fn with_stock() -> WalOptions {
 }
 
 #[test]
-fn a_log_with_a_stock_makes_no_file_during_its_first_load() {
+fn stocked_spares_avoid_file_creation_during_the_first_load() {
     let mut rig = Rig::on(medium(), with_stock());
-    // It is killed again and again while it stocks up.
+    // Kill the process repeatedly while it stocks spare files.
     for turns in 0..30 {
         (0..turns).for_each(|_| rig.turn().unwrap());
         rig = rig.restarted(with_stock());
@@ -252,7 +252,7 @@ fn a_log_with_a_stock_makes_no_file_during_its_first_load() {
 }
 
 #[test]
-fn a_disk_without_room_for_the_stock_is_not_full_and_is_not_asked_again() {
+fn failed_stocking_is_not_reported_as_full_or_retried() {
     let medium = medium();
     medium.set_capacity(SEGMENT * 7 / 2);
     let mut rig = Rig::on(medium, with_stock());
@@ -267,21 +267,24 @@ fn a_disk_without_room_for_the_stock_is_not_full_and_is_not_asked_again() {
 }
 
 #[test]
-fn a_group_that_finds_no_room_gets_that_of_the_stock() {
+fn stocked_spares_are_freed_for_a_group_that_needs_space() {
     for turns in 0..30 {
         let mut rig = Rig::on(medium(), with_stock());
         (0..turns).for_each(|_| rig.turn().unwrap());
-        rig.medium.set_host(
-            |request: &Request<'_>| match request.durable && request.offset > 0 {
-                true => Verdict::fault(Fault::NoSpace),
-                false => Verdict::PROMPT,
-            },
-        );
+        rig.medium.set_host(|request: &Request<'_>| {
+            if request.durable && request.offset > 0 {
+                Verdict::fault(Fault::NoSpace)
+            } else {
+                Verdict::PROMPT
+            }
+        });
         rig.extend(1, 3000);
         rig.settle().unwrap();
         assert!(rig.wal.is_pending());
         let files = rig.medium.files();
-        let has_spare = files.iter().any(|it| it.extension().unwrap() == "spare");
+        let has_spare = files
+            .iter()
+            .any(|path| path.extension().unwrap() == "spare");
         assert!(!has_spare, "{turns}: {files:?}");
     }
 }

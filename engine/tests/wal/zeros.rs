@@ -1,4 +1,4 @@
-//! The zeros of a new segment, beside the groups that have to wait for them.
+//! Tests how the zero-filling of a new segment is paced against group commits.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,8 +10,9 @@ use super::harness::Rig;
 
 const SEGMENT: u64 = 16 << 20;
 
-/// The pieces of zeros for the third segment, which is made while the log writes so many groups of about this length, and then none.
-fn pieces_beside(groups: usize, group_bytes: usize) -> Vec<u64> {
+/// The sizes of the zero writes for the third segment. While it is prepared, the WAL writes `groups` groups of about `group_bytes`
+/// and then goes idle.
+fn zero_write_sizes(groups: usize, group_bytes: usize) -> Vec<u64> {
     let mut rig = Rig::new(SEGMENT);
     rig.settle().unwrap();
     let pieces = Rc::new(RefCell::new(Vec::new()));
@@ -43,8 +44,8 @@ fn pieces_beside(groups: usize, group_bytes: usize) -> Vec<u64> {
 }
 
 #[test]
-fn one_client_meets_small_pieces_which_grow_when_it_has_gone() {
-    let pieces = pieces_beside(50, 300);
+fn zero_writes_are_small_with_one_client_and_grow_when_idle() {
+    let pieces = zero_write_sizes(50, 300);
     assert_eq!(pieces[..40], [32 << 10; 40]);
     assert!(
         pieces.contains(&(1 << 20)) && pieces.len() < 100,
@@ -53,12 +54,12 @@ fn one_client_meets_small_pieces_which_grow_when_it_has_gone() {
 }
 
 #[test]
-fn many_clients_meet_few_pieces() {
-    assert_eq!(pieces_beside(50, 200_000), [1 << 20; 16]);
+fn zero_writes_are_few_with_many_clients() {
+    assert_eq!(zero_write_sizes(50, 200_000), [1 << 20; 16]);
 }
 
 #[test]
-fn one_client_that_never_pauses_finds_each_segment_ready() {
+fn each_segment_is_ready_in_time_under_continuous_load() {
     let mut rig = Rig::new(1 << 20);
     rig.settle().unwrap();
     while rig.wal.statistics().segments < 4 {

@@ -1,4 +1,4 @@
-//! A tree of names and the files behind them, and the changes that can be made to it.
+//! The simulated file system's namespace and file contents, and the changes that apply to them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,17 +7,17 @@ use std::rc::Rc;
 use super::image::Image;
 use crate::disk::{Action, DirectoryEntry, DiskError};
 
-/// Bytes that reach the medium together or not at all.
+/// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
 
-/// What a name stands for.
+/// What a path refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
     File(u64),
     Directory,
 }
 
-/// One change of names; each happens as a whole or not at all.
+/// An atomic change to the namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NameChange {
     Create { path: PathBuf, inode: u64 },
@@ -27,7 +27,7 @@ pub(super) enum NameChange {
 }
 
 impl NameChange {
-    /// Whether a flush of `directory` makes this change durable.
+    /// Whether an fsync of `directory` makes this change durable.
     pub(super) fn is_in(&self, directory: &Path) -> bool {
         let inside = |path: &Path| path.parent() == Some(directory);
         match self {
@@ -39,7 +39,7 @@ impl NameChange {
     }
 }
 
-/// One change of the medium.
+/// A change to the medium.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Write {
@@ -69,8 +69,7 @@ impl Change {
         }
     }
 
-    /// Takes over the bytes of a newer write of the same file, as far as the two overlap, and ends where a newer change
-    /// has ended the file.
+    /// Patches this write with a newer change to the same file: copies the overlapping bytes of a write, or applies a truncation.
     pub(super) fn overwrite(&mut self, newer: &Change) {
         let Self::Write { offset, bytes, .. } = self else {
             return;
@@ -101,7 +100,7 @@ impl Change {
     }
 }
 
-/// The files of a medium, as programs see them or as they would survive a loss of power.
+/// The files of a medium: either the visible state or the durable state.
 #[derive(Debug, Clone)]
 pub(super) struct Contents {
     pub(super) names: BTreeMap<PathBuf, Node>,
@@ -128,7 +127,7 @@ impl Contents {
         path.is_some_and(|path| self.names.get(path) == Some(&Node::Directory))
     }
 
-    /// Makes a change as far as its prerequisites hold: names that do not exist are not changed.
+    /// Applies a change. A namespace change whose preconditions fail is ignored.
     pub(super) fn apply(&mut self, change: &Change) {
         match change {
             Change::Write {
@@ -152,7 +151,7 @@ impl Contents {
         }
     }
 
-    /// Applies only those sectors of a write that `kept` accepts; other changes are made whole.
+    /// Applies only the sectors of a write that are set in `kept`. Other changes are applied in full.
     pub(super) fn apply_torn(&mut self, change: &Change, kept: &[bool]) {
         let Change::Write {
             inode,
@@ -170,15 +169,15 @@ impl Contents {
         }
     }
 
-    /// Makes the block around a sector of a write unreadable.
-    pub(super) fn spoil(&mut self, change: &Change, sector: usize) {
+    /// Makes the block that contains the given sector of a write unreadable.
+    pub(super) fn make_unreadable(&mut self, change: &Change, sector: usize) {
         if let Change::Write { inode, offset, .. } = change {
             let at = offset + (sector * SECTOR_BYTES) as u64;
-            self.images.entry(*inode).or_default().spoil(at);
+            self.images.entry(*inode).or_default().make_unreadable(at);
         }
     }
 
-    /// Why a change of names is impossible, as a program would be told.
+    /// Checks the preconditions of a namespace change, and returns the error that the kernel would.
     pub(super) fn check(&self, change: &NameChange) -> Result<(), DiskError> {
         let missing = |action, path: &Path| {
             Err(DiskError::NotFound {
@@ -257,7 +256,7 @@ impl Contents {
             .collect())
     }
 
-    /// Bytes taken on the device.
+    /// Bytes allocated on the device.
     pub(super) fn allocated(&self) -> u64 {
         self.images.values().map(Image::allocated).sum()
     }

@@ -1,46 +1,46 @@
-//! What a loss of power can leave behind.
+//! Enumerates the states that a power loss can leave on the simulated disk.
 
 use reeve_random::SplitMix64;
 use std::path::Path;
 
 use super::contents::{Change, Contents, NameChange, SECTOR_BYTES};
 
-/// A change that a loss of power may undo: submitted, perhaps completed, but not flushed.
+/// A change that a power loss may undo: submitted and perhaps completed, but not fsynced.
 #[derive(Debug, Clone)]
 pub(super) struct Unflushed {
     /// The operation's number.
     pub(super) number: u64,
     pub(super) change: Change,
-    /// The number of operations submitted when it completed; none while it is in flight.
+    /// The number of operations submitted when it completed, or `None` while it is in flight.
     pub(super) completed: Option<u64>,
-    /// It, or a flush of it, has failed: no later flush makes it durable.
+    /// The change or its fsync failed, so no later fsync makes it durable.
     pub(super) orphaned: bool,
 }
 
-/// What becomes of one unflushed change.
+/// What a power loss does to one unsynced change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It reached the medium.
+    /// The change reached the medium.
     Kept,
-    /// It did not.
+    /// The change was lost.
     Lost,
-    /// These sectors of a write reached it. Changes other than writes are kept.
+    /// Only these sectors of a write reached the medium. Changes other than writes are kept.
     Torn(Vec<bool>),
-    /// Power went while this sector of a write was written: those before it reached the medium, those after it did not, and
-    /// the block of 4 KiB with it cannot be read until it is written anew. Changes other than writes are kept.
+    /// Power failed while this sector was being written. Earlier sectors are kept, later ones are lost, and its 4 KiB block is
+    /// unreadable until it is rewritten. Changes other than writes are kept.
     Unreadable(usize),
 }
 
-/// An unflushed change, as shown to whoever decides its [`Fate`].
+/// An unsynced change, as passed to the callback that decides its [`Fate`].
 #[derive(Debug, Clone, Copy)]
 pub struct AtRisk<'a> {
     /// The number of the operation.
     pub number: u64,
-    /// Sectors of a write; 1 for every other change.
+    /// Number of sectors in a write; 1 for other changes.
     pub sectors: usize,
-    /// Whether it is a change of names: a creation, rename or removal.
+    /// Whether it is a namespace change: a creation, rename or removal.
     pub is_name: bool,
-    /// The path, for a change of names.
+    /// The path, for a namespace change.
     pub path: Option<&'a Path>,
     /// Whether it was still in flight.
     pub in_flight: bool,
@@ -74,7 +74,7 @@ impl Unflushed {
     }
 }
 
-/// Applies the fates, in the order of the operations, to what is durable.
+/// Applies the unsynced changes to the durable state in operation order, according to their fates.
 pub(super) fn survive(durable: &Contents, unflushed: &[Unflushed], fates: &[Fate]) -> Contents {
     let mut contents = durable.clone();
     for (unit, fate) in unflushed.iter().zip(fates) {
@@ -85,19 +85,19 @@ pub(super) fn survive(durable: &Contents, unflushed: &[Unflushed], fates: &[Fate
             Fate::Unreadable(sector) => {
                 let kept = vec![true; *sector];
                 contents.apply_torn(&unit.change, &kept);
-                contents.spoil(&unit.change, *sector);
+                contents.make_unreadable(&unit.change, *sector);
             }
         }
     }
     contents
 }
 
-/// All combinations are tried up to this many unflushed changes.
+/// All combinations are tried for up to this many unsynced changes.
 const EXHAUSTIVE: usize = 6;
 
-/// The fates to try: every subset of up to six changes, or else all, none, and each one lost or kept
-/// alone; and in either case each write torn in several ways, with all others kept and with all
-/// others lost. At most `limit`, evenly chosen.
+/// The combinations of fates to try. For up to six changes, these are all subsets. For more, they are all kept, all lost, and each
+/// change as the only one kept or lost. Each write is also torn in several ways, with the other changes all kept or all lost.
+/// Returns an even sample of at most `limit`.
 pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<Fate>> {
     let count = unflushed.len();
     let mut plans: Vec<Vec<Fate>> = if count <= EXHAUSTIVE {
@@ -139,8 +139,8 @@ fn with(mut fates: Vec<Fate>, unit: usize, fate: Fate) -> Vec<Fate> {
     fates
 }
 
-/// Ways in which a write of so many sectors is torn: cut short at every sector and with every single
-/// sector missing if they are few; otherwise at the ends and in the middle; and every second one.
+/// Tear patterns for a write of `sectors` sectors: prefixes, single missing sectors, and alternating sectors. Short writes are cut
+/// at every sector, long ones only at both ends and in the middle.
 fn tears(sectors: usize) -> Vec<Vec<bool>> {
     if sectors < 2 {
         return Vec::new();
@@ -160,15 +160,15 @@ fn tears(sectors: usize) -> Vec<Vec<bool>> {
     tears
 }
 
-/// What decides which changes survive a crash.
-pub(super) struct Chance(SplitMix64);
+/// A seeded generator of fates.
+pub(super) struct FateRng(SplitMix64);
 
-impl Chance {
+impl FateRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
-    /// A fate for one change: a third kept, a third lost, a third torn.
+    /// Draws a fate: kept, lost or torn with equal probability.
     pub(super) fn fate(&mut self, unit: AtRisk<'_>) -> Fate {
         match self.0.draw() % 3 {
             0 => Fate::Kept,

@@ -1,62 +1,61 @@
-//! What the simulator decides about each operation: how long it takes, and what goes wrong.
+//! Fault injection: the simulator decides each operation's latency and failure.
 
 use std::path::Path;
 
 use crate::disk::Action;
 
-/// An operation about to be started, as the host sees it.
+/// An operation about to start, as passed to the [`Host`].
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     /// How many operations were submitted to this medium before it.
     pub number: u64,
-    /// The process that submits it, counted from 0 in the order of attachment.
+    /// The submitting process, numbered from 0 in attachment order.
     pub process: u32,
-    /// What it does. A durable write is a `Write` with `durable` set.
+    /// The kind of operation. A durable write is a `Write` with `durable` set.
     pub action: Action,
     /// The file or directory.
     pub path: &'a Path,
-    /// First byte, for reads and writes.
+    /// The byte offset, for reads and writes.
     pub offset: u64,
-    /// Bytes, for reads, writes and reservations.
+    /// The length in bytes, for reads, writes and allocations.
     pub length: u64,
-    /// Whether the write is flushed as part of the operation.
+    /// Whether the write includes an fsync.
     pub durable: bool,
 }
 
-/// How an operation goes wrong.
+/// A fault to inject into an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails with this error number. A failed write may have reached the medium in part: how far is drawn,
-    /// and seen from then on. A failed flush leaves its writes visible but never makes them durable, as Linux
-    /// does: a second flush succeeds and means nothing, and a loss of power may undo them until the same bytes
-    /// are written again.
+    /// The operation fails with this error number. A random part of a failed write may reach the medium and become visible. As on
+    /// Linux, a failed fsync leaves its writes visible but not durable: a second fsync succeeds without effect, and a power loss
+    /// may undo them until they are rewritten.
     Error(i32),
     /// The device is full. Nothing is written.
     NoSpace,
-    /// A write is acknowledged and never done.
+    /// A write is acknowledged but not performed.
     LostWrite,
     /// A write lands at another offset of the same file.
     Misdirected {
-        /// Where it lands.
+        /// The offset that is actually written.
         offset: u64,
     },
-    /// One bit is inverted in what is written, or in what is read (the medium stays as it is).
+    /// One bit of the written or read data is flipped. A read leaves the medium unchanged.
     FlippedBit {
-        /// Which bit, counted from the start of the transfer; taken modulo its length.
+        /// The bit's index within the transfer, modulo its length.
         bit: u64,
     },
-    /// The program is killed while the operation is on its way: it is done, but what it was to flush is not flushed, and nobody
-    /// hears of it. The program must submit nothing more; it sees an error.
+    /// The process is killed during the operation. The change is applied, but its fsync is not. The process receives an error and
+    /// must submit nothing more.
     Killed,
-    /// Power fails while the operation is on its way: it may or may not have happened, and every
-    /// later one fails. See [`super::SimulatedMedium::crash_images`].
+    /// Power fails during the operation, which may or may not take effect. All later operations fail. See
+    /// [`super::SimulatedMedium::crash_images`].
     PowerLoss,
 }
 
-/// When an operation is done.
+/// When an operation completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Delay {
-    /// So many nanoseconds of simulated time after its submission.
+    /// This many nanoseconds of simulated time after submission.
     Nanoseconds(u64),
     /// When [`super::SimulatedMedium::release`] is called.
     Held,
@@ -65,20 +64,20 @@ pub enum Delay {
 /// The host's decision on one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verdict {
-    /// When it is done.
+    /// When the operation completes.
     pub delay: Delay,
-    /// What goes wrong, if anything.
+    /// The fault to inject, if any.
     pub fault: Option<Fault>,
 }
 
 impl Verdict {
-    /// Done at once, and well.
+    /// Succeeds immediately.
     pub const PROMPT: Self = Self {
         delay: Delay::Nanoseconds(0),
         fault: None,
     };
 
-    /// Done well after so many nanoseconds.
+    /// Succeeds after `nanoseconds`.
     #[must_use]
     pub const fn after(nanoseconds: u64) -> Self {
         Self {
@@ -87,7 +86,7 @@ impl Verdict {
         }
     }
 
-    /// Gone wrong at once.
+    /// Injects `fault` immediately.
     #[must_use]
     pub const fn fault(fault: Fault) -> Self {
         Self {
@@ -97,7 +96,7 @@ impl Verdict {
     }
 }
 
-/// Decides the fate of operations. It must be deterministic for a run to be repeatable.
+/// Decides the latency and faults of operations. It must be deterministic for runs to be reproducible.
 pub trait Host {
     /// Called once for each operation, in the order of submission.
     fn decide(&mut self, request: &Request<'_>) -> Verdict;
@@ -109,7 +108,7 @@ impl<F: FnMut(&Request<'_>) -> Verdict> Host for F {
     }
 }
 
-/// A disk without faults and without delay.
+/// A host that injects no faults or delays.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Faultless;
 
@@ -119,12 +118,12 @@ impl Host for Faultless {
     }
 }
 
-/// Strikes one operation, by its number on the medium; all others go well.
+/// Injects a fault into one operation. All others succeed.
 #[derive(Debug, Clone, Copy)]
 pub struct FailNth {
-    /// Which operation.
+    /// The operation's number on the medium.
     pub number: u64,
-    /// How it fails.
+    /// The fault to inject.
     pub fault: Fault,
 }
 

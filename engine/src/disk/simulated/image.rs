@@ -1,20 +1,18 @@
-//! The contents of one simulated file, sparse, and cheap to copy.
+//! The contents of one simulated file: sparse and cheap to clone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 const PAGE: usize = 4096;
 
-/// Bytes of a file. Pages are shared between copies until one of them is written; pages of zeros
-/// take no memory.
+/// A file's bytes. Pages are copy-on-write between clones, and zero pages use no memory.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Image {
     pages: BTreeMap<u64, Rc<[u8; PAGE]>>,
-    /// Pages that a loss of power has left unreadable.
+    /// Pages that a power loss has left unreadable.
     unreadable: BTreeSet<u64>,
     length: u64,
-    /// What the file takes on the device: pages that were written or reserved, as ranges from the first to behind the last.
-    /// What lies between them are holes.
+    /// Written or preallocated pages, as half-open ranges from start to end. The gaps are holes.
     taken: BTreeMap<u64, u64>,
 }
 
@@ -23,13 +21,13 @@ impl Image {
         self.length
     }
 
-    /// Bytes that the file takes on the device.
+    /// Bytes allocated on the device.
     pub(super) fn allocated(&self) -> u64 {
         let pages: u64 = self.taken.iter().map(|(first, end)| end - first).sum();
         pages * PAGE as u64
     }
 
-    /// Bytes that it would take besides after a write or reservation from `offset` to `end`.
+    /// Additional bytes that a write or allocation of `offset..end` would need.
     pub(super) fn growth(&self, offset: u64, end: u64) -> u64 {
         let wanted = pages_of(offset, end);
         let before = self.taken.range(..wanted.end);
@@ -68,12 +66,12 @@ impl Image {
         !pages.is_empty() && self.unreadable.range(pages).next().is_some()
     }
 
-    /// From now on the page with this byte cannot be read, until it is written anew as a whole.
-    pub(super) fn spoil(&mut self, offset: u64) {
+    /// Makes the page that contains `offset` unreadable until it is completely rewritten.
+    pub(super) fn make_unreadable(&mut self, offset: u64) {
         self.unreadable.insert(offset / PAGE as u64);
     }
 
-    /// Fills `into` from `offset` and says how many bytes there were.
+    /// Reads into `into` from `offset`, and returns the number of bytes read.
     pub(super) fn read(&self, offset: u64, into: &mut [u8]) -> usize {
         let count = self.length.saturating_sub(offset).min(into.len() as u64) as usize;
         let into = &mut into[..count];

@@ -1,26 +1,22 @@
-//! A disk in memory whose time, faults and crashes are decided by whoever runs it.
+//! An in-memory disk whose timing, faults and crashes are controlled by a test or the simulator.
 //!
-//! A [`SimulatedMedium`] is the machine's disk: it outlives the programs that use it. A
-//! [`SimulatedDisk`] is one program's access to it; dropping it is what `kill -9` does: files are
-//! closed, what the kernel has begun is finished, and what was visible stays visible.
+//! A [`SimulatedMedium`] is the machine's disk, and outlives the processes that use it. A [`SimulatedDisk`] is one process's access
+//! to it. Dropping that simulates `kill -9`: files are closed, submitted operations still finish, and visible data stays visible.
 //!
-//! # The fault model
+//! # Fault model
 //!
-//! - A write, creation, rename, removal, truncation or reservation is *at risk* from the moment it is
-//!   submitted until a flush that was submitted after its completion has succeeded: `Sync` or
-//!   `WriteDurable` of the file for its bytes and length, `SyncDirectory` for names.
-//! - When power fails, each change at risk is kept or lost, whatever becomes of the others, and a
-//!   write may be torn: any subset of its 512-byte sectors is kept. Where a test asks for it, a block that was being
-//!   written cannot be read afterwards ([`Fate::Unreadable`]). Changes of names are kept or lost
-//!   as a whole; one that has lost what it builds on does nothing.
-//! - [`Host`] may let any operation fail, fill the disk, lose or misdirect a write, flip a bit, or cut
-//!   the power; see [`Fault`]. [`SimulatedMedium::set_capacity`] makes a disk that fills up.
-//! - An operation is performed when its delay is over, in simulated nanoseconds. Nothing happens by
-//!   itself: the simulator moves the clock ([`SimulatedMedium::advance_to`]), and a program that blocks
-//!   in [`Disk::wait`] moves it to the next operation that is due.
+//! - A write, creation, rename, removal, truncation or allocation is *at risk* from its submission until an fsync submitted after
+//!   its completion succeeds. That is `Sync` or `WriteDurable` for a file's data and length, and `SyncDirectory` for names.
+//! - On power loss, each change at risk is independently kept or lost, and a write may be torn: any subset of its 512-byte sectors
+//!   is kept. On request, a block that was being written becomes unreadable ([`Fate::Unreadable`]). Namespace changes are atomic,
+//!   and have no effect if a change that they depend on is lost.
+//! - A [`Host`] can fail any operation, fill the disk, lose or misdirect a write, flip a bit, or cut the power; see [`Fault`].
+//!   [`SimulatedMedium::set_capacity`] limits the disk's size.
+//! - An operation is performed when its delay has elapsed in simulated time. The clock moves only in
+//!   [`SimulatedMedium::advance_to`] and in [`Disk::wait`], which advances it to the next due operation.
 //!
-//! The idea of enumerating what a crash can leave is that of ALICE (Pillai et al., "All File Systems
-//! Are Not Created Equal", OSDI 2014) and CrashMonkey (Mohan et al., OSDI 2018).
+//! Enumerating crash states follows ALICE (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014) and CrashMonkey
+//! (Mohan et al., OSDI 2018).
 
 mod contents;
 mod crash;
@@ -35,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use self::contents::{Change, Contents, NameChange, Node};
-use self::crash::{Chance, Unflushed, plans, survive};
+use self::crash::{FateRng, Unflushed, plans, survive};
 use self::state::{State, flip};
 use super::{Completion, Disk, Operation};
 
@@ -43,7 +39,7 @@ pub use contents::SECTOR_BYTES;
 pub use crash::{AtRisk, Fate};
 pub use fault::{Delay, FailNth, Fault, Faultless, Host, Request, Verdict};
 
-/// A simulated machine's disk. Clones are the same disk; [`SimulatedMedium::copy`] makes another.
+/// A simulated machine's disk. Clones share the same disk; [`SimulatedMedium::copy`] creates an independent one.
 #[derive(Clone)]
 pub struct SimulatedMedium {
     state: Rc<RefCell<State>>,
@@ -56,7 +52,7 @@ impl Default for SimulatedMedium {
 }
 
 impl SimulatedMedium {
-    /// An empty disk: the root directory and nothing else, no faults, no delays, no limit.
+    /// An empty disk with only the root directory, and no faults, delays or size limit.
     #[must_use]
     pub fn new() -> Self {
         Self::with(Contents::new())
@@ -68,7 +64,7 @@ impl SimulatedMedium {
         }
     }
 
-    /// A program's access to this disk.
+    /// Attaches a new process to this disk.
     #[must_use]
     pub fn attach(&self) -> SimulatedDisk {
         let process = self.state.borrow_mut().attach();
@@ -78,34 +74,33 @@ impl SimulatedMedium {
         }
     }
 
-    /// Who decides about operations from now on. The host is called while the medium is in use: it
-    /// must not call the medium.
+    /// Sets the host for later operations. The medium is borrowed while the host runs, so the host must not call it.
     pub fn set_host(&self, host: impl Host + 'static) {
         self.state.borrow_mut().host = Box::new(host);
     }
 
-    /// Bytes that fit on the disk. A file takes whole 4 KiB pages, those that were written or reserved.
+    /// Sets the disk's size in bytes. Files use whole 4 KiB pages, and holes use none.
     pub fn set_capacity(&self, bytes: u64) {
         self.state.borrow_mut().capacity = bytes;
     }
 
-    /// Bytes taken.
+    /// Bytes allocated.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.state.borrow().visible.allocated()
     }
 
-    /// Makes this a file system that refuses direct I/O.
+    /// Simulates a file system without direct I/O.
     pub fn refuse_direct(&self) {
-        self.state.borrow_mut().takes_direct = false;
+        self.state.borrow_mut().supports_direct = false;
     }
 
-    /// Makes this a file system that cannot reserve space.
+    /// Simulates a file system without `fallocate`.
     pub fn refuse_reservations(&self) {
-        self.state.borrow_mut().takes_reservations = false;
+        self.state.borrow_mut().supports_fallocate = false;
     }
 
-    /// Makes this a file system that never overwrites: every write takes new space before it gives the old back.
+    /// Simulates a copy-on-write file system: every write needs new space before it frees the old.
     pub fn copy_on_write(&self) {
         self.state.borrow_mut().overwrites = false;
     }
@@ -116,8 +111,7 @@ impl SimulatedMedium {
         self.state.borrow().now
     }
 
-    /// Moves the clock forward (never back) and performs what is due by then, in the order of the due
-    /// times.
+    /// Advances the clock to `time`, never backwards, and performs the operations due by then in order.
     pub fn advance_to(&self, time: u64) {
         let mut state = self.state.borrow_mut();
         while let Some(due) = state.next_due().filter(|due| *due <= time) {
@@ -127,13 +121,13 @@ impl SimulatedMedium {
         state.now = state.now.max(time);
     }
 
-    /// When the next operation is due, if any is under way that is not held.
+    /// When the next operation is due, ignoring held ones.
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         self.state.borrow().next_due()
     }
 
-    /// Lets go of all operations that the host holds: they are due now.
+    /// Makes all held operations due now.
     pub fn release(&self) {
         self.state.borrow_mut().release();
     }
@@ -144,14 +138,14 @@ impl SimulatedMedium {
         self.state.borrow().operations
     }
 
-    /// Changes that a loss of power could undo now.
+    /// Number of changes that a power loss could undo now.
     #[must_use]
     pub fn at_risk(&self) -> usize {
         self.state.borrow().unflushed.len()
     }
 
-    /// Cuts the power, with the fate of each change at risk decided by `decide`, and switches it on
-    /// again. Every program's access is dead from then on: drop it.
+    /// Simulates a power loss and restart. `decide` chooses the fate of each change at risk. All attached [`SimulatedDisk`]s become
+    /// unusable and should be dropped.
     pub fn lose_power(&self, mut decide: impl FnMut(AtRisk<'_>) -> Fate) {
         let mut state = self.state.borrow_mut();
         let fates: Vec<Fate> = state
@@ -163,14 +157,14 @@ impl SimulatedMedium {
         state.restart(contents);
     }
 
-    /// The same with fates drawn from a seed: each change is kept, lost, or torn at random.
-    pub fn lose_power_by_chance(&self, seed: u64) {
-        let mut chance = Chance::new(seed);
-        self.lose_power(|unit| chance.fate(unit));
+    /// Like [`SimulatedMedium::lose_power`], but keeps, loses or tears each change at random.
+    pub fn lose_power_randomly(&self, seed: u64) {
+        let mut rng = FateRng::new(seed);
+        self.lose_power(|unit| rng.fate(unit));
     }
 
-    /// What a loss of power at this moment would leave, with the fate of each change at risk decided by `decide`: a disk of its
-    /// own, without faults.
+    /// The state that a power loss would leave now, as an independent disk without faults. `decide` chooses the fate of each change
+    /// at risk.
     #[must_use]
     pub fn crash_image(&self, decide: impl FnMut(AtRisk<'_>) -> Fate) -> SimulatedMedium {
         let state = self.state.borrow();
@@ -183,9 +177,9 @@ impl SimulatedMedium {
         Self::with(survive(&state.durable, &state.unflushed, &fates))
     }
 
-    /// What a loss of power at this moment could leave: every subset of up to six changes at risk, or
-    /// else all, none, and each one lost or kept alone; and each write torn in several ways. At most
-    /// `limit`, evenly chosen among all. Each is a disk of its own, without faults.
+    /// The states that a power loss could leave now, each as an independent disk without faults. For up to six changes at risk, it
+    /// tries all subsets. For more, it tries all kept, all lost, and each change as the only one kept or lost. Each write is also
+    /// torn in several ways. Returns an even sample of at most `limit`.
     #[must_use]
     pub fn crash_images(&self, limit: usize) -> Vec<SimulatedMedium> {
         let state = self.state.borrow();
@@ -196,7 +190,7 @@ impl SimulatedMedium {
             .collect()
     }
 
-    /// Another disk with what is visible now, all of it durable, without faults.
+    /// An independent disk without faults, on which the currently visible state is durable.
     #[must_use]
     pub fn copy(&self) -> SimulatedMedium {
         Self::with(self.state.borrow().visible.clone())
@@ -212,7 +206,7 @@ impl SimulatedMedium {
         Some(bytes)
     }
 
-    /// Fills `into` with visible bytes of a file; `None` if it does not exist, else the count.
+    /// Reads a file's visible bytes into `into`. Returns the count, or `None` if the file does not exist.
     #[must_use]
     pub fn read_at(&self, path: &Path, offset: u64, into: &mut [u8]) -> Option<usize> {
         let state = self.state.borrow();
@@ -220,14 +214,13 @@ impl SimulatedMedium {
         Some(image.read(offset, into))
     }
 
-    /// A number that stays with a file when its name changes; `None` if there is no such file.
+    /// The file's inode number, or `None` if it does not exist.
     #[must_use]
     pub fn file_number(&self, path: &Path) -> Option<u64> {
         self.state.borrow().visible.inode(path)
     }
 
-    /// Fills `into` with visible bytes of the file of this number, whatever its name is by now; `None` if nothing is
-    /// left of it or the medium cannot be read there, else the count.
+    /// Like [`SimulatedMedium::read_at`], but by inode number. Returns `None` if the file is gone or the range is unreadable.
     #[must_use]
     pub fn read_numbered(&self, number: u64, offset: u64, into: &mut [u8]) -> Option<usize> {
         let state = self.state.borrow();
@@ -235,8 +228,7 @@ impl SimulatedMedium {
         (!image.is_unreadable(offset, into.len())).then(|| image.read(offset, into))
     }
 
-    /// Puts a file on the disk, durably, in place of any that has the name. Directories on the way to
-    /// it are made.
+    /// Durably creates or replaces a file, creating its parent directories.
     pub fn write_file(&self, path: &Path, bytes: &[u8]) {
         self.make_directory(path.parent().unwrap_or(Path::new("/")));
         let mut state = self.state.borrow_mut();
@@ -256,7 +248,7 @@ impl SimulatedMedium {
         }
     }
 
-    /// Puts a directory, and those on the way to it, on the disk, durably.
+    /// Durably creates a directory and its parents.
     pub fn make_directory(&self, path: &Path) {
         let mut state = self.state.borrow_mut();
         let ancestors: Vec<PathBuf> = path.ancestors().map(Path::to_path_buf).collect();
@@ -267,12 +259,12 @@ impl SimulatedMedium {
         }
     }
 
-    /// Inverts one bit of a file, durably. False if there is no such file or bit.
+    /// Durably flips one bit of a file. Returns false if the file or bit does not exist.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         self.damage(path, bit / 8, |byte| flip(byte, bit % 8))
     }
 
-    /// Changes one byte of a file, durably. False if there is no such file or byte.
+    /// Durably changes one byte of a file. Returns false if the file or byte does not exist.
     pub fn damage(&self, path: &Path, offset: u64, mut change: impl FnMut(&mut [u8])) -> bool {
         let mut state = self.state.borrow_mut();
         let Some(inode) = state.visible.inode(path) else {
@@ -294,7 +286,7 @@ impl SimulatedMedium {
         damaged
     }
 
-    /// Sets the length of a file, durably. False if there is no such file.
+    /// Durably sets a file's length. Returns false if the file does not exist.
     pub fn set_length(&self, path: &Path, length: u64) -> bool {
         let mut state = self.state.borrow_mut();
         let Some(inode) = state.visible.inode(path) else {
@@ -306,7 +298,7 @@ impl SimulatedMedium {
         true
     }
 
-    /// Removes the name of a file, durably. False if there is no such file.
+    /// Durably unlinks a file. Returns false if it does not exist.
     pub fn remove_file(&self, path: &Path) -> bool {
         let mut state = self.state.borrow_mut();
         let found = state.visible.inode(path).is_some();
@@ -342,14 +334,14 @@ impl std::fmt::Debug for SimulatedMedium {
     }
 }
 
-/// One program's access to a [`SimulatedMedium`].
+/// One process's access to a [`SimulatedMedium`].
 pub struct SimulatedDisk {
     state: Rc<RefCell<State>>,
     process: usize,
 }
 
 impl SimulatedDisk {
-    /// The medium behind it.
+    /// The underlying medium.
     #[must_use]
     pub fn medium(&self) -> SimulatedMedium {
         SimulatedMedium {
@@ -371,7 +363,7 @@ impl Disk for SimulatedDisk {
         let mut state = self.state.borrow_mut();
         assert!(
             state.processes[self.process].alive,
-            "a program that has died with its machine submits nothing"
+            "a process cannot submit after a power loss"
         );
         state.submit(self.process, token, operation);
     }
@@ -382,10 +374,10 @@ impl Disk for SimulatedDisk {
         self.hand_out(&mut state, into);
     }
 
-    /// Moves the clock to the next operation that is due, as often as it takes.
+    /// Advances the clock until one of this process's operations completes.
     ///
     /// # Panics
-    /// If only held operations are outstanding: nobody could end the wait.
+    /// If only held operations are outstanding, because the wait would never end.
     fn wait(&mut self, into: &mut Vec<Completion>) {
         let mut state = self.state.borrow_mut();
         loop {
@@ -394,7 +386,7 @@ impl Disk for SimulatedDisk {
                 return;
             }
             let Some(due) = state.next_due() else {
-                panic!("a program blocks on an operation that the simulator holds back")
+                panic!("deadlock: waiting for an operation that the simulator holds")
             };
             state.now = due;
         }

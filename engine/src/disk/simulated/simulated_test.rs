@@ -1,4 +1,4 @@
-//! The simulated disk keeps to its own fault model.
+//! Tests that the simulated disk follows its fault model.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -60,14 +60,14 @@ fn sync_root(disk: &mut SimulatedDisk) {
     run(disk, Operation::SyncDirectory { path: "/".into() }).unwrap();
 }
 
-/// What the first byte of each block of a file is.
+/// The first byte of each block of a file.
 fn firsts(medium: &SimulatedMedium, path: &str) -> Option<Vec<u8>> {
     let bytes = medium.read_file(Path::new(path))?;
     Some(bytes.chunks(BLOCK_BYTES).map(|block| block[0]).collect())
 }
 
 #[test]
-fn what_is_not_flushed_may_be_lost_and_what_is_flushed_may_not() {
+fn only_unsynced_writes_can_be_lost() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -158,7 +158,7 @@ fn a_flush_covers_only_writes_that_had_completed_before_it() {
 }
 
 #[test]
-fn names_need_a_flush_of_their_directory() {
+fn namespace_changes_need_a_directory_fsync() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -265,7 +265,7 @@ fn a_failed_flush_never_becomes_durable_by_a_second_one() {
 }
 
 #[test]
-fn what_a_failed_flush_leaves_in_doubt_does_not_come_back_over_later_bytes() {
+fn data_of_a_failed_fsync_does_not_overwrite_later_durable_data() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -292,7 +292,7 @@ fn what_a_failed_flush_leaves_in_doubt_does_not_come_back_over_later_bytes() {
 }
 
 #[test]
-fn a_failed_write_is_seen_as_far_as_it_has_happened() {
+fn a_failed_write_can_be_partly_visible() {
     let mut written = BTreeSet::new();
     for padding in 0..20 {
         let medium = SimulatedMedium::new();
@@ -355,16 +355,16 @@ fn lost_misdirected_and_flipped_transfers() {
     for at in 0..3 {
         write(&mut disk, file, at, 9).unwrap();
     }
-    let mut strike = |fault, at, fill| {
+    let mut inject = |fault, at, fill| {
         medium.set_host(FailNth {
             number: medium.operations(),
             fault,
         });
         write(&mut disk, file, at, fill).unwrap();
     };
-    strike(Fault::LostWrite, 0, 1);
+    inject(Fault::LostWrite, 0, 1);
     assert_eq!(firsts(&medium, A), Some(vec![9, 9, 9]));
-    strike(
+    inject(
         Fault::Misdirected {
             offset: 2 * BLOCK_BYTES as u64,
         },
@@ -372,7 +372,7 @@ fn lost_misdirected_and_flipped_transfers() {
         2,
     );
     assert_eq!(firsts(&medium, A), Some(vec![9, 9, 2]));
-    strike(Fault::FlippedBit { bit: 1 }, 1, 4);
+    inject(Fault::FlippedBit { bit: 1 }, 1, 4);
     assert_eq!(firsts(&medium, A), Some(vec![9, 6, 2]));
     medium.set_host(FailNth {
         number: medium.operations(),
@@ -392,12 +392,12 @@ fn lost_misdirected_and_flipped_transfers() {
     assert_eq!(
         firsts(&medium, A),
         Some(vec![9, 6, 2]),
-        "the medium is as it was"
+        "the medium is unchanged"
     );
 }
 
 #[test]
-fn a_killed_program_leaves_what_was_visible_and_what_was_begun() {
+fn a_killed_process_keeps_visible_and_submitted_writes() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -418,7 +418,7 @@ fn a_killed_program_leaves_what_was_visible_and_what_was_begun() {
 }
 
 #[test]
-fn time_is_the_hosts_and_completions_come_in_its_order() {
+fn host_delays_determine_completion_order() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -488,7 +488,7 @@ fn power_can_fail_at_any_operation() {
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "a row for each mistake")]
-fn programs_are_told_what_the_kernel_would_tell_them() {
+fn errors_match_the_kernel() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let direct = OpenOptions::read_write().create().direct();
@@ -582,7 +582,7 @@ fn the_same_seed_gives_the_same_crash() {
         for at in 0..20 {
             write(&mut disk, file, at, at as u8 + 1).unwrap();
         }
-        medium.lose_power_by_chance(seed);
+        medium.lose_power_randomly(seed);
         medium.read_file(Path::new(A)).unwrap()
     };
     assert_eq!(outcome(1), outcome(1));

@@ -1,4 +1,4 @@
-//! The machine behind a simulated medium: operations submitted, performed, flushed.
+//! The state machine of a simulated medium: submits and performs operations.
 
 mod durability;
 
@@ -15,10 +15,10 @@ use crate::disk::{
     Action, AlignedBuffer, BLOCK_BYTES, Completion, DiskError, FileHandle, Operation, Outcome,
 };
 
-/// The due time of an operation that the host holds back.
+/// The due time of a held operation.
 const HELD: u64 = u64::MAX;
 
-/// A program that uses the medium.
+/// A process attached to the medium.
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) alive: bool,
@@ -46,14 +46,14 @@ struct Pending {
     fault: Option<Fault>,
 }
 
-/// All there is to a simulated medium.
+/// The complete state of a simulated medium.
 pub(super) struct State {
-    /// What programs see.
+    /// The state that processes see.
     pub(super) visible: Contents,
-    /// What is left when power fails and every unflushed change is lost.
+    /// The state after a power loss in which every unsynced change is lost.
     pub(super) durable: Contents,
     pub(super) unflushed: Vec<Unflushed>,
-    /// By due time, then by number.
+    /// Keyed by due time, then operation number.
     pending: BTreeMap<(u64, u64), Pending>,
     pub(super) processes: Vec<Process>,
     pub(super) host: Box<dyn Host>,
@@ -61,9 +61,9 @@ pub(super) struct State {
     pub(super) operations: u64,
     pub(super) capacity: u64,
     pub(super) powered: bool,
-    pub(super) takes_direct: bool,
-    pub(super) takes_reservations: bool,
-    /// Writes go where the bytes were before, if there were any.
+    pub(super) supports_direct: bool,
+    pub(super) supports_fallocate: bool,
+    /// Writes overwrite in place. False simulates a copy-on-write file system.
     pub(super) overwrites: bool,
     next_inode: u64,
 }
@@ -86,8 +86,8 @@ impl State {
             operations: 0,
             capacity: u64::MAX,
             powered: true,
-            takes_direct: true,
-            takes_reservations: true,
+            supports_direct: true,
+            supports_fallocate: true,
             overwrites: true,
             next_inode,
         }
@@ -106,7 +106,7 @@ impl State {
         self.next_inode - 1
     }
 
-    /// Takes an operation: decides its fate, and notes what it may leave on the medium from now on.
+    /// Accepts an operation: asks the host for a verdict and records its change as at risk.
     pub(super) fn submit(&mut self, process: usize, token: u64, operation: Operation) {
         self.processes[process].outstanding += 1;
         if !self.powered {
@@ -208,7 +208,7 @@ impl State {
         verdict
     }
 
-    /// What the operation does to the medium, faults included.
+    /// The operation's effect on the medium, including faults.
     fn change_of(
         &mut self,
         operation: &Operation,
@@ -239,7 +239,7 @@ impl State {
                     bytes,
                 }
             }
-            Operation::Allocate { offset, length, .. } if self.takes_reservations => Change::Grow {
+            Operation::Allocate { offset, length, .. } if self.supports_fallocate => Change::Grow {
                 inode,
                 offset: *offset,
                 end: offset + length,
@@ -280,7 +280,7 @@ impl State {
         })
     }
 
-    /// The time at which the next operation is due, held ones aside.
+    /// When the next operation is due, ignoring held ones.
     pub(super) fn next_due(&self) -> Option<u64> {
         self.pending
             .keys()
@@ -288,7 +288,7 @@ impl State {
             .find(|due| *due != HELD)
     }
 
-    /// Performs everything that is due.
+    /// Performs all operations that are due.
     pub(super) fn run_due(&mut self) {
         while let Some((&(due, number), _)) = self.pending.first_key_value() {
             if due > self.now || due == HELD {
@@ -344,7 +344,7 @@ impl State {
         self.finish(process, token, result, buffer_of(operation));
     }
 
-    /// The operation as it should be.
+    /// Performs an operation that the host does not fail.
     fn succeed(
         &mut self,
         process: usize,
@@ -394,7 +394,7 @@ impl State {
                         self.flush(inode, number);
                         return Ok(Outcome::Durable);
                     }
-                    Operation::Allocate { .. } if !self.takes_reservations => {
+                    Operation::Allocate { .. } if !self.supports_fallocate => {
                         return Ok(Outcome::Zeroed);
                     }
                     _ => {}
@@ -427,7 +427,7 @@ impl State {
             Some(Node::Directory) => return refuse(libc::EISDIR),
             None => return refuse(libc::ENOENT),
         };
-        let direct = options.direct && self.takes_direct;
+        let direct = options.direct && self.supports_direct;
         let length = self.visible.images.entry(inode).or_default().length();
         let open = OpenFile {
             inode,
@@ -446,7 +446,7 @@ impl State {
         })
     }
 
-    /// Makes the change noted at submission visible, if it is possible now.
+    /// Makes the change recorded at submission visible, if its preconditions hold.
     fn complete_change(
         &mut self,
         number: u64,
@@ -517,7 +517,7 @@ impl State {
         self.unflushed.retain(|unit| unit.number != number);
     }
 
-    /// Ends all that is under way with an error; what it would have done stays at risk.
+    /// Fails all pending operations. Their changes stay at risk.
     fn lose_power(&mut self) {
         self.powered = false;
         for (_, pending) in mem::take(&mut self.pending) {
@@ -549,7 +549,7 @@ impl State {
         }
     }
 
-    /// The program is gone: the kernel finishes what it has begun, and tells nobody.
+    /// Detaches a process. Its submitted operations still finish, but their completions are discarded.
     pub(super) fn detach(&mut self, process: usize) {
         let process = &mut self.processes[process];
         process.alive = false;
@@ -558,7 +558,7 @@ impl State {
         self.forget_unreachable();
     }
 
-    /// What is on the medium when every program is gone and `contents` has survived.
+    /// Restarts the machine with `contents` and no live processes.
     pub(super) fn restart(&mut self, contents: Contents) {
         self.visible = contents.clone();
         self.durable = contents;
@@ -594,7 +594,7 @@ fn extent(operation: &Operation) -> (u64, u64) {
     }
 }
 
-/// The verb of an operation and the path it names, if it names one.
+/// An operation's action, and its path if it has one.
 fn describe(operation: &Operation) -> (Action, &Path) {
     let none = Path::new("");
     match operation {

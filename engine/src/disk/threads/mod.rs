@@ -1,10 +1,9 @@
-//! The disk through plain system calls, which a few threads make and wait for: for hosts that forbid io_uring.
+//! The thread pool backend: blocking system calls, for hosts that forbid io_uring.
 //!
-//! Its descriptor becomes readable when a completion is there, as that of a ring does. What a read or write has come to after
-//! each answer of the kernel, and when it may be called durable, both disks know from [`Transfer`]: a flush begins only when
-//! the write before it has written everything.
+//! Like a ring, it has a descriptor that becomes readable when a completion is ready. Both backends use [`Transfer`] to handle
+//! short transfers and to decide when a write is durable: the fsync starts only after the whole write has succeeded.
 
-mod crew;
+mod pool;
 mod task;
 
 use std::collections::BTreeMap;
@@ -12,35 +11,35 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use self::crew::{Crew, Job};
-use self::task::{End, Task};
+use self::pool::{Job, ThreadPool};
+use self::task::{Task, TaskOutput};
 use super::open_file::{OpenFile, find, list, name};
 use super::reservation::Reservation;
 use super::transfer::{Direction, Transfer};
 use super::{Action, AlignedBuffer, Completion, Disk, DiskError, FileHandle, Operation, Outcome};
 
-/// The disk behind threads.
+/// A disk that performs I/O on a thread pool.
 #[derive(Debug)]
 pub struct ThreadDisk {
-    // Goes first, and waits for what is under way.
-    crew: Crew,
+    // Must be dropped first: its drop waits for in-flight tasks.
+    pool: ThreadPool,
     files: BTreeMap<u32, OpenFile>,
     next_file: u32,
     finished: Vec<Completion>,
-    /// Tasks that the crew has.
-    under_way: usize,
+    /// Number of tasks in the pool.
+    in_flight: usize,
     held: Vec<OwnedFd>,
 }
 
-/// An operation that is over before it was begun.
-struct Early {
+/// The result of an operation that completes without a task.
+struct Immediate {
     result: Result<Outcome, DiskError>,
     buffer: Option<AlignedBuffer>,
 }
 
-impl From<DiskError> for Early {
+impl From<DiskError> for Immediate {
     fn from(error: DiskError) -> Self {
-        Early {
+        Immediate {
             result: Err(error),
             buffer: None,
         }
@@ -48,26 +47,26 @@ impl From<DiskError> for Early {
 }
 
 impl ThreadDisk {
-    /// A disk whose threads begin when there is something to do.
+    /// Creates the disk. Its threads start on demand.
     ///
     /// # Errors
-    /// No file descriptor is free.
+    /// If no file descriptor is available.
     pub fn new() -> io::Result<Self> {
         Ok(Self {
-            crew: Crew::new()?,
+            pool: ThreadPool::new()?,
             files: BTreeMap::new(),
             next_file: 0,
             finished: Vec::new(),
-            under_way: 0,
+            in_flight: 0,
             held: Vec::new(),
         })
     }
 
-    /// Keeps these files open until the last operation has ended. If the process is killed before, the kernel does that by
-    /// itself: a thread in the middle of a system call keeps the files of its process open until the call has returned.
+    /// Keeps these files open until the last operation completes. If the process is killed first, the kernel does the same: a
+    /// thread in a system call keeps the process's files open until the call returns.
     ///
     /// # Errors
-    /// The process may not have so many files.
+    /// If the limit on open files is reached.
     pub fn hold(&mut self, files: &[BorrowedFd<'_>]) -> io::Result<()> {
         for file in files {
             self.held.push(file.try_clone_to_owned()?);
@@ -75,8 +74,8 @@ impl ThreadDisk {
         Ok(())
     }
 
-    /// Turns an operation into a task, or finishes it at once.
-    fn begin(&mut self, operation: Operation) -> Result<Task, Early> {
+    /// Converts an operation into a task, or completes it immediately.
+    fn begin(&mut self, operation: Operation) -> Result<Task, Immediate> {
         Ok(match operation {
             Operation::Read {
                 file,
@@ -121,7 +120,7 @@ impl ThreadDisk {
                 }
             }
             Operation::List { path } => {
-                return Err(Early {
+                return Err(Immediate {
                     result: list(&path),
                     buffer: None,
                 });
@@ -156,7 +155,7 @@ impl ThreadDisk {
         offset: u64,
         buffer: AlignedBuffer,
         direction: Direction,
-    ) -> Result<Task, Early> {
+    ) -> Result<Task, Immediate> {
         let action = match direction {
             Direction::Read => Action::Read,
             Direction::Write | Direction::WriteDurable => Action::Write,
@@ -173,20 +172,20 @@ impl ThreadDisk {
                 transfer: Transfer::new(buffer, offset, direction, file.direct),
                 file,
             }),
-            Err(result) => Err(Early {
+            Err(result) => Err(Immediate {
                 result,
                 buffer: Some(buffer),
             }),
         }
     }
 
-    /// What a task that is over means to the caller.
-    fn land(&mut self, job: Job) -> Completion {
+    /// Converts a finished job into a completion.
+    fn complete(&mut self, job: Job) -> Completion {
         let Job { token, task, end } = job;
         let result = end.map(|end| match end {
-            End::Done => Outcome::Done,
-            End::Zeroed => Outcome::Zeroed,
-            End::Opened { file, length } => {
+            TaskOutput::Done => Outcome::Done,
+            TaskOutput::Zeroed => Outcome::Zeroed,
+            TaskOutput::Opened { file, length } => {
                 let handle = FileHandle(self.next_file);
                 self.next_file += 1;
                 let direct = file.direct;
@@ -206,7 +205,7 @@ impl ThreadDisk {
             },
             Task::Rename { from, to } => {
                 if result.is_ok() {
-                    // Later messages about the file name it as it is called now.
+                    // Use the new name in later error messages.
                     let renamed = self.files.values_mut().filter(|file| file.path == from);
                     renamed.for_each(|file| file.path = Arc::clone(&to));
                 }
@@ -225,17 +224,17 @@ impl ThreadDisk {
     }
 
     fn take(&mut self, jobs: Vec<Job>, into: &mut Vec<Completion>) {
-        self.under_way -= jobs.len();
+        self.in_flight -= jobs.len();
         into.append(&mut self.finished);
         for job in jobs {
-            let completion = self.land(job);
+            let completion = self.complete(job);
             into.push(completion);
         }
     }
 }
 
-fn done() -> Early {
-    Early {
+fn done() -> Immediate {
+    Immediate {
         result: Ok(Outcome::Done),
         buffer: None,
     }
@@ -245,10 +244,10 @@ impl Disk for ThreadDisk {
     fn submit(&mut self, token: u64, operation: Operation) {
         match self.begin(operation) {
             Ok(task) => {
-                self.under_way += 1;
-                self.crew.give(Job::new(token, task));
+                self.in_flight += 1;
+                self.pool.submit(Job::new(token, task));
             }
-            Err(Early { result, buffer }) => self.finished.push(Completion {
+            Err(Immediate { result, buffer }) => self.finished.push(Completion {
                 token,
                 result,
                 buffer,
@@ -257,30 +256,31 @@ impl Disk for ThreadDisk {
     }
 
     fn reap(&mut self, into: &mut Vec<Completion>) {
-        if self.under_way == 0 {
+        if self.in_flight == 0 {
             into.append(&mut self.finished);
             return;
         }
-        let jobs = self.crew.finished();
+        let jobs = self.pool.finished();
         self.take(jobs, into);
     }
 
     fn wait(&mut self, into: &mut Vec<Completion>) {
-        let jobs = match self.finished.is_empty() && self.under_way > 0 {
-            true => self.crew.wait(),
-            false => self.crew.finished(),
+        let jobs = if self.finished.is_empty() && self.in_flight > 0 {
+            self.pool.wait()
+        } else {
+            self.pool.finished()
         };
         self.take(jobs, into);
     }
 
     fn outstanding(&self) -> usize {
-        self.under_way + self.finished.len()
+        self.in_flight + self.finished.len()
     }
 }
 
 impl AsFd for ThreadDisk {
-    /// Readable when there is something to reap.
+    /// A descriptor that is readable when completions are ready.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.crew.bell()
+        self.pool.wakeup()
     }
 }

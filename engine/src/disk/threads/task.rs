@@ -1,4 +1,4 @@
-//! One operation, carried out by plain system calls on a thread that may wait for them.
+//! One disk operation, performed with blocking system calls on a pool thread.
 #![allow(unsafe_code)]
 
 use std::fs::{self, File};
@@ -9,11 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, failure, open_flags, truncate};
-use crate::disk::reservation::{Reservation, is_unable};
+use crate::disk::reservation::{Reservation, is_unsupported};
 use crate::disk::transfer::{Direction, Progress, Request, Transfer, is_transient};
 use crate::disk::{Action, DiskError, OpenOptions};
 
-/// What a thread is to do.
+/// An operation for a pool thread.
 #[derive(Debug)]
 pub(super) enum Task {
     Open {
@@ -21,7 +21,7 @@ pub(super) enum Task {
         options: OpenOptions,
     },
     Close {
-        /// There until it is closed.
+        /// `None` once it is closed.
         file: Option<File>,
         path: Arc<Path>,
     },
@@ -55,52 +55,54 @@ pub(super) enum Task {
     },
 }
 
-/// How a task has ended well.
+/// The output of a successful task.
 #[derive(Debug)]
-pub(super) enum End {
-    /// Of an open.
+pub(super) enum TaskOutput {
+    /// A file was opened.
     Opened { file: OpenFile, length: u64 },
-    /// Of a reservation where the file system knows none.
+    /// An allocation fell back to writing zeros.
     Zeroed,
-    /// Of all others. A transfer itself knows what has come of it.
+    /// Any other success. A transfer holds its own result.
     Done,
 }
 
 impl Task {
-    /// Whether clients wait for this to be durable.
+    /// Whether this is a durable write, which clients wait for.
     pub(super) fn is_urgent(&self) -> bool {
         matches!(self, Task::Transfer { transfer, .. } if transfer.direction() == Direction::WriteDurable)
     }
 
-    /// Does it, however long that takes.
-    pub(super) fn carry_out(&mut self) -> Result<End, DiskError> {
+    /// Runs the task, blocking until it finishes.
+    pub(super) fn run(&mut self) -> Result<TaskOutput, DiskError> {
         let (action, path, done) = match self {
             Task::Open { path, options } => return open(path, *options),
             Task::Transfer { file, transfer } => {
                 let moved = move_bytes(file, transfer);
                 moved
                     .map_err(|(action, errno)| DiskError::from_errno(action, &file.path, errno))?;
-                return Ok(End::Done);
+                return Ok(TaskOutput::Done);
             }
             Task::Allocate { file, reservation } => {
                 let allocated = allocate(file, reservation);
                 return allocated
                     .map_err(|errno| DiskError::from_errno(Action::Allocate, &file.path, errno));
             }
-            Task::Truncate { file, length } => return truncate(file, *length).map(|_| End::Done),
+            Task::Truncate { file, length } => {
+                return truncate(file, *length).map(|_| TaskOutput::Done);
+            }
             Task::Close { file, path } => (Action::Close, path, file.take().map_or(Ok(()), close)),
             Task::Sync { file } => (Action::Sync, &mut file.path, file.file.sync_data()),
             Task::Rename { from, to } => {
-                let renamed = uninterrupted(|| fs::rename(&**from, &**to));
+                let renamed = retry_on_eintr(|| fs::rename(&**from, &**to));
                 (Action::Rename, from, renamed)
             }
             Task::Remove { path } => {
-                let removed = uninterrupted(|| fs::remove_file(&**path));
+                let removed = retry_on_eintr(|| fs::remove_file(&**path));
                 (Action::Remove, path, removed)
             }
             Task::CreateDirectory { path } => {
-                let mut how = fs::DirBuilder::new();
-                let made = uninterrupted(|| how.mode(DIRECTORY_MODE).create(&**path));
+                let mut builder = fs::DirBuilder::new();
+                let made = retry_on_eintr(|| builder.mode(DIRECTORY_MODE).create(&**path));
                 (Action::CreateDirectory, path, made)
             }
             Task::SyncDirectory { path } => {
@@ -109,12 +111,12 @@ impl Task {
             }
         };
         done.map_err(|error| failure(action, path, &error))?;
-        Ok(End::Done)
+        Ok(TaskOutput::Done)
     }
 }
 
-/// Repeats what a signal has interrupted, which `std` does not do for names of files.
-fn uninterrupted(mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+/// Retries on `EINTR`, which `std` does not do for path operations.
+fn retry_on_eintr(mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     loop {
         match attempt() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -123,20 +125,22 @@ fn uninterrupted(mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> 
     }
 }
 
-/// The answer of a system call as a ring would give it: a count, or a negative error number.
-fn answer(result: io::Result<usize>) -> i32 {
+/// Converts a system call's result to io_uring's convention: a byte count or a negative error number.
+fn return_code(result: io::Result<usize>) -> i32 {
     match result {
-        // The kernel moves less than 2 GiB at a time.
+        // The kernel transfers less than 2 GiB per call.
         Ok(count) => i32::try_from(count).unwrap_or(i32::MAX),
         Err(error) => -error.raw_os_error().unwrap_or(libc::EIO),
     }
 }
 
-fn open(path: &Arc<Path>, options: OpenOptions) -> Result<End, DiskError> {
+fn open(path: &Arc<Path>, options: OpenOptions) -> Result<TaskOutput, DiskError> {
     let attempt = |direct| {
-        let mut how = fs::OpenOptions::new();
-        how.read(true).write(options.write).mode(FILE_MODE);
-        how.custom_flags(open_flags(options, direct)).open(&**path)
+        let mut builder = fs::OpenOptions::new();
+        builder.read(true).write(options.write).mode(FILE_MODE);
+        builder
+            .custom_flags(open_flags(options, direct))
+            .open(&**path)
     };
     let mut direct = options.direct;
     let mut opened = attempt(direct);
@@ -154,30 +158,30 @@ fn open(path: &Arc<Path>, options: OpenOptions) -> Result<End, DiskError> {
         path: Arc::clone(path),
         direct,
     };
-    Ok(End::Opened { file, length })
+    Ok(TaskOutput::Opened { file, length })
 }
 
-/// Closes a file and hears what the file system says about it.
+/// Closes a file and reports errors, which dropping it would ignore.
 fn close(file: File) -> io::Result<()> {
-    // SAFETY: the descriptor was ours alone, and nobody uses it any more.
+    // SAFETY: we own the descriptor, and it is not used again.
     if unsafe { libc::close(file.into_raw_fd()) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
     match error.kind() {
-        // An interrupted close has closed the file all the same.
+        // An interrupted close still closes the file.
         io::ErrorKind::Interrupted => Ok(()),
         _ => Err(error),
     }
 }
 
-/// Reads or writes, and flushes if asked, until there is nothing left to do.
+/// Runs a transfer to completion, including its fsync.
 fn move_bytes(file: &OpenFile, transfer: &mut Transfer) -> Result<(), (Action, i32)> {
     loop {
         let Request { from, flush, .. } = transfer.request();
         let moved = from.map(|from| {
             let offset = transfer.offset + from as u64;
-            answer(match transfer.direction() {
+            return_code(match transfer.direction() {
                 Direction::Read => file.file.read_at(&mut transfer.buffer[from..], offset),
                 Direction::Write | Direction::WriteDurable => {
                     file.file.write_at(&transfer.buffer[from..], offset)
@@ -186,12 +190,15 @@ fn move_bytes(file: &OpenFile, transfer: &mut Transfer) -> Result<(), (Action, i
         });
         let left = transfer.buffer.len() - from.unwrap_or(transfer.buffer.len());
         let is_whole = usize::try_from(moved.unwrap_or(0)) == Ok(left);
-        // As a ring does with a flush that is linked to a write: it begins only when everything was written.
-        let flushed = flush.then(|| match is_whole {
-            true => answer(file.file.sync_data().map(|()| 0)),
-            false => -libc::ECANCELED,
+        // Like a linked io_uring request, the fsync runs only if the write was complete.
+        let flushed = flush.then(|| {
+            if is_whole {
+                return_code(file.file.sync_data().map(|()| 0))
+            } else {
+                -libc::ECANCELED
+            }
         });
-        match transfer.answer(moved, flushed) {
+        match transfer.on_result(moved, flushed) {
             Progress::Again => {}
             Progress::Done => return Ok(()),
             Progress::Failed(action, errno) => return Err((action, errno)),
@@ -199,41 +206,44 @@ fn move_bytes(file: &OpenFile, transfer: &mut Transfer) -> Result<(), (Action, i
     }
 }
 
-/// Reserves space, or writes zeros where the file system cannot; an error number if neither is possible.
-fn allocate(file: &OpenFile, reservation: &mut Reservation) -> Result<End, i32> {
+/// Preallocates space, or writes zeros if the file system cannot. Returns the error number on failure.
+fn allocate(file: &OpenFile, reservation: &mut Reservation) -> Result<TaskOutput, i32> {
     loop {
         match reserve(file, reservation.offset, reservation.length) {
-            refused if is_unable(refused) => break,
+            refused if is_unsupported(refused) => break,
             interrupted if is_transient(interrupted) => {}
             refused @ ..0 => return Err(-refused),
-            _ => return Ok(End::Done),
+            _ => return Ok(TaskOutput::Done),
         }
     }
     let failed = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);
-    while reservation.go_on(file).map_err(failed)? {
+    while reservation.next_chunk(file).map_err(failed)? {
         if let Some(zeros) = &mut reservation.zeros {
             move_bytes(file, zeros).map_err(|(_, errno)| errno)?;
         }
     }
-    Ok(End::Zeroed)
+    Ok(TaskOutput::Zeroed)
 }
 
 fn reserve(file: &OpenFile, offset: u64, length: u64) -> i32 {
     let (Ok(offset), Ok(length)) = (offset.try_into(), length.try_into()) else {
         return -libc::EFBIG;
     };
-    // SAFETY: plain numbers, and a descriptor that is open as long as the file is borrowed.
+    // SAFETY: the arguments are integers, and the descriptor stays open while the file is borrowed.
     match unsafe { libc::fallocate(file.file.as_raw_fd(), 0, offset, length) } {
         0 => 0,
-        _ => answer(Err(io::Error::last_os_error())),
+        _ => return_code(Err(io::Error::last_os_error())),
     }
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
-    let mut how = fs::OpenOptions::new();
-    let directory = how.read(true).custom_flags(libc::O_DIRECTORY).open(path)?;
+    let mut builder = fs::OpenOptions::new();
+    let directory = builder
+        .read(true)
+        .custom_flags(libc::O_DIRECTORY)
+        .open(path)?;
     match directory.sync_all() {
-        // Some file systems have no flush for directories; they write names at once, or whenever they like.
+        // Some file systems do not support fsync on directories, and persist names on their own schedule.
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
         other => other,
     }

@@ -1,65 +1,65 @@
-//! Whether a durable write needs a flush of its own.
+//! Tracks a file's unsynced changes, to decide whether a durable write needs an fsync.
 //!
-//! Whoever asks for a durable write is promised that all earlier writes of the file survive a crash, too. A write that is durable
-//! by itself (`RWF_DSYNC`) says nothing of them, so it will do only while none of them waits for a flush.
+//! A durable write guarantees that all earlier writes to the file are durable too. An `RWF_DSYNC` write covers only its own bytes,
+//! so it is sufficient only if the file has no unsynced changes.
 
-/// The account of one open file: what has happened to it, and how much of that flushes have made durable.
+/// Counts the changes to one open file, and how many of them are durable.
 #[derive(Debug)]
 pub(in crate::disk) struct Unflushed {
-    /// Beginnings and ends of changes, and flushes that have failed.
-    happened: u64,
-    /// So much had happened when a flush began that has succeeded.
+    /// Event counter, incremented when a change starts or ends and when an fsync fails.
+    events: u64,
+    /// The counter's value at the start of the latest successful fsync.
     flushed: u64,
-    /// The file is open more than once: others may have changed it.
+    /// The file is open more than once, so another handle may have changed it.
     is_shared: bool,
 }
 
-/// An operation under way, for [`Unflushed::end`].
+/// The effect of an in-flight operation, for [`Unflushed::end`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::disk) enum Effect {
-    /// It changes the file.
+    /// The operation changes the file.
     Change,
-    /// It makes durable what had happened before.
+    /// The operation makes the events up to this counter value durable.
     Flush(u64),
 }
 
 impl Unflushed {
-    /// The account of a file that was just opened. What was done to it before may wait for a flush.
+    /// The state of a newly opened file, which may have unsynced changes from before.
     pub(in crate::disk) fn new() -> Self {
         Self {
-            happened: 1,
+            events: 1,
             flushed: 0,
             is_shared: false,
         }
     }
 
-    /// The file was opened once more.
+    /// Records that the file was opened a second time.
     pub(in crate::disk) fn share(&mut self) {
         self.is_shared = true;
     }
 
-    /// Whether nothing waits for a flush.
+    /// Whether the file has no unsynced changes.
     pub(in crate::disk) fn is_empty(&self) -> bool {
-        self.flushed == self.happened && !self.is_shared
+        self.flushed == self.events && !self.is_shared
     }
 
-    /// A change begins that is not durable when it has ended.
+    /// Records the start of a non-durable change.
     pub(in crate::disk) fn begin_change(&mut self) -> Effect {
-        self.happened += 1;
+        self.events += 1;
         Effect::Change
     }
 
-    /// A flush begins, or a durable write.
+    /// Records the start of an fsync or durable write.
     pub(in crate::disk) fn begin_flush(&self) -> Effect {
-        Effect::Flush(self.happened)
+        Effect::Flush(self.events)
     }
 
-    /// The operation has ended.
+    /// Records an operation's completion.
     pub(in crate::disk) fn end(&mut self, effect: Effect, is_success: bool) {
         match effect {
-            Effect::Flush(happened) if is_success => self.flushed = self.flushed.max(happened),
-            // A change that ends during a flush may have missed it, and nobody knows what a failed flush has left behind.
-            Effect::Change | Effect::Flush(_) => self.happened += 1,
+            Effect::Flush(events) if is_success => self.flushed = self.flushed.max(events),
+            // An fsync may miss a change that completes while it runs, and a failed fsync leaves the file's state unknown.
+            Effect::Change | Effect::Flush(_) => self.events += 1,
         }
     }
 }
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_waits_for_a_flush_that_began_later() {
+    fn a_write_is_covered_only_by_a_later_fsync() {
         let mut file = Unflushed::new();
         assert!(!file.is_empty(), "an earlier process may have written");
         flush(&mut file);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_flush_leaves_something_behind() {
+    fn a_failed_fsync_leaves_the_file_unsynced() {
         let mut file = Unflushed::new();
         flush(&mut file);
         let failed = file.begin_flush();

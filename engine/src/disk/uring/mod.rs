@@ -1,19 +1,16 @@
-//! The disk through io_uring (Axboe, "Efficient IO with io_uring", 2019).
+//! The io_uring backend (Axboe, "Efficient IO with io_uring", 2019).
 //!
-//! The disk has a ring of its own, whose descriptor becomes readable when a completion is there
-//! ([`AsRawFd`]), so any event loop can wait for it. `submit` costs one system call; a durable write
-//! is one submission of two linked requests, the write and an `fdatasync` that the kernel starts
-//! when the write has written everything; or, where that means the same (`through`), a single write
-//! that is durable by itself.
+//! The disk has its own ring, whose descriptor becomes readable when a completion is ready ([`AsRawFd`]), so any event loop can
+//! poll it. `submit` costs one system call. A durable write is a write with a linked `fdatasync`, or a single `RWF_DSYNC` write
+//! where that is equivalent (see `dsync`).
 //!
-//! Memory safety rests on one rule: whatever the kernel may read or write (buffers, path names,
-//! the statx record) belongs to a boxed [`Flight`], and a flight is freed only when the kernel has
-//! answered all of its requests.
+//! Memory safety rests on one rule: all memory that the kernel may access (buffers, path names, the statx record) belongs to a
+//! boxed [`InFlightOp`], which is freed only after all its requests have completed.
 #![allow(unsafe_code)]
 
-mod consumed;
-mod flight;
-mod through;
+mod dsync;
+mod in_flight;
+mod link_tracker;
 mod unavailable;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,55 +21,53 @@ use std::{io, mem, thread};
 
 use io_uring::{IoUring, Probe, opcode};
 
-use self::consumed::Consumed;
-use self::flight::{Flight, Landing, OpenTask, Task};
+use self::in_flight::{InFlightOp, OpenTask, StepResult, Task};
+use self::link_tracker::LinkTracker;
 use super::open_file::{OpenFile, find, list, name, truncate};
 use super::reservation::Reservation;
 use super::transfer::{Direction, Transfer, Unflushed};
 use super::{Action, Completion, Disk, DiskError, FileHandle, Operation, Outcome};
 
-pub use unavailable::{LEAST_LINUX, UringUnavailable};
+pub use unavailable::{MINIMUM_LINUX_VERSION, UringUnavailable};
 
-/// Requests that fit into the submission queue by default. The engine has few in flight.
+/// Default size of the submission queue. The engine has few requests in flight.
 const DEFAULT_ENTRIES: u32 = 128;
 
-/// The disk behind a ring.
+/// A disk that performs I/O with io_uring.
 pub struct UringDisk {
     ring: IoUring,
-    /// Flights by slot; a request's user data is `slot * 2 + part`.
-    flights: Vec<Option<Box<Flight>>>,
+    /// In-flight operations by slot. A request's user data is `slot * 2 + part`.
+    ops: Vec<Option<Box<InFlightOp>>>,
     free_slots: Vec<usize>,
-    /// Slots whose next step waits for room in the ring, in order.
+    /// Slots whose next step is waiting for space in the ring, in order.
     ready: VecDeque<usize>,
-    /// Requests given to the ring and not answered. Never above the completion queue's size, so that
-    /// no completion can be lost.
-    unanswered: usize,
-    consumed: Consumed,
+    /// Requests in the ring that have not completed. It never exceeds the completion queue's size, so no completion can be lost.
+    pending_requests: usize,
+    link_tracker: LinkTracker,
     files: BTreeMap<u32, OpenFile>,
-    /// Accounts of the files whose writes can be durable by themselves.
+    /// Unsynced changes of the files that can use `RWF_DSYNC`.
     unflushed: BTreeMap<u32, Unflushed>,
-    flushing: through::FlushingDisks,
+    non_fua: dsync::NonFuaDevices,
     next_file: u32,
     finished: Vec<Completion>,
     truncates: bool,
-    /// The error with which the kernel has refused the ring itself.
+    /// The error number, if the ring itself has failed.
     failed: Option<i32>,
 }
 
 impl UringDisk {
-    /// A disk with a ring of the default size.
+    /// Creates a disk with a ring of the default size.
     ///
     /// # Errors
-    /// Why io_uring cannot be used here, and what to do about it.
+    /// If io_uring is unavailable. The message suggests a fix.
     pub fn new() -> Result<Self, UringUnavailable> {
         Self::with_entries(DEFAULT_ENTRIES)
     }
 
-    /// A disk whose ring takes `entries` requests at a time (a power of two, at least 2); more are
-    /// queued in front of it.
+    /// Creates a disk whose ring holds `entries` requests (a power of two, at least 2). Further requests are queued.
     ///
     /// # Errors
-    /// Why io_uring cannot be used here, and what to do about it.
+    /// If io_uring is unavailable. The message suggests a fix.
     pub fn with_entries(entries: u32) -> Result<Self, UringUnavailable> {
         let errno = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);
         let ring = IoUring::new(entries.max(2))
@@ -84,14 +79,14 @@ impl UringDisk {
         check_operations(&probe)?;
         Ok(Self {
             ring,
-            flights: Vec::new(),
+            ops: Vec::new(),
             free_slots: Vec::new(),
             ready: VecDeque::new(),
-            unanswered: 0,
-            consumed: Consumed::default(),
+            pending_requests: 0,
+            link_tracker: LinkTracker::default(),
             files: BTreeMap::new(),
             unflushed: BTreeMap::new(),
-            flushing: through::FlushingDisks::default(),
+            non_fua: dsync::NonFuaDevices::default(),
             next_file: 0,
             finished: Vec::new(),
             truncates: probe.is_supported(opcode::Ftruncate::CODE),
@@ -99,11 +94,11 @@ impl UringDisk {
         })
     }
 
-    /// Keeps these files open until the last operation has ended, even if the process is killed before: the kernel lets go of
-    /// them with the ring. A lock on one of them thus covers writes that are still on their way. To be called once.
+    /// Registers these files with the ring, which keeps them open until the last operation completes, even if the process is killed
+    /// first. A lock on one of them therefore covers in-flight writes. Call it at most once.
     ///
     /// # Errors
-    /// The kernel refuses, for example because the process may not have so many files.
+    /// If the kernel refuses, for example because of the limit on open files.
     pub fn hold(&self, files: &[BorrowedFd<'_>]) -> Result<(), UringUnavailable> {
         let descriptors: Vec<RawFd> = files.iter().map(AsRawFd::as_raw_fd).collect();
         let held = self.ring.submitter().register_files(&descriptors);
@@ -112,7 +107,7 @@ impl UringDisk {
         })
     }
 
-    /// Turns an operation into a flight, or finishes it at once.
+    /// Starts an operation, or returns its completion if it finishes immediately.
     #[allow(clippy::too_many_lines, reason = "an arm for each operation")]
     fn begin(&mut self, token: u64, operation: Operation) -> Result<(), Completion> {
         let refuse = |error| Completion {
@@ -194,7 +189,7 @@ impl UringDisk {
             }
             other => named_task(other).map_err(refuse)?,
         };
-        self.launch(Flight::new(token, task, effect));
+        self.launch(InFlightOp::new(token, task, effect));
         Ok(())
     }
 
@@ -239,25 +234,26 @@ impl UringDisk {
             });
         }
         let mut transfer = Transfer::new(buffer, offset, direction, file.direct);
-        if is_flushed && direction == Direction::WriteDurable && through::reaches(&file.file, end) {
-            transfer.write_through();
+        if is_flushed && direction == Direction::WriteDurable && dsync::has_length(&file.file, end)
+        {
+            transfer.use_dsync();
         }
         Ok(Task::Transfer { file, transfer })
     }
 
-    fn launch(&mut self, flight: Box<Flight>) {
+    fn launch(&mut self, op: Box<InFlightOp>) {
         let slot = match self.free_slots.pop() {
             Some(slot) => slot,
             None => {
-                self.flights.push(None);
-                self.flights.len() - 1
+                self.ops.push(None);
+                self.ops.len() - 1
             }
         };
-        self.flights[slot] = Some(flight);
+        self.ops[slot] = Some(op);
         self.ready.push_back(slot);
     }
 
-    /// Moves ready steps into the ring as far as there is room, and tells the kernel.
+    /// Submits as many ready steps as fit in the ring.
     fn advance(&mut self) {
         let limit = self.ring.params().cq_entries() as usize;
         while let Some(&slot) = self.ready.front() {
@@ -272,7 +268,7 @@ impl UringDisk {
                     return;
                 }
             }
-            if self.unanswered + 2 > limit {
+            if self.pending_requests + 2 > limit {
                 break;
             }
             self.ready.pop_front();
@@ -284,20 +280,20 @@ impl UringDisk {
     }
 
     fn push(&mut self, slot: usize) {
-        let Some(flight) = self.flights.get_mut(slot).and_then(Option::as_mut) else {
-            unreachable!("a ready slot holds a flight")
+        let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) else {
+            unreachable!("a ready slot holds an operation")
         };
-        let (entries, count) = flight.requests();
-        self.unanswered += usize::from(count);
-        self.consumed.push(slot, count);
+        let (entries, count) = op.requests();
+        self.pending_requests += usize::from(count);
+        self.link_tracker.push(slot, count);
         let mut queue = self.ring.submission();
         for (part, entry) in entries.into_iter().enumerate() {
             let Some(entry) = entry else { continue };
             let entry = entry.user_data((slot * 2 + part) as u64);
-            // SAFETY: everything the entry points to belongs to the boxed flight, which lives until
-            // its requests are answered; see the module.
+            // SAFETY: the entry points only into the boxed operation, which lives until its requests complete; see the module
+            // documentation.
             let pushed = unsafe { queue.push(&entry) };
-            assert!(pushed.is_ok(), "room for a step was checked before");
+            assert!(pushed.is_ok(), "queue space was checked before");
         }
     }
 
@@ -305,17 +301,16 @@ impl UringDisk {
     fn enter(&mut self, want: usize) {
         let error = match self.ring.submit_and_wait(want) {
             Ok(count) => {
-                let split = self.consumed.take(count);
-                if let Some(Some(flight)) = split.and_then(|slot| self.flights.get_mut(slot)) {
-                    flight.is_split = true;
+                let split = self.link_tracker.take(count);
+                if let Some(Some(op)) = split.and_then(|slot| self.ops.get_mut(slot)) {
+                    op.is_split = true;
                 }
                 return;
             }
             Err(error) => error,
         };
         match error.raw_os_error() {
-            // Out of memory or of completion slots for the moment, or interrupted: what is queued
-            // stays queued and is submitted by the next call.
+            // Interrupted, or temporarily out of memory or completion slots. Queued requests are submitted by the next call.
             Some(libc::EINTR) => {}
             Some(libc::EAGAIN | libc::EBUSY) => {
                 if want > 0 {
@@ -326,15 +321,14 @@ impl UringDisk {
         }
     }
 
-    /// The ring is unusable: every operation fails. The kernel may still hold their memory, so it is
-    /// left allocated.
+    /// Fails all operations because the ring is unusable. Their memory is leaked, since the kernel may still access it.
     fn fail(&mut self, errno: i32) {
         self.failed = Some(errno);
         self.ready.clear();
-        self.unanswered = 0;
-        for flight in self.flights.iter_mut().filter_map(Option::take) {
-            let token = flight.token;
-            mem::forget(flight);
+        self.pending_requests = 0;
+        for op in self.ops.iter_mut().filter_map(Option::take) {
+            let token = op.token;
+            mem::forget(op);
             let result = Err(DiskError::RingFailed { errno });
             self.finished.push(Completion {
                 token,
@@ -342,11 +336,11 @@ impl UringDisk {
                 buffer: None,
             });
         }
-        self.flights.clear();
+        self.ops.clear();
         self.free_slots.clear();
     }
 
-    /// Takes the kernel's answers.
+    /// Drains the completion queue.
     fn collect(&mut self) {
         loop {
             let Some(entry) = self.ring.completion().next() else {
@@ -356,47 +350,47 @@ impl UringDisk {
                 entry.user_data() as usize / 2,
                 entry.user_data() as usize % 2,
             );
-            self.unanswered = self.unanswered.saturating_sub(1);
-            let Some(flight) = self.flights.get_mut(slot).and_then(Option::as_mut) else {
+            self.pending_requests = self.pending_requests.saturating_sub(1);
+            let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) else {
                 continue; // only after `fail`
             };
-            // A flush that was not tied to its write proves nothing: it is asked for anew.
-            let proves_nothing = part == 1 && flight.is_split && entry.result() >= 0;
-            let answer = if proves_nothing {
+            // An fsync that was split from its write proves nothing, so treat it as cancelled and retry it.
+            let proves_nothing = part == 1 && op.is_split && entry.result() >= 0;
+            let result = if proves_nothing {
                 -libc::ECANCELED
             } else {
                 entry.result()
             };
-            flight.answers[part] = Some(answer);
-            flight.awaited -= 1;
-            if flight.awaited == 0 {
-                self.land(slot);
+            op.results[part] = Some(result);
+            op.awaited -= 1;
+            if op.awaited == 0 {
+                self.complete_step(slot);
             }
         }
     }
 
-    fn land(&mut self, slot: usize) {
-        let Some(flight) = self.flights.get_mut(slot).and_then(Option::as_mut) else {
+    fn complete_step(&mut self, slot: usize) {
+        let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) else {
             return;
         };
-        let result = match flight.land() {
-            Landing::Again => {
+        let result = match op.complete_step() {
+            StepResult::Again => {
                 self.ready.push_back(slot);
                 return;
             }
-            Landing::Over(result) => {
-                if let (Ok(_), Task::Rename { from, to, .. }) = (&result, &flight.task) {
-                    // Later messages about the file name it as it is called now.
+            StepResult::Finished(result) => {
+                if let (Ok(_), Task::Rename { from, to, .. }) = (&result, &op.task) {
+                    // Use the new name in later error messages.
                     let renamed = self.files.values_mut().filter(|file| file.path == *from);
                     renamed.for_each(|file| file.path = Arc::clone(to));
                 }
                 result
             }
-            Landing::Opened { file, length } => {
+            StepResult::Opened { file, length } => {
                 let handle = FileHandle(self.next_file);
                 self.next_file += 1;
                 let direct = file.direct;
-                self.keep_account(handle, &file);
+                self.track_file(handle, &file);
                 self.files.insert(handle.0, file);
                 Ok(Outcome::Opened {
                     file: handle,
@@ -405,24 +399,24 @@ impl UringDisk {
                 })
             }
         };
-        if let Some(flight) = self.flights.get_mut(slot).and_then(Option::take) {
+        if let Some(op) = self.ops.get_mut(slot).and_then(Option::take) {
             self.free_slots.push(slot);
-            if let Some((file, effect)) = flight.effect
+            if let Some((file, effect)) = op.effect
                 && let Some(unflushed) = self.unflushed.get_mut(&file.0)
             {
                 unflushed.end(effect, result.is_ok());
             }
-            let token = flight.token;
+            let token = op.token;
             self.finished.push(Completion {
                 token,
                 result,
-                buffer: flight.into_buffer(),
+                buffer: op.into_buffer(),
             });
         }
     }
 
-    fn live_flights(&self) -> usize {
-        self.flights.len() - self.free_slots.len()
+    fn ops_in_flight(&self) -> usize {
+        self.ops.len() - self.free_slots.len()
     }
 }
 
@@ -444,21 +438,21 @@ impl Disk for UringDisk {
         loop {
             self.collect();
             self.advance();
-            if !self.finished.is_empty() || self.live_flights() == 0 {
+            if !self.finished.is_empty() || self.ops_in_flight() == 0 {
                 into.append(&mut self.finished);
                 return;
             }
-            if self.unanswered > 0 {
+            if self.pending_requests > 0 {
                 self.enter(1);
             } else {
-                // The kernel takes nothing for lack of memory: give it a moment.
+                // The kernel is too short of memory to accept requests. Back off briefly.
                 thread::sleep(Duration::from_millis(1));
             }
         }
     }
 
     fn outstanding(&self) -> usize {
-        self.live_flights() + self.finished.len()
+        self.ops_in_flight() + self.finished.len()
     }
 }
 
@@ -470,27 +464,27 @@ impl AsFd for UringDisk {
 }
 
 impl AsRawFd for UringDisk {
-    /// The ring's descriptor: readable when there is something to reap.
+    /// The ring's descriptor, which is readable when completions are ready.
     fn as_raw_fd(&self) -> RawFd {
         self.ring.as_raw_fd()
     }
 }
 
 impl Drop for UringDisk {
-    /// Waits for the kernel to let go of all memory, and lets go of the files held.
+    /// Waits until the kernel no longer uses any buffer, then releases the held files.
     fn drop(&mut self) {
-        while self.unanswered > 0 && self.failed.is_none() {
+        while self.pending_requests > 0 && self.failed.is_none() {
             self.enter(1);
             while let Some(entry) = self.ring.completion().next() {
                 let slot = entry.user_data() as usize / 2;
-                self.unanswered = self.unanswered.saturating_sub(1);
-                if let Some(flight) = self.flights.get_mut(slot).and_then(Option::as_mut) {
-                    flight.awaited -= 1;
+                self.pending_requests = self.pending_requests.saturating_sub(1);
+                if let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) {
+                    op.awaited -= 1;
                 }
             }
         }
         if self.failed.is_none() {
-            // There are none if nothing was to be held. The kernel would do it by itself, a little later.
+            // This fails harmlessly if no files are registered. Otherwise the kernel would release them slightly later.
             let _ = self.ring.submitter().unregister_files();
         }
     }
@@ -500,7 +494,7 @@ impl std::fmt::Debug for UringDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("UringDisk")
             .field("files", &self.files.len())
-            .field("flights", &self.live_flights())
+            .field("in_flight", &self.ops_in_flight())
             .finish_non_exhaustive()
     }
 }
@@ -531,7 +525,7 @@ fn check_operations(probe: &Probe) -> Result<(), UringUnavailable> {
     })
 }
 
-/// The task of an operation that names files by their paths.
+/// The task for an operation that takes paths rather than a handle.
 fn named_task(operation: Operation) -> Result<Task, DiskError> {
     Ok(match operation {
         Operation::Open { path, options } => {

@@ -1,23 +1,23 @@
-//! Why io_uring cannot be used, in words that lead to the remedy.
+//! Reasons why io_uring is unavailable, with messages that suggest a fix.
 
 use std::{fs, io};
 
-/// The oldest release of Linux that Reeve is made for. The documents name it, too.
-pub const LEAST_LINUX: &str = "6.1";
+/// The oldest Linux version that Reeve supports. The documentation states it too.
+pub const MINIMUM_LINUX_VERSION: &str = "6.1";
 
 /// io_uring is missing, forbidden or out of resources.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UringUnavailable {
-    /// The system call does not exist, or a sandbox pretends so.
+    /// The system call does not exist, or a sandbox hides it.
     #[error(
         "io_uring is not available: the kernel, or the sandbox this runs in, does not have it. \
-         Run on Linux {LEAST_LINUX} or later; in a container, allow the system calls io_uring_setup, \
+         Run on Linux {MINIMUM_LINUX_VERSION} or later; in a container, allow the system calls io_uring_setup, \
          io_uring_enter and io_uring_register in its seccomp profile"
     )]
     Missing,
-    /// The administrator has switched it off.
+    /// The administrator has disabled io_uring.
     #[error(
-        "io_uring is switched off on this machine: the sysctl kernel.io_uring_disabled is {setting}. \
+        "io_uring is disabled on this machine: the sysctl kernel.io_uring_disabled is {setting}. \
          Set it to 0{}",
         if *setting == 1 { ", or run as a member of the group kernel.io_uring_group" } else { "" }
     )]
@@ -43,30 +43,30 @@ pub enum UringUnavailable {
         "io_uring cannot be set up: no file descriptor is free. Raise the limit: ulimit -n 65536"
     )]
     NoDescriptor,
-    /// The kernel knows io_uring but not all operations that are needed.
+    /// The kernel's io_uring lacks required operations.
     #[error(
-        "this kernel's io_uring is too old: it lacks {missing}. Run on Linux {LEAST_LINUX} or later"
+        "this kernel's io_uring is too old: it lacks {missing}. Run on Linux {MINIMUM_LINUX_VERSION} or later"
     )]
     TooOld {
-        /// The operations it lacks.
+        /// The missing operations.
         missing: String,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("io_uring cannot be set up: {}", io::Error::from_raw_os_error(*errno))]
     Other {
-        /// The operating system's error number.
+        /// The OS error number.
         errno: i32,
     },
 }
 
 impl UringUnavailable {
-    /// Whether it is this host that has no io_uring for this process, and not a limit that is too low.
+    /// Whether io_uring is unavailable on this host, as opposed to a resource limit being too low.
     #[must_use]
-    pub fn is_lasting(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         !matches!(self, Self::LockedMemory | Self::NoDescriptor)
     }
 
-    /// Names the cause behind the error number that the set-up of a ring gave.
+    /// Diagnoses the error number from setting up a ring.
     #[must_use]
     pub fn from_errno(errno: i32) -> Self {
         let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
@@ -95,10 +95,13 @@ mod unavailable_test {
     #[test]
     fn the_documents_name_the_same_kernel() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let named = format!("Linux {LEAST_LINUX} or newer");
+        let named = format!("Linux {MINIMUM_LINUX_VERSION} or newer");
         for document in ["README.md", "docs/operating/install.md"] {
             let text = fs::read_to_string(root.join(document)).unwrap();
-            assert!(text.contains(&named), "{document} names another one");
+            assert!(
+                text.contains(&named),
+                "{document} states a different version"
+            );
         }
     }
 

@@ -1,54 +1,53 @@
 #![allow(unsafe_code)]
-//! What happens when a page of the mapping cannot be read after all.
+//! SIGBUS handler for the page file's mapping.
 //!
-//! Pages are brought in with calls that report errors. But memory of clean pages may be taken back by the kernel at any
-//! time, and if the disk then fails, or somebody cuts the file, the next look at such a page raises SIGBUS. That is an
-//! I/O error of the page file: the process says so and ends with code 1, instead of dying of a signal that names nothing.
-//! What was acknowledged is in the log.
+//! Pages are loaded with system calls that report errors. But the kernel may evict a clean page at any time, and if the disk then
+//! fails or the file is truncated, the next access raises SIGBUS. The handler logs this as an I/O error of the page file and exits
+//! with code 1, so that the process does not die without explanation. Acknowledged writes are safe in the WAL.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{io, ptr};
 
-/// Mappings that are watched at the same time at most; a server has one.
-const WATCHED: usize = 8;
+/// Maximum number of mappings watched at once. A server has one.
+const MAX_MAPPINGS: usize = 8;
 
-/// First address and length of each watched mapping; a length of 0 is a free place.
-static MAPPINGS: [(AtomicUsize, AtomicUsize); WATCHED] =
-    [const { (AtomicUsize::new(0), AtomicUsize::new(0)) }; WATCHED];
+/// Start address and length of each watched mapping. Length 0 marks a free entry.
+static MAPPINGS: [(AtomicUsize, AtomicUsize); MAX_MAPPINGS] =
+    [const { (AtomicUsize::new(0), AtomicUsize::new(0)) }; MAX_MAPPINGS];
 
 static INSTALLED: Once = Once::new();
 
 const MESSAGE: &[u8] = b"{\"level\":\"fatal\",\"msg\":\"the page file cannot be read: the disk has failed, or the file was truncated \
 while the server ran (SIGBUS in its mapping). Check the disk; acknowledged writes are in the WAL\"}\n";
 
-/// A mapping whose read errors are told as such, until this is dropped.
+/// Registers a mapping with the handler until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watched(Option<usize>);
+pub(super) struct WatchedMapping(Option<usize>);
 
-impl Watched {
-    /// Watches the `length` bytes from `base` on. Without effect if too many are watched already.
+impl WatchedMapping {
+    /// Watches `length` bytes from `base`. Has no effect if the table is full.
     ///
     /// # Errors
-    /// The handler cannot be installed.
-    pub(super) fn new(base: *const u8, length: usize) -> io::Result<Watched> {
+    /// If the handler cannot be installed.
+    pub(super) fn new(base: *const u8, length: usize) -> io::Result<WatchedMapping> {
         let mut outcome = Ok(());
         INSTALLED.call_once(|| outcome = install());
         outcome?;
-        for (place, (first, bytes)) in MAPPINGS.iter().enumerate() {
+        for (entry, (first, bytes)) in MAPPINGS.iter().enumerate() {
             let free = first.compare_exchange(0, base.addr(), Ordering::AcqRel, Ordering::Relaxed);
             if free.is_ok() {
                 bytes.store(length, Ordering::Release);
-                return Ok(Watched(Some(place)));
+                return Ok(WatchedMapping(Some(entry)));
             }
         }
-        Ok(Watched(None))
+        Ok(WatchedMapping(None))
     }
 }
 
-impl Drop for Watched {
+impl Drop for WatchedMapping {
     fn drop(&mut self) {
-        if let Some((first, bytes)) = self.0.and_then(|place| MAPPINGS.get(place)) {
+        if let Some((first, bytes)) = self.0.and_then(|entry| MAPPINGS.get(entry)) {
             bytes.store(0, Ordering::Release);
             first.store(0, Ordering::Release);
         }
@@ -56,8 +55,8 @@ impl Drop for Watched {
 }
 
 fn install() -> io::Result<()> {
-    // SAFETY: all bytes zero are a valid `sigaction`: no flags, an empty mask. The handler has the signature that SA_SIGINFO
-    // asks for, and calls only functions that a signal handler may call.
+    // SAFETY: a zeroed `sigaction` is valid, with no flags and an empty mask. The handler has the signature that SA_SIGINFO
+    // requires and calls only async-signal-safe functions.
     let answer = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         let handler: extern "C" fn(i32, *mut libc::siginfo_t, *mut libc::c_void) = on_bus_error;
@@ -73,18 +72,18 @@ fn install() -> io::Result<()> {
 }
 
 extern "C" fn on_bus_error(_: i32, information: *mut libc::siginfo_t, _: *mut libc::c_void) {
-    // SAFETY: the kernel gives a valid structure to a handler installed with SA_SIGINFO, and SIGBUS fills in the address.
+    // SAFETY: the kernel passes a valid structure to an SA_SIGINFO handler, and SIGBUS sets its address.
     let address = unsafe { (*information).si_addr() }.addr();
     let is_watched = MAPPINGS.iter().any(|(first, bytes)| {
         address.wrapping_sub(first.load(Ordering::Acquire)) < bytes.load(Ordering::Acquire)
     });
-    // SAFETY: `write`, `_exit` and `signal` may be called in a signal handler; the message is static.
+    // SAFETY: `write`, `_exit` and `signal` are async-signal-safe, and the message is static.
     unsafe {
         if is_watched {
             libc::write(2, MESSAGE.as_ptr().cast(), MESSAGE.len());
             libc::_exit(1);
         }
-        // Not ours: the instruction is repeated, and meets the default.
+        // Not our mapping: restore the default action, which applies when the instruction is retried.
         libc::signal(libc::SIGBUS, libc::SIG_DFL);
     }
 }
@@ -98,7 +97,7 @@ mod tests {
 
     const CHILD: &str = "REEVE_BUS_ERROR_CHILD";
 
-    /// Reads a mapped page after its file was cut. Only in the child process of the test below.
+    /// Reads a mapped page after truncating its file. Runs only as the child process of the test below.
     #[test]
     fn child_reads_a_page_that_is_gone() {
         let Some(path) = std::env::var_os(CHILD) else {
@@ -107,9 +106,9 @@ mod tests {
         let source = MappedSource::open(path.as_ref(), 16 * PAGE_BYTES as u64).unwrap();
         let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
         file.set_len(0).unwrap();
-        // SAFETY: the address lies inside the mapping; what happens is what the test is about.
+        // SAFETY: the address is inside the mapping. The SIGBUS is intended.
         let byte = unsafe { source.base().as_ptr().read_volatile() };
-        panic!("a byte that is gone was read as {byte}");
+        panic!("a truncated byte was read as {byte}");
     }
 
     #[test]

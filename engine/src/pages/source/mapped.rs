@@ -1,9 +1,9 @@
 #![allow(unsafe_code)]
-//! The file, mapped.
+//! The page source for real files: a read-only mmap.
 
 use super::PageSource;
-use super::bus_error::Watched;
-use crate::pages::fault::DamageKind;
+use super::bus_error::WatchedMapping;
+use crate::pages::fault::CorruptionKind;
 use crate::pages::identity::{PAGE_BYTES, PageNumber};
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use std::fs::{File, OpenOptions};
@@ -13,43 +13,42 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::ptr::NonNull;
 
-/// The unit in which pages are forgotten: at least as much as the kernel holds in one piece.
-const FORGOTTEN_BYTES: usize = 2 << 20;
+/// Granularity for dropping pages from the page cache. It must cover the kernel's largest folio.
+const DROP_CACHE_BYTES: usize = 2 << 20;
 
 /// A mapping that was reduced to fit the address space still lets the file grow by this much.
-const LEAST_GROWTH_BYTES: u64 = 64 << 20;
+const MIN_GROWTH_BYTES: u64 = 64 << 20;
 
-/// One read-only mapping of the page file, large enough for all that the file may become, so that it
-/// never moves. Beyond the end of the file there is nothing behind it; pages there are never touched,
-/// because bringing them in fails first.
+/// A read-only mapping of the page file. It covers the file's maximum size, so it never moves. Pages past the end of the file are
+/// never accessed, because loading them fails first.
 #[derive(Debug)]
 pub struct MappedSource {
-    /// Dropped before the mapping.
-    _watched: Watched,
+    /// Must be dropped before the mapping.
+    _watched: WatchedMapping,
     mapping: MmapRaw,
     file: File,
     pages: u32,
 }
 
 impl MappedSource {
-    /// Maps `range_bytes` (rounded down to whole pages, at most 2^32 - 1 of them) of the file at `path`.
+    /// Maps `range_bytes` of the file at `path`, rounded down to whole pages and limited to 2^32 - 1 pages.
     ///
     /// # Errors
-    /// The file cannot be opened, or the address space is limited.
+    /// If the file cannot be opened or there is not enough address space.
     pub fn open(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
         let pages = (range_bytes / PAGE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
-        // For writing too, although nothing is written through it: an overlay file system copies a file of its lower layer
-        // when it is first opened so, and who had it open before goes on seeing the old one.
+        // Open for writing although this handle never writes. Overlayfs copies a file up from the lower layer when it is first
+        // opened for writing, and earlier handles keep seeing the old file.
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let mapping = MmapOptions::new()
             .len(pages as usize * PAGE_BYTES)
             .map_raw_read_only(&file)?;
-        // Walks ask for what they need next by themselves.
+        // Disable readahead: scans do their own prefetching.
         mapping.advise(Advice::Random)?;
-        // A process that locks its memory does not mean a file that may be larger than the memory. Where nothing is locked,
-        // nothing can go wrong that would matter.
+        // Exempt the mapping from `mlockall`, because the file may be larger than memory. If nothing is locked, an error does not
+        // matter.
         drop(mapping.unlock());
-        let watched = Watched::new(mapping.as_ptr(), mapping.len())?;
+        let watched = WatchedMapping::new(mapping.as_ptr(), mapping.len())?;
         Ok(MappedSource {
             _watched: watched,
             mapping,
@@ -58,13 +57,13 @@ impl MappedSource {
         })
     }
 
-    /// Like [`MappedSource::open`], but maps less than `range_bytes` where address space is short, as under `ulimit -v` or on a
-    /// kernel with 39-bit addresses. The file cannot grow beyond its mapping.
+    /// Like [`MappedSource::open`], but maps less than `range_bytes` if address space is short, as under `ulimit -v` or on a kernel
+    /// with 39-bit addresses. The file cannot grow beyond its mapping.
     ///
     /// # Errors
-    /// The file cannot be opened, or does not fit into the address space.
+    /// If the file cannot be opened or does not fit in the address space.
     pub fn open_up_to(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
-        let least = (path.metadata()?.len() + LEAST_GROWTH_BYTES).min(range_bytes);
+        let least = (path.metadata()?.len() + MIN_GROWTH_BYTES).min(range_bytes);
         let mut bytes = range_bytes;
         loop {
             match Self::open(path, bytes) {
@@ -72,7 +71,7 @@ impl MappedSource {
                     bytes = (bytes / 2).max(least);
                 }
                 Ok(largest) if bytes < range_bytes => {
-                    // The heap needs address space too, and so does the file that a snapshot from the leader is written to.
+                    // Leave address space for the heap, and for the file that receives a snapshot from the leader.
                     drop(largest);
                     return Self::open(path, (bytes / 2).max(least));
                 }
@@ -90,8 +89,7 @@ impl MappedSource {
         (first * PAGE_BYTES, count * PAGE_BYTES)
     }
 
-    /// Reads the range through the file, for kernels that cannot populate a mapping: then it is in the
-    /// page cache, and an unreadable disk has been noticed.
+    /// Reads the range with `pread`, for kernels without `MADV_POPULATE_READ`. This fills the page cache and reports I/O errors.
     fn read_through(&self, offset: usize, length: usize) -> io::Result<()> {
         let mut buffer = [0; PAGE_BYTES];
         for at in (offset..offset + length).step_by(PAGE_BYTES) {
@@ -101,47 +99,45 @@ impl MappedSource {
     }
 }
 
-/// Pages of the kernel that it is asked for at once.
-const LOOKED_UP: usize = 64;
+/// Maximum kernel pages per `mincore` call.
+const MINCORE_PAGES: usize = 64;
 
 impl MappedSource {
-    /// Asks the kernel which of its own pages in a range it has in memory. The range begins at one, and has [`LOOKED_UP`] of
-    /// them at most.
-    fn look_up(
+    /// Queries which kernel pages of a range are in the page cache. The range must be aligned to a kernel page and span at most
+    /// [`MINCORE_PAGES`].
+    fn mincore(
         &self,
         offset: usize,
         length: usize,
-        present: &mut [u8; LOOKED_UP],
+        present: &mut [u8; MINCORE_PAGES],
     ) -> io::Result<()> {
         let kernel_page = kernel_page_bytes();
         assert!(
             offset.is_multiple_of(kernel_page)
-                && length <= LOOKED_UP * kernel_page
+                && length <= MINCORE_PAGES * kernel_page
                 && offset + length <= self.mapping.len().next_multiple_of(kernel_page),
-            "a range of the mapping for which there is an answer"
+            "the range is aligned, inside the mapping and fits the result buffer"
         );
-        // SAFETY: the range lies inside the mapping, which begins at a page of the kernel, and `present` has a byte for each of
-        // its kernel pages.
-        let answer = unsafe {
+        // SAFETY: the range is inside the page-aligned mapping, and `present` has a byte for each of its kernel pages.
+        let result = unsafe {
             let address = self.mapping.as_mut_ptr().add(offset);
             libc::mincore(address.cast(), length, present.as_mut_ptr())
         };
-        match answer {
+        match result {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
     }
 
-    /// Whether the kernel has the whole range in memory. It tells that in pages of its own size, which is not 4 KiB on every
-    /// machine.
+    /// Whether the whole range is in the page cache. `mincore` reports in kernel pages, which are not always 4 KiB.
     fn is_resident(&self, offset: usize, length: usize) -> io::Result<bool> {
         let kernel_page = kernel_page_bytes();
-        let mut present = [0; LOOKED_UP];
+        let mut present = [0; MINCORE_PAGES];
         let end = offset + length;
         let first = offset - offset % kernel_page;
         for start in (first..end).step_by(present.len() * kernel_page) {
             let bytes = (end - start).min(present.len() * kernel_page);
-            self.look_up(start, bytes, &mut present)?;
+            self.mincore(start, bytes, &mut present)?;
             let pages = bytes.div_ceil(kernel_page);
             if present[..pages].iter().any(|page| page & 1 == 0) {
                 return Ok(false);
@@ -150,16 +146,16 @@ impl MappedSource {
         Ok(true)
     }
 
-    /// Whether the whole range can be read without waiting for the disk: the same question, asked where a list of permitted
-    /// system calls leaves `mincore` out, as systemd's `@system-service` does.
-    fn reads_at_once(&self, offset: usize, length: usize) -> bool {
+    /// Whether the whole range can be read without blocking. This is the fallback where a seccomp filter forbids `mincore`, as
+    /// systemd's `@system-service` does.
+    fn reads_without_blocking(&self, offset: usize, length: usize) -> bool {
         let mut buffer = [0u8; PAGE_BYTES];
         (offset..offset + length).step_by(PAGE_BYTES).all(|at| {
             let into = libc::iovec {
                 iov_base: buffer.as_mut_ptr().cast(),
                 iov_len: buffer.len(),
             };
-            // SAFETY: `into` describes `buffer`, which nobody else uses meanwhile.
+            // SAFETY: `into` describes `buffer`, which is not otherwise in use.
             let read = unsafe {
                 libc::preadv2(
                     self.file.as_raw_fd(),
@@ -174,14 +170,14 @@ impl MappedSource {
     }
 }
 
-/// The size of the kernel's pages.
+/// The kernel's page size.
 fn kernel_page_bytes() -> usize {
-    // SAFETY: it only reads a constant of the system.
+    // SAFETY: `sysconf` only reads a system constant.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     usize::try_from(bytes).unwrap_or(4096)
 }
 
-// SAFETY: the mapping has the length of `pages` pages, never moves, and is unmapped when this is dropped.
+// SAFETY: the mapping is `pages` pages long, never moves, and is unmapped only on drop.
 unsafe impl PageSource for MappedSource {
     fn base(&self) -> NonNull<u8> {
         let Some(base) = NonNull::new(self.mapping.as_mut_ptr()) else {
@@ -194,13 +190,13 @@ unsafe impl PageSource for MappedSource {
         self.pages
     }
 
-    fn populate(&self, first: PageNumber, count: u32) -> Result<(), DamageKind> {
+    fn populate(&self, first: PageNumber, count: u32) -> Result<(), CorruptionKind> {
         let (offset, length) = self.range(first, count);
-        let unreadable = |error: io::Error| DamageKind::Unreadable(error.to_string());
-        // Also keeps the fallback from reading past the end, where the mapping must not be touched.
+        let unreadable = |error: io::Error| CorruptionKind::Unreadable(error.to_string());
+        // This check also keeps the fallback from reading past the end, where the mapping must not be accessed.
         let file_length = self.file.metadata().map_err(unreadable)?.len();
         if ((offset + length) as u64) > file_length {
-            return Err(DamageKind::BeyondEnd {
+            return Err(CorruptionKind::BeyondEnd {
                 length: file_length,
             });
         }
@@ -218,28 +214,28 @@ unsafe impl PageSource for MappedSource {
 
     fn prefetch(&self, first: PageNumber, count: u32) {
         let (offset, length) = self.range(first, count);
-        // Only a hint: `populate` reports what is wrong.
+        // This is only a hint. `populate` reports errors.
         drop(self.mapping.advise_range(Advice::WillNeed, offset, length));
     }
 
     fn is_cached(&self, first: PageNumber, count: u32) -> bool {
         let (offset, length) = self.range(first, count);
         self.is_resident(offset, length)
-            .unwrap_or_else(|_| self.reads_at_once(offset, length))
+            .unwrap_or_else(|_| self.reads_without_blocking(offset, length))
     }
 
     fn cached_around(&self, page: PageNumber, first: PageNumber, count: u32) -> u32 {
         let place = page.0 - first.0;
         let parts = PAGE_BYTES / kernel_page_bytes();
         let pages = count.min(self.pages - first.0);
-        if parts == 0 || pages as usize * parts > LOOKED_UP {
+        if parts == 0 || pages as usize * parts > MINCORE_PAGES {
             return u32::from(self.is_cached(page, 1)) << place;
         }
         let (offset, length) = self.range(first, pages);
-        let mut present = [0; LOOKED_UP];
-        if self.look_up(offset, length, &mut present).is_err() {
+        let mut present = [0; MINCORE_PAGES];
+        if self.mincore(offset, length, &mut present).is_err() {
             let (offset, length) = self.range(page, 1);
-            return u32::from(self.reads_at_once(offset, length)) << place;
+            return u32::from(self.reads_without_blocking(offset, length)) << place;
         }
         let pages = present[..pages as usize * parts].chunks(parts).enumerate();
         let there = pages.filter(|(_, parts)| parts.iter().all(|part| part & 1 == 1));
@@ -247,14 +243,14 @@ unsafe impl PageSource for MappedSource {
     }
 
     fn forget(&self, first: PageNumber, count: u32) {
-        // The kernel lets go of neighbours only together, and of none that is mapped.
+        // The kernel drops only whole folios, and only if they are unmapped.
         let (offset, length) = self.range(first, count);
-        let start = offset - offset % FORGOTTEN_BYTES;
-        let end = (offset + length).next_multiple_of(FORGOTTEN_BYTES);
+        let start = offset - offset % DROP_CACHE_BYTES;
+        let end = (offset + length).next_multiple_of(DROP_CACHE_BYTES);
         let pages = |bytes: usize| (bytes / PAGE_BYTES) as u32;
         let end = pages(end).min(self.pages);
         self.evict(PageNumber(pages(start)), end - pages(start));
-        // SAFETY: it concerns the kernel's copy of what the file holds, and not our memory.
+        // SAFETY: the call affects only the page cache, not this process's memory.
         unsafe {
             libc::posix_fadvise(
                 self.file.as_raw_fd(),
@@ -267,18 +263,20 @@ unsafe impl PageSource for MappedSource {
 
     fn evict(&self, first: PageNumber, count: u32) {
         let (offset, length) = self.range(first, count);
-        // SAFETY: the mapping is shared and backed by the file: whoever should still read gets the
-        // same bytes again.
+        // SAFETY: the mapping is shared and file-backed, so a later access reads the same bytes again.
         let advised = unsafe {
             self.mapping
                 .unchecked_advise_range(UncheckedAdvice::DontNeed, offset, length)
         };
-        // Memory that cannot be given back stays; nothing is wrong with it.
+        // A failure is harmless: the pages just stay mapped.
         drop(advised);
     }
 
     fn last_write(&self) -> Option<std::time::SystemTime> {
-        self.file.metadata().and_then(|it| it.modified()).ok()
+        self.file
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()
     }
 
     fn sees_writes(&self) -> bool {
@@ -294,27 +292,27 @@ mod mapped_test {
     use std::process::Command;
 
     #[test]
-    fn whoever_else_writes_to_the_file_has_all_pages_compared_again() {
+    fn external_write_expires_verifications() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("pages");
         std::fs::write(&path, [0; 4 * PAGE_BYTES]).unwrap();
         let source = MappedSource::open(&path, 4 * PAGE_BYTES as u64).unwrap();
         let space = PageSpace::new(Some(Box::new(source)), 4, 0);
         let page = PageNumber(3);
-        space.look_for_writes();
+        space.detect_external_writes();
         space.residency.set_run(page, 1, true);
-        space.look_for_writes();
+        space.detect_external_writes();
         assert_eq!(space.residency.touch(page), Presence::Checked);
-        // The kernel's clock for files moves on every few milliseconds.
+        // File timestamps have a granularity of a few milliseconds.
         std::thread::sleep(std::time::Duration::from_millis(20));
         let file = OpenOptions::new().write(true).open(&path).unwrap();
         file.write_all_at(b"x", 9).unwrap();
-        space.look_for_writes();
+        space.detect_external_writes();
         assert_eq!(space.residency.touch(page), Presence::Unchecked);
     }
 
     #[test]
-    fn a_file_on_the_lower_side_of_an_overlay_is_seen_as_it_is_written() {
+    fn writes_to_an_overlayfs_lower_file_are_visible() {
         let place = tempfile::tempdir().unwrap();
         let folder = |name: &str| {
             let path = place.path().join(name);
@@ -341,7 +339,7 @@ mod mapped_test {
         let written = OpenOptions::new().write(true).open(&path).unwrap();
         written.write_all_at(&[2; PAGE_BYTES], 0).unwrap();
         source.populate(PageNumber(0), 1).unwrap();
-        // SAFETY: the page was brought in, and is not written meanwhile.
+        // SAFETY: the page is populated and is not being written.
         let seen = unsafe { source.base().as_ptr().read_volatile() };
         drop((source, written));
         let unmounted = Command::new("umount").arg(&merged).status().unwrap();
@@ -350,7 +348,7 @@ mod mapped_test {
     }
 
     #[test]
-    fn both_ways_to_ask_for_cached_pages_agree() {
+    fn mincore_and_nonblocking_read_agree() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("pages");
         let bytes = 100 * PAGE_BYTES;
@@ -361,9 +359,10 @@ mod mapped_test {
         let range = |first: usize, count: usize| (first * PAGE_BYTES, count * PAGE_BYTES);
         let is_there = |first, count| {
             let (offset, length) = range(first, count);
-            source.is_resident(offset, length).unwrap() && source.reads_at_once(offset, length)
+            source.is_resident(offset, length).unwrap()
+                && source.reads_without_blocking(offset, length)
         };
-        // To ask by reading may have the kernel fetch the page, which on a busy machine can be there before the answer is.
+        // A nonblocking read may start readahead, which on a busy machine can finish before the call returns.
         let is_in_its_block = |page: usize| {
             let (page, block) = (page as u32, page as u32 / 8 * 8);
             let found = source.cached_around(PageNumber(page), PageNumber(block), 8);
@@ -374,18 +373,18 @@ mod mapped_test {
             (0..20).any(|_| {
                 let_go();
                 !source.is_resident(offset, length).unwrap()
-                    && !source.reads_at_once(offset, length)
+                    && !source.reads_without_blocking(offset, length)
                     && (count > 1 || !is_in_its_block(first))
             })
         };
-        if !source.reads_at_once(0, PAGE_BYTES) {
-            return; // A file system that cannot tell it in two ways.
+        if !source.reads_without_blocking(0, PAGE_BYTES) {
+            return; // This file system does not support `RWF_NOWAIT`.
         }
         assert!(is_there(0, 100) && is_there(3, 1) && is_there(99, 1));
         let around = |page, block| source.cached_around(PageNumber(page), PageNumber(block), 8);
         assert_eq!((around(3, 0), around(99, 96)), (0xff, 0xf));
         let empty_cache = || {
-            // SAFETY: it concerns the cache of a file that is ours.
+            // SAFETY: the call affects only the page cache of this test's file.
             let advised =
                 unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
             assert_eq!(advised, 0);
@@ -396,7 +395,7 @@ mod mapped_test {
         let forget = || source.forget(PageNumber(50), 1);
         assert!(
             can_be_missing(50, 1, &forget),
-            "the next look reads the disk"
+            "the next access reads from disk"
         );
     }
 }

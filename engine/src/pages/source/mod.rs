@@ -1,5 +1,5 @@
 #![allow(unsafe_code)]
-//! Where the bytes of clean pages come from.
+//! Page sources, which provide the bytes of clean pages: an mmap or a simulated disk.
 
 mod bus_error;
 mod mapped;
@@ -8,58 +8,58 @@ mod simulated;
 pub use mapped::MappedSource;
 pub use simulated::SimulatedSource;
 
-use super::fault::DamageKind;
+use super::fault::CorruptionKind;
 use super::identity::PageNumber;
 use std::ptr::NonNull;
 
-/// The file as one range of memory. The one way to its pages for reading, so that a simulator can put
-/// its own disk, with its faults, in the place of the mapping.
+/// The page file as one memory range. All page reads go through this trait, so that the simulator can replace the mapping with a
+/// disk that injects faults.
 ///
 /// # Safety
-/// `base` points to `pages` pages that stay at that address, and may be read, as long as the source lives,
-/// where [`PageSource::populate`] has succeeded (even if [`PageSource::evict`] was called since).
+/// `base` must point to `pages` pages that stay at that address while the source lives. A page must be readable once
+/// [`PageSource::populate`] has succeeded for it, even after [`PageSource::evict`].
 pub unsafe trait PageSource: Send + Sync + std::fmt::Debug {
     /// Address of page 0.
     fn base(&self) -> NonNull<u8>;
 
-    /// Pages in the range; the file may be shorter.
+    /// Number of pages in the range. The file may be shorter.
     fn pages(&self) -> u32;
 
-    /// Brings `count` pages from `first` into memory. May block on the disk.
+    /// Loads `count` pages from `first` into memory. May block on disk I/O.
     ///
     /// # Errors
-    /// What keeps them from being read: they lie beyond the end of the file, or the disk fails.
-    fn populate(&self, first: PageNumber, count: u32) -> Result<(), DamageKind>;
+    /// If the pages are past the end of the file or the read fails.
+    fn populate(&self, first: PageNumber, count: u32) -> Result<(), CorruptionKind>;
 
-    /// Announces that these pages will be populated, so that the disk can read them at the same time.
+    /// Hints that these pages will be populated soon, so that their reads can overlap.
     fn prefetch(&self, first: PageNumber, count: u32) {
         let _ = (first, count);
     }
 
-    /// Whether `populate` would not have to wait for the disk.
+    /// Whether `populate` would complete without disk I/O.
     fn is_cached(&self, first: PageNumber, count: u32) -> bool;
 
-    /// Which of the `count` pages from `first` on would not have to wait, as bits. Only that of `page`, which is one of them, has
-    /// to be right; another one may be missing.
+    /// A bitmask of which of the `count` pages from `first` are cached. Only the bit of `page` must be exact; the others may be
+    /// false negatives.
     fn cached_around(&self, page: PageNumber, first: PageNumber, count: u32) -> u32 {
         let _ = count;
         u32::from(self.is_cached(page, 1)) << (page.0 - first.0)
     }
 
-    /// Has the next `populate` of these pages read the disk, if the operating system can be brought to it: what it holds of them
-    /// in memory is not what was written.
+    /// Drops these pages from the page cache if possible, so that the next `populate` reads from disk. Used when the cached copy is
+    /// corrupt.
     fn forget(&self, first: PageNumber, count: u32) {
         let _ = (first, count);
     }
 
-    /// Gives back the memory of these pages. Nobody reads them until they are populated again.
+    /// Releases the memory of these pages. They are not read until they are populated again.
     fn evict(&self, first: PageNumber, count: u32);
 
-    /// When the file was last written to, by anybody, if that can be told.
+    /// The file's modification time, if available.
     fn last_write(&self) -> Option<std::time::SystemTime> {
         None
     }
 
-    /// Whether pages that were just written to the file can be read without `populate`.
+    /// Whether pages just written to the file can be read without `populate`.
     fn sees_writes(&self) -> bool;
 }

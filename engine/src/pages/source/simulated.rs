@@ -1,32 +1,31 @@
 #![allow(unsafe_code)]
-//! Pages of a simulated disk.
+//! The page source for a simulated disk.
 
 use super::PageSource;
 use crate::disk::SimulatedMedium;
-use crate::pages::fault::DamageKind;
+use crate::pages::fault::CorruptionKind;
 use crate::pages::identity::{PAGE_BYTES, PageNumber};
 use memmap2::{MmapOptions, MmapRaw};
 use std::path::PathBuf;
 use std::ptr::NonNull;
 use std::thread::ThreadId;
 
-/// What evicted pages are overwritten with, so that whoever reads one by mistake notices.
+/// Poison byte for evicted pages, which exposes reads after eviction.
 const EVICTED: u8 = 0xE5;
 
-/// A range of memory into which pages are copied from a file of a [`SimulatedMedium`] when they are
-/// brought in. Like a mapping it goes on with the same file when that is renamed. Only for the thread that made it.
+/// A memory range into which pages of a [`SimulatedMedium`] file are copied when they are loaded. Like an mmap, it follows the file
+/// across renames. Only the thread that created it may use it.
 pub struct SimulatedSource {
     memory: MmapRaw,
     medium: SimulatedMedium,
     path: PathBuf,
-    /// The file that had the name in the beginning.
+    /// The inode that `path` named at creation.
     file: Option<u64>,
     pages: u32,
     thread: ThreadId,
 }
 
-// SAFETY: the medium is not made for several threads; every use, dropping included, asserts that it
-// happens on the thread that made the source.
+// SAFETY: the medium is not thread-safe, but every use, including drop, asserts that it runs on the thread that created the source.
 unsafe impl Send for SimulatedSource {}
 // SAFETY: as above.
 unsafe impl Sync for SimulatedSource {}
@@ -41,10 +40,10 @@ impl std::fmt::Debug for SimulatedSource {
 }
 
 impl SimulatedSource {
-    /// Pages of the file at `path`, up to `range_bytes` of it.
+    /// A source for the first `range_bytes` of the file at `path`.
     ///
     /// # Errors
-    /// The address space is limited.
+    /// If there is not enough address space.
     pub fn new(medium: &SimulatedMedium, path: PathBuf, range_bytes: u64) -> std::io::Result<Self> {
         let pages = (range_bytes / PAGE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
         let length = pages as usize * PAGE_BYTES;
@@ -72,10 +71,10 @@ impl SimulatedSource {
         );
     }
 
-    /// The memory of these pages.
+    /// Mutable access to these pages.
     ///
     /// # Safety
-    /// Nobody reads them: they are not resident.
+    /// The pages must not be resident, so that no reader accesses them.
     #[allow(clippy::mut_from_ref)]
     unsafe fn memory(&self, first: PageNumber, count: u32) -> &mut [u8] {
         assert!(
@@ -96,7 +95,7 @@ impl Drop for SimulatedSource {
     }
 }
 
-// SAFETY: the memory has the length of `pages` pages, never moves, and is all readable.
+// SAFETY: the memory is `pages` pages long, never moves, and is always readable.
 unsafe impl PageSource for SimulatedSource {
     fn base(&self) -> NonNull<u8> {
         let Some(base) = NonNull::new(self.memory.as_mut_ptr()) else {
@@ -109,7 +108,7 @@ unsafe impl PageSource for SimulatedSource {
         self.pages
     }
 
-    fn populate(&self, first: PageNumber, count: u32) -> Result<(), DamageKind> {
+    fn populate(&self, first: PageNumber, count: u32) -> Result<(), CorruptionKind> {
         self.assert_thread();
         // SAFETY: pages are populated only while they are not resident.
         let memory = unsafe { self.memory(first, count) };
@@ -118,10 +117,10 @@ unsafe impl PageSource for SimulatedSource {
             None => self.medium.read_at(&self.path, first.offset(), memory),
         };
         let Some(read) = read else {
-            return Err(DamageKind::Unreadable("the file does not exist".into()));
+            return Err(CorruptionKind::Unreadable("the file does not exist".into()));
         };
         if read < memory.len() {
-            return Err(DamageKind::BeyondEnd {
+            return Err(CorruptionKind::BeyondEnd {
                 length: first.offset() + read as u64,
             });
         }
@@ -134,7 +133,7 @@ unsafe impl PageSource for SimulatedSource {
 
     fn evict(&self, first: PageNumber, count: u32) {
         self.assert_thread();
-        // SAFETY: pages are evicted only when they are not resident and no epoch is on that saw them so.
+        // SAFETY: pages are evicted only after they were marked as not resident and a grace period has passed.
         unsafe { self.memory(first, count) }.fill(EVICTED);
     }
 

@@ -1,17 +1,16 @@
-//! What a flush makes durable, what a failure leaves in doubt, and which files are still reachable.
+//! Simulated fsync, partial failures, and reclamation of unreachable files.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::super::contents::{Change, Contents, NameChange, Node, SECTOR_BYTES};
-use super::super::crash::{Chance, Fate, Unflushed};
+use super::super::crash::{Fate, FateRng, Unflushed};
 use super::{OpenFile, State, describe};
 use crate::disk::{DiskError, Operation};
 
 impl State {
-    /// The operation fails. What it was to change may have happened in whole or in part: that is drawn, and programs see
-    /// it from now on. A failed flush leaves the bytes in doubt that it was to make durable: no later flush covers them.
-    /// Changes of names and lengths stay in the file system's journal, for the next flush.
+    /// Fails an operation. A random part of its change, possibly all or none, becomes visible. After a failed fsync, no later fsync
+    /// makes the affected data durable. Changes to names and lengths stay in the file system's journal for the next fsync.
     pub(super) fn fail(
         &mut self,
         number: u64,
@@ -22,7 +21,7 @@ impl State {
         let (action, path) = describe(operation);
         let path = target.map_or(path, |open| open.path.as_path());
         let error = DiskError::from_errno(action, path, errno);
-        self.half_do(number, operation, target);
+        self.apply_partially(number, operation, target);
         let flushes = matches!(
             operation,
             Operation::Sync { .. } | Operation::WriteDurable { .. }
@@ -31,19 +30,20 @@ impl State {
             let Change::Write { inode, .. } = &unit.change else {
                 continue;
             };
-            let was_covered = unit.completed.is_some() && Some(*inode) == target.map(|it| it.inode);
+            let was_covered =
+                unit.completed.is_some() && Some(*inode) == target.map(|open| open.inode);
             unit.orphaned |= unit.number == number || flushes && was_covered;
         }
         error
     }
 
-    /// Draws how much of a failed change has happened, and makes that visible.
-    fn half_do(&mut self, number: u64, operation: &Operation, target: Option<&OpenFile>) {
-        let place = |unit: &Unflushed| unit.number == number;
-        let Some(at) = self.unflushed.iter().position(place) else {
+    /// Makes a random part of a failed change visible.
+    fn apply_partially(&mut self, number: u64, operation: &Operation, target: Option<&OpenFile>) {
+        let is_this_change = |unit: &Unflushed| unit.number == number;
+        let Some(at) = self.unflushed.iter().position(is_this_change) else {
             return;
         };
-        let fate = Chance::new(number).fate(self.unflushed[at].at_risk());
+        let fate = FateRng::new(number).fate(self.unflushed[at].at_risk());
         if let (
             Fate::Torn(kept),
             Change::Write {
@@ -53,7 +53,7 @@ impl State {
             },
         ) = (&fate, &self.unflushed[at].change)
         {
-            // The rest stays what it is, so that it is as if just this had been written.
+            // Lost sectors keep their old contents.
             let mut result = bytes.to_vec();
             let mut before = vec![0; bytes.len()];
             if let Some(image) = self.visible.images.get(inode) {
@@ -79,8 +79,8 @@ impl State {
         }
     }
 
-    /// Makes durable what had completed for a file before the flush with this number was submitted,
-    /// and what the same operation has written.
+    /// Simulates fsync: makes durable the file's changes that completed before operation `number` was submitted, and that
+    /// operation's own write.
     pub(super) fn flush(&mut self, inode: u64, number: u64) {
         let durable = &mut self.durable;
         let mut written: Vec<Change> = Vec::new();
@@ -94,7 +94,7 @@ impl State {
             }
             !flushed
         });
-        // What a failed flush has left in doubt does not come back over what was made durable in its place since.
+        // Data from a failed fsync must not reappear over data that was made durable since.
         for unit in &mut self.unflushed {
             if unit.orphaned && unit.change.inode() == Some(inode) {
                 written
@@ -104,7 +104,7 @@ impl State {
         }
     }
 
-    /// The same for the names in a directory, and for earlier changes that they build on.
+    /// Simulates a directory fsync, which also covers earlier namespace changes that the directory's changes depend on.
     pub(super) fn flush_names(&mut self, directory: &Path, number: u64) {
         let mut needed: BTreeSet<PathBuf> = BTreeSet::new();
         let mut selected = BTreeSet::new();
@@ -135,7 +135,7 @@ impl State {
         });
     }
 
-    /// Frees files that no name, no program and no unflushed change can reach.
+    /// Frees files that no name, process or unsynced change refers to.
     pub(super) fn forget_unreachable(&mut self) {
         let named = |contents: &Contents| -> BTreeSet<u64> {
             let inode = |node: &Node| match node {

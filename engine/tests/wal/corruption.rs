@@ -1,5 +1,5 @@
-//! Rot: every byte inverted, every length cut (or one in some, see `effort`), every block in a wrong place. Whatever was
-//! acknowledged is recovered exactly, or the log is refused by name.
+//! WAL corruption tests: every byte inverted, every truncation length (or a sample, see `effort`), and every block misplaced.
+//! Either all acknowledged records are recovered exactly, or opening fails and names the file.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,14 +8,14 @@ use std::rc::Rc;
 
 use reeve_engine::disk::simulated::{Request, Verdict};
 use reeve_engine::disk::{BLOCK_BYTES, SimulatedMedium};
-use reeve_engine::wal::{Damage, Notice, WalError};
+use reeve_engine::wal::{Corruption, Notice, WalError};
 
 use super::harness::*;
 use crate::effort::stride;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// A store at rest, and where its groups lie.
+/// A closed WAL and the positions of its groups.
 struct Store {
     medium: SimulatedMedium,
     history: BTreeMap<u64, State>,
@@ -24,8 +24,7 @@ struct Store {
     sealed: bool,
 }
 
-/// A few segments, among them recycled ones with blocks of their earlier lives, one that is ready, and
-/// spare files.
+/// A WAL with a few segments, including recycled ones with stale blocks, a prepared next segment, and spare files.
 fn store(sealed: bool) -> Store {
     let mut rig = Rig::new(SMALL_SEGMENT);
     let groups = Rc::new(RefCell::new(Vec::new()));
@@ -51,7 +50,7 @@ fn store(sealed: bool) -> Store {
             rig.settle().unwrap();
         }
     }
-    // The current segment is a recycled one, and has stale blocks behind the last group.
+    // The current segment is recycled, and has stale blocks after the last group.
     while rig.wal.statistics().recycled < 2 {
         rig.extend(1, 100);
         rig.settle().unwrap();
@@ -79,12 +78,12 @@ fn store(sealed: bool) -> Store {
     }
 }
 
-/// What a damaged store may answer.
+/// The allowed results of opening a corrupt WAL.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Answer {
+enum Recovery {
     Whole,
     LastGroupCut,
-    /// As if it had never been written, which nobody can tell from a crash before the write.
+    /// The last group is lost, which is indistinguishable from a crash before its write.
     LastGroupGone,
     Refused,
 }
@@ -112,19 +111,19 @@ impl Store {
         Some(self.groups.len() - 1 - position)
     }
 
-    /// Opens a damaged copy, and checks that its answer is true.
-    fn answer(&self, damaged: &SimulatedMedium, what: &str) -> Answer {
-        let (mut disk, recovered) = open(damaged, options(SMALL_SEGMENT));
+    /// Opens a corrupt copy and checks the result against the model.
+    fn recover(&self, corrupt: &SimulatedMedium, what: &str) -> Recovery {
+        let (mut disk, recovered) = open(corrupt, options(SMALL_SEGMENT));
         let mut recovered = match recovered {
             Ok(recovered) => recovered,
-            Err(WalError::Damaged(_)) => return Answer::Refused,
+            Err(WalError::Damaged(_)) => return Recovery::Refused,
             Err(error) => panic!("{what}: {error}"),
         };
         let last = recovered.wal.durable_position().0;
         let result = compare(&mut recovered.wal, &mut disk, self.state_at(last));
         result.unwrap_or_else(|error| panic!("{what}: {error}"));
         if last == self.last_group() {
-            return Answer::Whole;
+            return Recovery::Whole;
         }
         assert_eq!(
             last + 1,
@@ -133,27 +132,27 @@ impl Store {
         );
         let told = |notice: &Notice| matches!(notice, Notice::TornTail { group, .. } if *group == last + 1);
         if recovered.notices.iter().any(told) {
-            Answer::LastGroupCut
+            Recovery::LastGroupCut
         } else {
-            Answer::LastGroupGone
+            Recovery::LastGroupGone
         }
     }
 
-    /// What it must answer when a byte is not what it was.
-    fn expected(&self, path: &Path, offset: u64) -> Answer {
+    /// The expected result when this byte is corrupt.
+    fn expected(&self, path: &Path, offset: u64) -> Recovery {
         if path.extension().is_none_or(|suffix| suffix != "wal") {
-            return Answer::Whole;
+            return Recovery::Whole;
         }
         match self.group_of(path, offset) {
-            _ if offset < BLOCK => Answer::Refused,
-            None => Answer::Whole,
-            Some(0) => Answer::LastGroupCut,
-            Some(_) => Answer::Refused,
+            _ if offset < BLOCK => Recovery::Refused,
+            None => Recovery::Whole,
+            Some(0) => Recovery::LastGroupCut,
+            Some(_) => Recovery::Refused,
         }
     }
 
-    fn damage_of(&self, damaged: &SimulatedMedium) -> Damage {
-        match open(damaged, options(SMALL_SEGMENT)).1.unwrap_err() {
+    fn corruption_of(&self, corrupt: &SimulatedMedium) -> Corruption {
+        match open(corrupt, options(SMALL_SEGMENT)).1.unwrap_err() {
             WalError::Damaged(damage) => damage,
             other => panic!("{other}"),
         }
@@ -161,7 +160,7 @@ impl Store {
 }
 
 #[test]
-fn every_byte_inverted_is_harmless_or_refused_by_name() {
+fn every_inverted_byte_is_harmless_or_reported() {
     for sealed in [false, true] {
         let store = store(sealed);
         let mut counts = BTreeMap::new();
@@ -170,10 +169,10 @@ fn every_byte_inverted_is_harmless_or_refused_by_name() {
                 let copy = store.medium.copy();
                 assert!(copy.flip_bit(&path, offset * 8 + offset % 8));
                 let what = format!("{} byte {offset}", path.display());
-                let answer = store.answer(&copy, &what);
-                assert_eq!(answer, store.expected(&path, offset), "{what}");
-                if answer == Answer::Refused {
-                    let damage = store.damage_of(&copy);
+                let recover = store.recover(&copy, &what);
+                assert_eq!(recover, store.expected(&path, offset), "{what}");
+                if recover == Recovery::Refused {
+                    let damage = store.corruption_of(&copy);
                     assert_eq!(
                         (&damage.path, damage.offset),
                         (&path, offset / BLOCK * BLOCK)
@@ -183,14 +182,15 @@ fn every_byte_inverted_is_harmless_or_refused_by_name() {
                     });
                     assert!(untouched && copy.files() == store.medium.files());
                 }
-                *counts.entry(answer).or_insert(0) += 1;
+                *counts.entry(recover).or_insert(0) += 1;
             }
         }
         println!("sealed {sealed}: {counts:?}");
-        let [refused, whole] = [Answer::Refused, Answer::Whole].map(|it| counts[&it] * stride());
+        let [refused, whole] =
+            [Recovery::Refused, Recovery::Whole].map(|result| counts[&result] * stride());
         assert!(refused > 40_000 && whole > 10_000);
         if sealed {
-            // The last group is the seal itself: it says nothing that could be lost.
+            // The last group is the seal, which holds no data.
             let (last, before) = (store.last_group(), store.last_group() - 1);
             assert_eq!(store.state_at(last), store.state_at(before));
         }
@@ -198,21 +198,21 @@ fn every_byte_inverted_is_harmless_or_refused_by_name() {
 }
 
 #[test]
-fn every_length_cut_is_refused_by_name() {
+fn every_truncation_is_reported() {
     let store = store(false);
     for path in store.segments() {
         for length in (0..SMALL_SEGMENT).step_by(stride()) {
             let copy = store.medium.copy();
             assert!(copy.set_length(&path, length));
-            let damage = store.damage_of(&copy);
+            let damage = store.corruption_of(&copy);
             assert_eq!((&damage.path, damage.offset), (&path, length), "{damage}");
         }
         let copy = store.medium.copy();
         copy.set_length(&path, SMALL_SEGMENT + 1);
         assert_eq!(
-            store.damage_of(&copy).path,
+            store.corruption_of(&copy).path,
             path,
-            "too long is damage as well"
+            "a file that is too long is corrupt too"
         );
     }
 }
@@ -231,22 +231,22 @@ fn a_spare_file_of_any_length_is_harmless() {
         for length in (0..SMALL_SEGMENT).step_by(101).chain([SMALL_SEGMENT + 7]) {
             let copy = store.medium.copy();
             copy.set_length(&path, length);
-            assert_eq!(store.answer(&copy, "spare"), Answer::Whole);
+            assert_eq!(store.recover(&copy, "spare"), Recovery::Whole);
         }
     }
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn a_missing_segment_is_reported() {
     let store = store(false);
     let segments = store.segments();
     for path in &segments[1..segments.len() - 1] {
         let copy = store.medium.copy();
         assert!(copy.remove_file(path));
-        let damage = store.damage_of(&copy);
+        let damage = store.corruption_of(&copy);
         assert_eq!(damage.path, *path);
     }
-    // Without its oldest segment the log is one that was truncated: its first index says so.
+    // Without its oldest segment the WAL looks truncated, as its first index shows.
     let copy = store.medium.copy();
     copy.remove_file(&segments[0]);
     let (_disk, recovered) = open(&copy, options(SMALL_SEGMENT));
@@ -258,7 +258,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_block_in_the_place_of_another_is_noticed() {
+fn a_misplaced_block_is_detected() {
     for sealed in [false, true] {
         let store = store(sealed);
         let files = store.medium.files();
@@ -280,11 +280,11 @@ fn a_block_in_the_place_of_another_is_noticed() {
                 image[*at as usize..(*at + BLOCK) as usize].copy_from_slice(source);
                 copy.write_file(to, &image);
                 let what = format!("{} {start} to {} {at}", from.display(), to.display());
-                let answer = store.answer(&copy, &what);
-                refused += u32::from(answer == Answer::Refused);
-                whole += u32::from(answer == Answer::Whole);
-                if source != target && store.expected(to, *at) == Answer::Refused {
-                    assert_eq!(answer, Answer::Refused, "{what}");
+                let recover = store.recover(&copy, &what);
+                refused += u32::from(recover == Recovery::Refused);
+                whole += u32::from(recover == Recovery::Whole);
+                if source != target && store.expected(to, *at) == Recovery::Refused {
+                    assert_eq!(recover, Recovery::Refused, "{what}");
                 }
             }
         }
@@ -294,20 +294,20 @@ fn a_block_in_the_place_of_another_is_noticed() {
 }
 
 #[test]
-fn the_last_group_lost_before_a_seal_is_damage() {
+fn a_group_lost_before_a_seal_is_corruption() {
     let store = store(true);
     let (path, start, end) = &store.groups[store.groups.len() - 2];
     let copy = store.medium.copy();
     for offset in *start..*end {
         copy.damage(path, offset, |byte| byte.fill(0));
     }
-    let damage = store.damage_of(&copy);
+    let damage = store.corruption_of(&copy);
     assert_eq!((&damage.path, damage.offset), (path, *start));
     assert!(damage.what.contains("later group"), "{damage}");
 }
 
 #[test]
-fn a_torn_tail_is_cut_once_and_for_all() {
+fn a_torn_tail_is_truncated_permanently() {
     let store = store(false);
     let (path, start, end) = store.groups.last().unwrap();
     let copy = store.medium.copy();

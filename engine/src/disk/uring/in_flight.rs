@@ -1,5 +1,4 @@
-//! One operation on its way through the ring: which requests it makes of the kernel, one after the
-//! other, and what their answers mean.
+//! The state machine of an in-flight io_uring operation: the requests of each step, and how their results are handled.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -11,7 +10,7 @@ use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
 
 use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, open_flags};
-use crate::disk::reservation::{Reservation, is_unable};
+use crate::disk::reservation::{Reservation, is_unsupported};
 use crate::disk::transfer::{Direction, Effect, Progress, Request, Transfer, is_transient};
 use crate::disk::{Action, AlignedBuffer, DiskError, FileHandle, OpenOptions, Outcome};
 
@@ -21,23 +20,22 @@ impl OpenFile {
     }
 }
 
-/// An operation and all memory that the kernel may touch while it is under way. It is boxed, so
-/// that the memory stays where it is.
+/// An operation, with all memory that the kernel may access while it is in flight. It is boxed so that this memory does not move.
 #[derive(Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlightOp {
     pub(super) token: u64,
     pub(super) task: Task,
-    /// Answers to the requests of the present step, by part.
-    pub(super) answers: [Option<i32>; 2],
-    /// Requests of the present step that the kernel has not answered.
+    /// Results of the current step's requests, by part.
+    pub(super) results: [Option<i32>; 2],
+    /// Requests of the current step that have not completed.
     pub(super) awaited: u8,
-    /// The kernel took the write of the present step without the flush linked to it.
+    /// The kernel consumed the current step's write without its linked fsync.
     pub(super) is_split: bool,
-    /// The file of which account is kept, and what this does to it.
+    /// The operation's effect on its file's unsynced changes, if these are tracked.
     pub(super) effect: Option<(FileHandle, Effect)>,
 }
 
-/// What the flight is for.
+/// The kind of operation and its arguments.
 #[derive(Debug)]
 pub(super) enum Task {
     Open(OpenTask),
@@ -81,7 +79,7 @@ pub(super) enum Task {
     },
 }
 
-/// An open in three steps: with `O_DIRECT`, without it if refused, then the length.
+/// An open in up to three steps: with `O_DIRECT`, without it if that is rejected, then `statx` for the length.
 #[derive(Debug)]
 pub(super) struct OpenTask {
     pub(super) path: Arc<Path>,
@@ -92,19 +90,19 @@ pub(super) struct OpenTask {
     pub(super) status: Box<libc::statx>,
 }
 
-/// What follows from the answers to a step.
-pub(super) enum Landing {
-    /// The flight has another step.
+/// What happens after a step completes.
+pub(super) enum StepResult {
+    /// The operation needs another step.
     Again,
-    /// It is over; an opened file is registered by the disk.
-    Over(Result<Outcome, DiskError>),
-    /// An open has succeeded.
+    /// The operation has finished.
+    Finished(Result<Outcome, DiskError>),
+    /// An open has succeeded. The disk must register the file.
     Opened { file: OpenFile, length: u64 },
 }
 
 impl OpenTask {
     pub(super) fn new(path: Arc<Path>, name: CString, options: OpenOptions) -> Self {
-        // SAFETY: statx is a C struct of integers, for which all zeros is a value.
+        // SAFETY: statx is a C struct of integers, so all zeros is a valid value.
         let status = Box::new(unsafe { std::mem::zeroed::<libc::statx>() });
         Self {
             path,
@@ -134,51 +132,50 @@ impl OpenTask {
             .build()
     }
 
-    fn land(&mut self, answer: i32) -> Landing {
-        if self.descriptor.is_none() && answer == -libc::EINVAL && self.direct {
+    fn complete_step(&mut self, result: i32) -> StepResult {
+        if self.descriptor.is_none() && result == -libc::EINVAL && self.direct {
             self.direct = false;
-            return Landing::Again;
+            return StepResult::Again;
         }
-        if answer < 0 {
-            return Landing::Over(Err(DiskError::from_errno(
+        if result < 0 {
+            return StepResult::Finished(Err(DiskError::from_errno(
                 Action::Open,
                 &self.path,
-                -answer,
+                -result,
             )));
         }
         let Some(descriptor) = self.descriptor.take() else {
-            // SAFETY: the kernel has just given this descriptor to us, and nobody else has it.
-            self.descriptor = Some(unsafe { OwnedFd::from_raw_fd(answer) });
-            return Landing::Again;
+            // SAFETY: the kernel has just returned this descriptor, and nothing else owns it.
+            self.descriptor = Some(unsafe { OwnedFd::from_raw_fd(result) });
+            return StepResult::Again;
         };
         let file = OpenFile {
             file: Arc::new(File::from(descriptor)),
             path: Arc::clone(&self.path),
             direct: self.direct,
         };
-        Landing::Opened {
+        StepResult::Opened {
             file,
             length: self.status.stx_size,
         }
     }
 }
 
-impl Flight {
+impl InFlightOp {
     pub(super) fn new(token: u64, task: Task, effect: Option<(FileHandle, Effect)>) -> Box<Self> {
         Box::new(Self {
             token,
             task,
             effect,
-            answers: [None; 2],
+            results: [None; 2],
             awaited: 0,
             is_split: false,
         })
     }
 
-    /// The requests of the next step, each with its part: 0 moves bytes or does the one thing, 1
-    /// flushes after part 0.
+    /// The requests of the next step and their number. Part 0 is the operation itself, and part 1 an optional fsync after it.
     pub(super) fn requests(&mut self) -> ([Option<Entry>; 2], u8) {
-        self.answers = [None; 2];
+        self.results = [None; 2];
         self.is_split = false;
         let entries = match &mut self.task {
             Task::Transfer { file, transfer }
@@ -196,40 +193,42 @@ impl Flight {
         (entries, self.awaited)
     }
 
-    /// Called when all requests of the step are answered.
-    pub(super) fn land(&mut self) -> Landing {
+    /// Handles the results once all requests of the step have completed.
+    pub(super) fn complete_step(&mut self) -> StepResult {
         if let Task::Transfer { file, transfer } = &mut self.task {
-            return land_transfer(file, transfer, self.answers);
+            return complete_transfer_step(file, transfer, self.results);
         }
-        let [Some(answer), _] = self.answers else {
-            unreachable!("a step lands when its request is answered")
+        let [Some(result), _] = self.results else {
+            unreachable!("a step completes only after its request has")
         };
         match &mut self.task {
-            // An interrupted close has closed the file all the same.
-            Task::Close { .. } if is_transient(answer) => Landing::Over(Ok(Outcome::Done)),
-            _ if is_transient(answer) => Landing::Again,
-            Task::Open(open) => open.land(answer),
-            Task::Allocate { file, reservation } => land_reservation(file, reservation, answer),
-            // Some file systems have no flush for directories; they write names at once, or whenever they like.
-            Task::SyncDirectory { .. } if answer == -libc::EINVAL => {
-                Landing::Over(Ok(Outcome::Done))
+            // An interrupted close still closes the file.
+            Task::Close { .. } if is_transient(result) => StepResult::Finished(Ok(Outcome::Done)),
+            _ if is_transient(result) => StepResult::Again,
+            Task::Open(open) => open.complete_step(result),
+            Task::Allocate { file, reservation } => {
+                complete_reservation_step(file, reservation, result)
             }
-            Task::SyncDirectory { descriptor, .. } if answer >= 0 && descriptor.is_none() => {
-                // SAFETY: the kernel has just given this descriptor to us, and nobody else has it.
-                *descriptor = Some(unsafe { OwnedFd::from_raw_fd(answer) });
-                Landing::Again
+            // Some file systems do not support fsync on directories, and persist names on their own schedule.
+            Task::SyncDirectory { .. } if result == -libc::EINVAL => {
+                StepResult::Finished(Ok(Outcome::Done))
+            }
+            Task::SyncDirectory { descriptor, .. } if result >= 0 && descriptor.is_none() => {
+                // SAFETY: the kernel has just returned this descriptor, and nothing else owns it.
+                *descriptor = Some(unsafe { OwnedFd::from_raw_fd(result) });
+                StepResult::Again
             }
             other => {
                 let (action, path) = other.describe();
-                Landing::Over(match answer {
+                StepResult::Finished(match result {
                     0.. => Ok(Outcome::Done),
-                    _ => Err(DiskError::from_errno(action, path, -answer)),
+                    _ => Err(DiskError::from_errno(action, path, -result)),
                 })
             }
         }
     }
 
-    /// The buffer, once the kernel has let go of it.
+    /// Takes the buffer, once the kernel no longer uses it.
     pub(super) fn into_buffer(self) -> Option<AlignedBuffer> {
         match self.task {
             Task::Transfer { transfer, .. } => Some(transfer.buffer),
@@ -257,7 +256,7 @@ impl Task {
         }
     }
 
-    /// The task of closing a file, unless flights still use it: then the last of them closes it.
+    /// The task that closes a file. `None` if in-flight operations still use it; the last of them then closes it.
     pub(super) fn close(file: OpenFile) -> Option<Self> {
         let path = file.path;
         let descriptor = Arc::try_unwrap(file.file).ok()?;
@@ -268,44 +267,48 @@ impl Task {
     }
 }
 
-fn land_reservation(file: &OpenFile, reservation: &mut Reservation, answer: i32) -> Landing {
+fn complete_reservation_step(
+    file: &OpenFile,
+    reservation: &mut Reservation,
+    result: i32,
+) -> StepResult {
     let refused = |errno| {
         let error = DiskError::from_errno(Action::Allocate, &file.path, errno);
-        Landing::Over(Err(error))
+        StepResult::Finished(Err(error))
     };
     match &mut reservation.zeros {
-        None if is_unable(answer) => {}
-        None if answer < 0 => return refused(-answer),
-        None => return Landing::Over(Ok(Outcome::Done)),
-        Some(zeros) => match zeros.answer(Some(answer), None) {
-            Progress::Again => return Landing::Again,
+        None if is_unsupported(result) => {}
+        None if result < 0 => return refused(-result),
+        None => return StepResult::Finished(Ok(Outcome::Done)),
+        Some(zeros) => match zeros.on_result(Some(result), None) {
+            Progress::Again => return StepResult::Again,
             Progress::Failed(_, errno) => return refused(errno),
             Progress::Done => {}
         },
     }
-    match reservation.go_on(file) {
-        Ok(true) => Landing::Again,
-        Ok(false) => Landing::Over(Ok(Outcome::Zeroed)),
+    match reservation.next_chunk(file) {
+        Ok(true) => StepResult::Again,
+        Ok(false) => StepResult::Finished(Ok(Outcome::Zeroed)),
         Err(error) => refused(error.raw_os_error().unwrap_or(libc::EIO)),
     }
 }
 
-fn land_transfer(file: &OpenFile, transfer: &mut Transfer, answers: [Option<i32>; 2]) -> Landing {
-    match transfer.answer(answers[0], answers[1]) {
-        Progress::Again => Landing::Again,
+fn complete_transfer_step(
+    file: &OpenFile,
+    transfer: &mut Transfer,
+    results: [Option<i32>; 2],
+) -> StepResult {
+    match transfer.on_result(results[0], results[1]) {
+        Progress::Again => StepResult::Again,
         Progress::Failed(action, errno) => {
-            Landing::Over(Err(DiskError::from_errno(action, &file.path, errno)))
+            StepResult::Finished(Err(DiskError::from_errno(action, &file.path, errno)))
         }
-        Progress::Done => Landing::Over(Ok(transfer.outcome())),
+        Progress::Done => StepResult::Finished(Ok(transfer.outcome())),
     }
 }
 
 fn transfer_entries(file: &OpenFile, transfer: &mut Transfer) -> [Option<Entry>; 2] {
-    let Request {
-        from,
-        flush,
-        through,
-    } = transfer.request();
+    let Request { from, flush, dsync } = transfer.request();
     let flush = flush.then(|| sync_entry(file, types::FsyncFlags::DATASYNC));
     let moving = from.map(|from| {
         let length = transfer.buffer.len() - from;
@@ -319,7 +322,7 @@ fn transfer_entries(file: &OpenFile, transfer: &mut Transfer) -> [Option<Entry>;
             Direction::Write | Direction::WriteDurable => {
                 opcode::Write::new(file.fd(), address, length)
                     .offset(offset)
-                    .rw_flags(if through { libc::RWF_DSYNC } else { 0 })
+                    .rw_flags(if dsync { libc::RWF_DSYNC } else { 0 })
                     .build()
             }
         }

@@ -1,9 +1,9 @@
-//! A small page file, cut at every byte and with every byte changed; or at one in some, see `effort`.
+//! Truncates a small page file at every length and corrupts every byte, or a sample of them (see `effort`).
 //!
-//! Goal: whatever the damage, the store opens with exactly the contents of a checkpoint, or says which page is
-//! damaged, on opening or when that page is read. Never a wrong answer, never a panic; and a walk over all
-//! trees finds every damaged byte of a page in use. Method: a file with two checkpoints that holds every
-//! kind of page; each case on a copy of it, opened at the newest checkpoint and at the one before.
+//! Goal: the store either opens with exactly the contents of a checkpoint, or names the corrupt page when opening or reading it. It
+//! never returns wrong data or panics, and verifying all trees finds every corrupt byte in a used page.
+//!
+//! Method: each case runs on a copy of a file with two checkpoints and every kind of page, opened at each checkpoint.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::contents::{Contents, contents_of, get_each, read_all};
@@ -11,7 +11,7 @@ use crate::btree_support::rig::{Rig, new_medium, path};
 use crate::effort;
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::SimulatedMedium;
-use reeve_engine::pages::{Damage, OpenError, PAGE_BYTES};
+use reeve_engine::pages::{Corruption, OpenError, PAGE_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CACHE_BYTES: u64 = 64 << 20;
@@ -29,8 +29,8 @@ fn put(rig: &mut Rig, tree: TreeId, key: &[u8], inline: &[u8], blob: Option<&[u8
         .unwrap();
 }
 
-/// A file with leaves, an inner page, runs of long keys and blobs, and two checkpoints that share some
-/// of them. It ends with the last page in use.
+/// A file with leaves, an inner page, runs for long keys and blobs, and two checkpoints that share some pages. It ends at the last
+/// used page.
 fn sample() -> Sample {
     let mut rig = Rig::open(&new_medium(), CACHE_BYTES, |_| true).unwrap();
     for number in 0..30_u8 {
@@ -80,27 +80,27 @@ fn sample() -> Sample {
     }
 }
 
-/// What became of one attempt to read a damaged file.
+/// The result of reading a corrupt file.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Found {
     Older,
     Newer,
-    /// Opening names this page.
+    /// Opening reports this page.
     Refused(u32),
-    /// No checkpoint is there, or not the one that was asked for.
+    /// The requested checkpoint is unavailable.
     NoCheckpoint,
-    /// Reading names this page.
-    Damaged(u32),
+    /// Reading reports this page.
+    Corrupt(u32),
 }
 
-/// The page that is named, by number and offset.
-fn named(damage: &Damage) -> u32 {
+/// The reported page. Checks that its number and offset agree.
+fn named(damage: &Corruption) -> u32 {
     assert_eq!(damage.offset, damage.page.offset(), "{damage}");
     damage.page.0
 }
 
 /// Opens the file at the newest checkpoint up to `limit` and reads everything in it.
-fn look(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
+fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
     let rig = match Rig::open(medium, CACHE_BYTES, |applied| applied <= limit) {
         Ok(rig) => rig,
         Err(OpenError::Damage { damage, .. }) => return Found::Refused(named(&damage)),
@@ -121,26 +121,25 @@ fn look(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
         (Ok(_), Ok(())) => found,
         (Err(walked), Err(read)) => {
             assert_eq!(walked.page, read.page, "{walked}, but {read}");
-            Found::Damaged(named(&read))
+            Found::Corrupt(named(&read))
         }
         (walked, read) => panic!("the walk says {walked:?}, reading says {read:?}"),
     }
 }
 
-/// Looks at a case in all ways.
-fn look_twice(sample: &Sample, medium: &SimulatedMedium) -> [Found; 2] {
+/// Reads the file at the newest checkpoint and at the previous one.
+fn read_both_checkpoints(sample: &Sample, medium: &SimulatedMedium) -> [Found; 2] {
     // Opening at the older checkpoint erases the newer one.
-    let newest = look(sample, &medium.copy(), u64::MAX);
-    [newest, look(sample, medium, sample.older.0)]
+    let newest = read_file(sample, &medium.copy(), u64::MAX);
+    [newest, read_file(sample, medium, sample.older.0)]
 }
 
-/// How many of the numbers from 0 on are tried.
+/// How many of `0..numbers` are tested.
 fn tried(numbers: usize) -> u64 {
     numbers.div_ceil(effort::stride()) as u64
 }
 
-/// Runs `case` for the numbers up to `end` on all cores, each with a sample of its own, and counts the
-/// answers.
+/// Runs `case` for the numbers up to `end` on all cores, each with its own sample, and counts the results.
 fn for_all<T: Ord + Send>(
     end: usize,
     case: impl Fn(&Sample, &SimulatedMedium, usize) -> T + Sync,
@@ -173,17 +172,17 @@ fn for_all<T: Ord + Send>(
     all
 }
 
-/// The pages of a checkpoint, by changing one byte of each page of the file.
+/// Finds a checkpoint's pages by corrupting one byte of each page in turn.
 fn pages_of(sample: &Sample, limit: u64) -> (BTreeSet<u32>, BTreeSet<u32>) {
     let (mut refused, mut damaged) = (BTreeSet::new(), BTreeSet::new());
     for page in 2..(sample.file.len() / PAGE_BYTES) as u32 {
         let medium = SimulatedMedium::new();
         medium.write_file(&path(), &sample.file);
         medium.flip_bit(&path(), u64::from(page) * PAGE_BYTES as u64 * 8);
-        match look(sample, &medium, limit) {
+        match read_file(sample, &medium, limit) {
             Found::Refused(named) => assert!(named == page && refused.insert(page)),
-            // A run is named by its first page.
-            Found::Damaged(named) => assert!(named <= page && damaged.insert(page)),
+            // A run is reported by its first page.
+            Found::Corrupt(named) => assert!(named <= page && damaged.insert(page)),
             _ => {}
         }
     }
@@ -203,7 +202,7 @@ fn the_sample_holds_every_kind_of_page() {
 }
 
 #[test]
-fn every_changed_byte_is_found_or_does_not_matter() {
+fn every_corrupt_byte_is_detected_or_harmless() {
     let sample = sample();
     let (maps, newer) = pages_of(&sample, u64::MAX);
     let (older_maps, older) = pages_of(&sample, sample.older.0);
@@ -211,15 +210,15 @@ fn every_changed_byte_is_found_or_does_not_matter() {
         let change = 1 + (at % 255) as u8;
         medium.damage(&path(), at as u64, |byte| byte[0] ^= change);
         let page = (at / PAGE_BYTES) as u32;
-        let found = look_twice(own, medium);
+        let found = read_both_checkpoints(own, medium);
         let expect =
             |maps: &BTreeSet<u32>, trees: &BTreeSet<u32>, found: Found, whole: Found| match found {
                 Found::Refused(named) => assert!(maps.contains(&page) && named == page),
-                Found::Damaged(named) => assert!(trees.contains(&page) && named <= page),
+                Found::Corrupt(named) => assert!(trees.contains(&page) && named <= page),
                 _ => assert!(found == whole && !maps.contains(&page) && !trees.contains(&page)),
             };
         match (page, found) {
-            // One meta page lost leaves the other checkpoint.
+            // If one meta page is lost, the other checkpoint remains.
             (0 | 1, [Found::Older, Found::Older] | [Found::Newer, Found::NoCheckpoint]) => {}
             (0 | 1, _) => panic!("byte {at}: {found:?}"),
             _ => {
@@ -239,7 +238,7 @@ fn every_changed_byte_is_found_or_does_not_matter() {
 }
 
 #[test]
-fn every_cut_is_found_or_does_not_matter() {
+fn every_truncation_is_detected_or_harmless() {
     let sample = sample();
     let last_of = |limit| {
         let (maps, trees) = pages_of(&sample, limit);
@@ -248,7 +247,7 @@ fn every_cut_is_found_or_does_not_matter() {
     let ends = [u64::MAX, sample.older.0].map(|limit| (last_of(limit) + 1) * PAGE_BYTES);
     let counts = for_all(sample.file.len() + 1, |own, medium, length| {
         medium.set_length(&path(), length as u64);
-        let found = look_twice(own, medium);
+        let found = read_both_checkpoints(own, medium);
         for ((end, found), whole) in ends.iter().zip(found).zip([Found::Newer, Found::Older]) {
             match found {
                 Found::Refused(page) => {
@@ -267,7 +266,7 @@ fn every_cut_is_found_or_does_not_matter() {
 }
 
 #[test]
-fn pages_that_changed_places_are_told_apart() {
+fn misplaced_pages_are_detected() {
     let sample = sample();
     let (_, newer) = pages_of(&sample, u64::MAX);
     let pages: Vec<u32> = newer.into_iter().collect();
@@ -281,9 +280,9 @@ fn pages_that_changed_places_are_told_apart() {
             file.copy_within(bytes(from), to as usize * PAGE_BYTES);
             let medium = SimulatedMedium::new();
             medium.write_file(&path(), &file);
-            let found = look(&sample, &medium, u64::MAX);
+            let found = read_file(&sample, &medium, u64::MAX);
             assert!(
-                matches!(found, Found::Damaged(named) if named <= to),
+                matches!(found, Found::Corrupt(named) if named <= to),
                 "page {from} in the place of page {to}: {found:?}"
             );
         }

@@ -1,24 +1,26 @@
-//! Pages that change while a store is open.
+//! Tests of pages that become corrupt while the store is open.
 //!
-//! Goal: a page that was checked when it was brought in, and has changed since, is never answered from for long, is never
-//! copied into a page with a checksum of its own, and is named. Method: bytes are changed in the memory of the simulated
-//! file, as when the operating system has dropped a page and read it again; and in the file too where the disk stays wrong.
+//! Goal: a page that changes after it was verified is not served for long, is never copied into a page with a valid checksum, and
+//! is reported.
+//!
+//! Method: bytes are changed in the simulated mapping, as if the kernel had evicted and reread the page. For persistent corruption
+//! they are changed in the file too.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::{Rig, path};
 use reeve_engine::btree::{DefragmentTask, Reader, Scrub, TreeId, View};
 use reeve_engine::disk::Operation;
-use reeve_engine::pages::{PAGE_BYTES, Stop, drive};
+use reeve_engine::pages::{PAGE_BYTES, Stop, blocking};
 
 const CACHE_BYTES: u64 = 64 << 20;
-/// Value of every record in the beginning.
+/// The initial value of every record.
 const VALUE: [u8; 200] = [b'v'; 200];
 
 fn key(number: u32) -> Vec<u8> {
     format!("key {number:05}").into_bytes()
 }
 
-/// A store with some leaves, all of them clean and in memory.
+/// A store with a few leaves, all clean and resident.
 fn rig() -> Rig {
     let mut rig = Rig::new(CACHE_BYTES);
     fill(&mut rig);
@@ -46,7 +48,7 @@ fn fill(rig: &mut Rig) {
     rig.store.rest();
 }
 
-/// The same behind thousands of free pages.
+/// The same store, located after thousands of free pages.
 fn scattered() -> Rig {
     let mut rig = Rig::new(CACHE_BYTES);
     let blob = [b'f'; 20_000];
@@ -66,7 +68,7 @@ fn scattered() -> Rig {
     rig
 }
 
-/// Lets go of whatever only older checkpoints hold.
+/// Frees the pages that only older checkpoints keep.
 fn settle(rig: &mut Rig) {
     for applied in 2..6 {
         rig.store.publish();
@@ -74,7 +76,7 @@ fn settle(rig: &mut Rig) {
     }
 }
 
-/// Moves what lies at the end of the file; answers how often something has moved.
+/// Moves pages away from the end of the file. Returns the number of moves.
 fn defragment(rig: &mut Rig) -> Result<u64, Stop> {
     let mut task = DefragmentTask::new(&rig.store);
     loop {
@@ -86,13 +88,13 @@ fn defragment(rig: &mut Rig) -> Result<u64, Stop> {
     }
 }
 
-/// Where `bytes` lie in the file: once.
-fn place_of(rig: &Rig, bytes: &[u8]) -> usize {
+/// The offset of the only occurrence of `bytes` in the file.
+fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
     let file = rig.medium.read_file(&path()).unwrap();
     let mut places = file.windows(bytes.len()).enumerate();
-    let place = places.find(|(_, window)| *window == bytes).unwrap().0;
+    let offset = places.find(|(_, window)| *window == bytes).unwrap().0;
     assert!(places.all(|(_, window)| window != bytes));
-    place
+    offset
 }
 
 fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
@@ -103,7 +105,7 @@ fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
     })
 }
 
-fn damaged_page(stop: &Stop) -> usize {
+fn corrupt_page(stop: &Stop) -> usize {
     let Stop::Damage(damage) = stop else {
         panic!("{stop}")
     };
@@ -111,11 +113,11 @@ fn damaged_page(stop: &Stop) -> usize {
 }
 
 #[test]
-fn a_write_beside_a_changed_byte_does_not_make_it_valid() {
+fn a_write_does_not_give_a_corrupt_page_a_valid_checksum() {
     let mut rig = rig();
-    let place = place_of(&rig, &key(1000));
-    // Of the value that follows the key.
-    rig.rot(place + 50);
+    let offset = offset_of(&rig, &key(1000));
+    // Corrupt the value that follows the key.
+    rig.rot(offset + 50);
     rig.write(|store| store.insert(TreeId::Keys, &key(1001), b"new", None, true))
         .unwrap();
     rig.store.publish();
@@ -125,45 +127,45 @@ fn a_write_beside_a_changed_byte_does_not_make_it_valid() {
 }
 
 #[test]
-fn a_write_to_a_page_that_is_lost_names_it() {
+fn a_write_to_a_corrupt_page_reports_it() {
     for change in 0..3 {
         let mut rig = rig();
-        let place = place_of(&rig, &key(1000));
-        rig.rot(place + 50);
+        let offset = offset_of(&rig, &key(1000));
+        rig.rot(offset + 50);
         rig.medium
-            .damage(&path(), place as u64 + 50, |byte| byte[0] ^= 1);
+            .damage(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
         let stop = rig.write(|store| match change {
             0 => store.insert(TreeId::Keys, &key(1001), b"new", None, true),
             1 => store.insert(TreeId::Keys, &key(1000), b"new", None, true),
             _ => store.remove(TreeId::Keys, &key(1001)).map(drop),
         });
-        assert_eq!(damaged_page(&stop.unwrap_err()), place / PAGE_BYTES);
+        assert_eq!(corrupt_page(&stop.unwrap_err()), offset / PAGE_BYTES);
     }
 }
 
 #[test]
-fn a_page_is_compared_again_after_a_while() {
+fn a_page_is_verified_again_after_checks_expire() {
     let mut rig = rig();
-    let place = place_of(&rig, &key(1000));
+    let offset = offset_of(&rig, &key(1000));
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    rig.rot(place + 50);
+    rig.rot(offset + 50);
     rig.space.expire_checks();
-    // What the disk holds is right, so it is simply read again.
+    // The data on disk is intact, so the page is simply reread.
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    rig.rot(place + 50);
+    rig.rot(offset + 50);
     rig.medium
-        .damage(&path(), place as u64 + 50, |byte| byte[0] ^= 1);
+        .damage(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
     rig.space.expire_checks();
     let stop = value(&mut rig, 1000).unwrap_err();
-    assert_eq!(damaged_page(&stop), place / PAGE_BYTES);
+    assert_eq!(corrupt_page(&stop), offset / PAGE_BYTES);
 }
 
 #[test]
-fn a_scrub_finds_what_nobody_reads() {
+fn a_scrub_finds_corruption_in_unread_pages() {
     let blob = [b'b'; 50_000];
     for what in [&key(1000)[..], &blob] {
         let mut rig = rig();
-        let place = place_of(&rig, what);
+        let offset = offset_of(&rig, what);
         let mut scrub = Scrub::new(rig.store.reader());
         let mut round = || {
             let mut steps = 1;
@@ -174,25 +176,25 @@ fn a_scrub_finds_what_nobody_reads() {
         };
         let steps: u32 = round().unwrap();
         assert!((5..100).contains(&steps), "{steps}");
-        rig.rot(place + 40);
+        rig.rot(offset + 40);
         rig.medium
-            .damage(&path(), place as u64 + 40, |byte| byte[0] ^= 1);
+            .damage(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
         let damage: reeve_engine::pages::Damage = round().unwrap_err();
         let first = damage.page.0 as usize;
         assert!(
-            first <= place / PAGE_BYTES && place / PAGE_BYTES < first + 7,
+            first <= offset / PAGE_BYTES && offset / PAGE_BYTES < first + 7,
             "{damage}"
         );
     }
 }
 
 #[test]
-fn a_defragmentation_takes_no_changed_byte_along() {
+fn defragmentation_does_not_copy_corrupt_data() {
     let blob = [b'b'; 50_000];
     for what in [&key(1000)[..], &blob] {
         let mut rig = scattered();
-        let place = place_of(&rig, what);
-        rig.rot(place + 40);
+        let offset = offset_of(&rig, what);
+        rig.rot(offset + 40);
         assert!(defragment(&mut rig).unwrap() > 0);
         settle(&mut rig);
         assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
@@ -204,17 +206,17 @@ fn a_defragmentation_takes_no_changed_byte_along() {
         assert!(found.unwrap());
 
         let mut rig = scattered();
-        rig.rot(place + 40);
+        rig.rot(offset + 40);
         rig.medium
-            .damage(&path(), place as u64 + 40, |byte| byte[0] ^= 1);
-        let first = damaged_page(&defragment(&mut rig).unwrap_err());
-        assert!(first <= place / PAGE_BYTES && place / PAGE_BYTES < first + 7);
+            .damage(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
+        let first = corrupt_page(&defragment(&mut rig).unwrap_err());
+        assert!(first <= offset / PAGE_BYTES && offset / PAGE_BYTES < first + 7);
     }
 }
 
-/// A reader asks for a page and goes; then the page is given back with the end of the file, before anybody brings it in.
+/// A reader faults on a page and goes away. The file is then truncated before the page is loaded.
 #[test]
-fn a_page_that_was_cut_off_since_it_was_asked_for_is_no_damage() {
+fn a_page_truncated_after_its_fault_is_not_corruption() {
     let medium = scattered().medium.clone();
     let mut rig = Rig::open(&medium, CACHE_BYTES, |_| true).unwrap();
     rig.store.prefer_low_pages(true);
@@ -222,7 +224,7 @@ fn a_page_that_was_cut_off_since_it_was_asked_for_is_no_damage() {
     let view = reader.view();
     assert!(defragment(&mut rig).unwrap() > 0);
     settle(&mut rig);
-    // So that the view has to ask.
+    // Evict everything, so that the view faults.
     rig.space.set_cache_bytes(0);
     for _ in 0..3 {
         rig.space.bring_in(&[]).unwrap();
@@ -234,7 +236,7 @@ fn a_page_that_was_cut_off_since_it_was_asked_for_is_no_damage() {
     drop(view);
     let length = rig.store.cut_file().expect("the end is free");
     let file = rig.file;
-    drive::perform(&mut rig.disk, Operation::Truncate { file, length }).unwrap();
+    blocking::perform(&mut rig.disk, Operation::Truncate { file, length }).unwrap();
     assert!(faults[0].page.offset() >= length, "it was cut off");
     rig.space.bring_in(&faults).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
@@ -264,7 +266,7 @@ fn a_scrub_keeps_its_rate_over_values_that_are_longer_than_a_step() {
 }
 
 #[test]
-fn a_scrub_of_a_large_file_takes_its_time_with_little_in_memory() {
+fn a_scrub_stays_paced_when_few_pages_are_resident() {
     let mut rig = Rig::new(CACHE_BYTES);
     for number in 0..20_000 {
         rig.write(|store| store.insert(TreeId::Keys, &key(number), &VALUE, None, true))
@@ -274,7 +276,7 @@ fn a_scrub_of_a_large_file_takes_its_time_with_little_in_memory() {
     rig.checkpoint(1);
     let mut rig = Rig::open(&rig.medium.clone(), CACHE_BYTES, |_| true).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    // One leaf, the way to it, and references to hundreds of others.
+    // Only one leaf and its path are resident, with references to hundreds of other leaves.
     assert!(rig.page_ins < 10);
     let mut scrub = Scrub::new(rig.store.reader());
     let mut steps = 1;

@@ -1,4 +1,4 @@
-//! The threads, and the queue between them and the owner of the disk.
+//! The disk I/O thread pool and its job queues.
 
 use std::collections::VecDeque;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
@@ -7,20 +7,20 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::{mem, panic};
 
-use super::task::{End, Task};
+use super::task::{Task, TaskOutput};
 use crate::disk::DiskError;
 
-/// So many threads at most, which begin when they are needed. One of them is always left for writes that clients wait for. The
-/// others do the writes that a checkpoint has under way, and what the log needs next: beside four of them, but behind those of
-/// a checkpoint in a hurry.
-const THREADS: usize = 8;
+/// Maximum number of threads; they start on demand. One is always reserved for durable writes, which clients wait for. The others
+/// run checkpoint writes and WAL segment preparation. Preparation runs alongside a checkpoint's usual four writes, but queues
+/// behind those of a hurried one.
+const MAX_THREADS: usize = 8;
 
-/// A task with the caller's token, and in the end with what has come of it.
+/// A task with the caller's token and, once finished, its result.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) token: u64,
     pub(super) task: Task,
-    pub(super) end: Result<End, DiskError>,
+    pub(super) end: Result<TaskOutput, DiskError>,
 }
 
 impl Job {
@@ -28,74 +28,74 @@ impl Job {
         Self {
             token,
             task,
-            end: Ok(End::Done),
+            end: Ok(TaskOutput::Done),
         }
     }
 }
 
-/// The owner's side.
+/// The pool's handle, held by the thread that owns the disk.
 #[derive(Debug)]
-pub(super) struct Crew {
+pub(super) struct ThreadPool {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    bell: PipeReader,
+    wakeup: PipeReader,
 }
 
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// There is something to do, or the end has come.
+    /// Signaled when a job is queued or the pool shuts down.
     work: Condvar,
-    /// Something is done, and the owner waits for it.
+    /// Signaled when a job finishes while the owner is waiting.
     done: Condvar,
-    /// Gets a byte when something is done that the owner has not taken.
-    bell: PipeWriter,
+    /// Receives one byte when finished jobs are ready to collect.
+    wakeup: PipeWriter,
 }
 
 #[derive(Debug, Default)]
 struct State {
     urgent: VecDeque<Job>,
-    others: VecDeque<Job>,
-    /// Threads that do something that is not urgent.
-    busy_with_others: usize,
-    /// Threads that wait for work.
+    background: VecDeque<Job>,
+    /// Threads running background jobs.
+    busy_background: usize,
+    /// Threads waiting for work.
     idle: usize,
     finished: Vec<Job>,
-    has_rung: bool,
-    /// The owner waits for `done`, and needs no bell.
+    is_signaled: bool,
+    /// The owner is waiting on `done`, so the wakeup pipe is not needed.
     is_awaited: bool,
-    is_over: bool,
-    /// A thread has ended by a panic: what it did will never be over.
+    is_shutting_down: bool,
+    /// A task has panicked and will never complete.
     has_failed: bool,
 }
 
 impl State {
-    /// The next task for a thread, and whether it is urgent.
+    /// The next job to run, and whether it is urgent.
     fn take(&mut self) -> Option<(Job, bool)> {
         if let Some(job) = self.urgent.pop_front() {
             return Some((job, true));
         }
-        if self.busy_with_others == THREADS - 1 {
+        if self.busy_background == MAX_THREADS - 1 {
             return None;
         }
-        let job = self.others.pop_front()?;
-        self.busy_with_others += 1;
+        let job = self.background.pop_front()?;
+        self.busy_background += 1;
         Some((job, false))
     }
 }
 
 impl Shared {
-    /// Nothing is left half changed under this lock.
+    /// Ignores poisoning: the state is never left inconsistent under this lock.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The life of a thread.
+    /// A worker thread's main loop.
     fn work(&self) {
         let mut state = self.lock();
         loop {
             let Some((mut job, is_urgent)) = state.take() else {
-                if state.is_over {
+                if state.is_shutting_down {
                     return;
                 }
                 state.idle += 1;
@@ -107,10 +107,10 @@ impl Shared {
                 continue;
             };
             drop(state);
-            let end = panic::catch_unwind(panic::AssertUnwindSafe(|| job.task.carry_out()));
+            let end = panic::catch_unwind(panic::AssertUnwindSafe(|| job.task.run()));
             state = self.lock();
             if !is_urgent {
-                state.busy_with_others -= 1;
+                state.busy_background -= 1;
             }
             match end {
                 Ok(end) => {
@@ -119,26 +119,26 @@ impl Shared {
                 }
                 Err(_) => state.has_failed = true,
             }
-            self.tell(state);
+            self.notify_owner(state);
             state = self.lock();
         }
     }
 
-    /// Tells the owner that something is done. He is woken when the lock is free, which he wants at once.
-    fn tell(&self, mut state: MutexGuard<'_, State>) {
+    /// Notifies the owner of a finished job. The lock is released first, because the owner takes it as soon as it wakes.
+    fn notify_owner(&self, mut state: MutexGuard<'_, State>) {
         let is_awaited = state.is_awaited;
-        let rings = !is_awaited && !mem::replace(&mut state.has_rung, true);
+        let must_signal = !is_awaited && !mem::replace(&mut state.is_signaled, true);
         drop(state);
         if is_awaited {
             self.done.notify_one();
-        } else if rings {
-            // It has room for far more than this one byte, and is read as long as the disk is there.
-            let _ = (&self.bell).write(&[0]);
+        } else if must_signal {
+            // This cannot fail or block: the pipe holds at most one byte, and its reader lives as long as the disk.
+            let _ = (&self.wakeup).write(&[0]);
         }
     }
 }
 
-impl Crew {
+impl ThreadPool {
     pub(super) fn new() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         Ok(Self {
@@ -146,71 +146,72 @@ impl Crew {
                 state: Mutex::default(),
                 work: Condvar::new(),
                 done: Condvar::new(),
-                bell: writer,
+                wakeup: writer,
             }),
             threads: Vec::new(),
-            bell: reader,
+            wakeup: reader,
         })
     }
 
-    /// Readable while something is done that was not taken.
-    pub(super) fn bell(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+    /// A descriptor that is readable while finished jobs are waiting.
+    pub(super) fn wakeup(&self) -> BorrowedFd<'_> {
+        self.wakeup.as_fd()
     }
 
-    /// Has a thread do this.
-    pub(super) fn give(&mut self, job: Job) {
+    /// Queues a job.
+    pub(super) fn submit(&mut self, job: Job) {
         let mut state = self.shared.lock();
-        match job.task.is_urgent() {
-            true => state.urgent.push_back(job),
-            false => state.others.push_back(job),
+        if job.task.is_urgent() {
+            state.urgent.push_back(job)
+        } else {
+            state.background.push_back(job)
         }
-        let (waiting, idle) = (state.urgent.len() + state.others.len(), state.idle);
+        let (waiting, idle) = (state.urgent.len() + state.background.len(), state.idle);
         drop(state);
         if idle > 0 {
             self.shared.work.notify_one();
         }
-        if waiting > idle && self.threads.len() < THREADS {
-            self.hire();
+        if waiting > idle && self.threads.len() < MAX_THREADS {
+            self.spawn_thread();
         }
     }
 
-    /// One more thread. If there cannot be one, those that are there do everything; and without any, the owner itself does.
-    fn hire(&mut self) {
+    /// Starts another thread. If that fails, the existing threads do the work; if there are none, the owner runs it inline.
+    fn spawn_thread(&mut self) {
         let shared = Arc::clone(&self.shared);
         let thread = Builder::new().name("disk".to_owned());
         match thread.spawn(move || shared.work()) {
             Ok(thread) => self.threads.push(thread),
-            Err(_) if self.threads.is_empty() => self.work_alone(),
+            Err(_) if self.threads.is_empty() => self.run_inline(),
             Err(_) => {}
         }
     }
 
-    fn work_alone(&self) {
+    fn run_inline(&self) {
         let mut state = self.shared.lock();
         while let Some((mut job, is_urgent)) = state.take() {
             if !is_urgent {
-                state.busy_with_others -= 1;
+                state.busy_background -= 1;
             }
-            job.end = job.task.carry_out();
+            job.end = job.task.run();
             state.finished.push(job);
-            self.shared.tell(state);
+            self.shared.notify_owner(state);
             state = self.shared.lock();
         }
     }
 
-    /// Takes what is done.
+    /// Takes the finished jobs.
     pub(super) fn finished(&mut self) -> Vec<Job> {
         let mut state = self.shared.lock();
-        if mem::take(&mut state.has_rung) {
-            // The byte is there, or will be in a moment.
-            let _ = self.bell.read_exact(&mut [0]);
+        if mem::take(&mut state.is_signaled) {
+            // The byte has been written or is about to be.
+            let _ = self.wakeup.read_exact(&mut [0]);
         }
-        assert!(!state.has_failed, "a thread of the disk has panicked");
+        assert!(!state.has_failed, "a disk I/O thread panicked");
         mem::take(&mut state.finished)
     }
 
-    /// Waits until something is done, and takes it. Something has to be under way.
+    /// Waits for a job to finish, then takes the finished jobs. At least one job must be in flight.
     pub(super) fn wait(&mut self) -> Vec<Job> {
         let mut state = self.shared.lock();
         while state.finished.is_empty() && !state.has_failed {
@@ -224,13 +225,13 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
-    /// Waits until everything that was begun is done.
+impl Drop for ThreadPool {
+    /// Waits for all submitted jobs to finish.
     fn drop(&mut self) {
-        self.shared.lock().is_over = true;
+        self.shared.lock().is_shutting_down = true;
         self.shared.work.notify_all();
         for thread in self.threads.drain(..) {
-            // It catches its panics.
+            // Workers catch their own panics.
             let _ = thread.join();
         }
     }

@@ -1,17 +1,17 @@
-//! Doing things on a [`Disk`] one after the other, for start-up, tools, tests and threads that may block.
+//! Blocking I/O on a [`Disk`], for startup, tools, tests and threads that may block.
 
 use super::checkpoint::{CheckpointJob, Progress};
 use crate::disk::{AlignedBuffer, Completion, Disk, DiskError, FileHandle, Operation, Outcome};
 
-/// Performs one operation and waits for it. Nothing else may be outstanding on `disk`.
+/// Performs one operation and waits for it. No other operation may be outstanding on `disk`.
 ///
 /// # Errors
-/// Those of the operation.
+/// If the operation fails.
 pub fn perform(
     disk: &mut impl Disk,
     operation: Operation,
 ) -> Result<(Outcome, Option<AlignedBuffer>), DiskError> {
-    assert!(disk.outstanding() == 0, "one operation after the other");
+    assert!(disk.outstanding() == 0, "blocking I/O needs an idle disk");
     disk.submit(0, operation);
     let mut completions = Vec::with_capacity(1);
     while completions.is_empty() {
@@ -23,10 +23,10 @@ pub fn perform(
     Ok((result?, buffer))
 }
 
-/// Reads up to `length` bytes at `offset`; fewer at the end of the file.
+/// Reads `length` bytes at `offset`, or fewer at the end of the file.
 ///
 /// # Errors
-/// Those of the read.
+/// If the read fails.
 pub fn read(
     disk: &mut impl Disk,
     file: FileHandle,
@@ -43,13 +43,13 @@ pub fn read(
         },
     )?;
     let (Outcome::Read { length }, Some(mut buffer)) = (outcome, buffer) else {
-        unreachable!("a read answers with its buffer")
+        unreachable!("a read returns its buffer")
     };
     buffer.set_length(length);
     Ok(buffer)
 }
 
-/// Runs a job to its end. What it reports, the store takes from the job.
+/// Runs a job to completion. The result stays in the job until it is returned to the store.
 pub fn run_job(disk: &mut impl Disk, job: &mut CheckpointJob) {
     let mut completions = Vec::new();
     loop {
