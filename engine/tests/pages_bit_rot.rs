@@ -106,10 +106,10 @@ fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
 }
 
 fn corrupt_page(stop: &Stop) -> usize {
-    let Stop::Damage(damage) = stop else {
+    let Stop::Damage(corruption) = stop else {
         panic!("{stop}")
     };
-    damage.page.0 as usize
+    corruption.page.0 as usize
 }
 
 #[test]
@@ -179,11 +179,11 @@ fn a_scrub_finds_corruption_in_unread_pages() {
         rig.rot(offset + 40);
         rig.medium
             .damage(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
-        let damage: reeve_engine::pages::Damage = round().unwrap_err();
-        let first = damage.page.0 as usize;
+        let corruption: reeve_engine::pages::Corruption = round().unwrap_err();
+        let first = corruption.page.0 as usize;
         assert!(
             first <= offset / PAGE_BYTES && offset / PAGE_BYTES < first + 7,
-            "{damage}"
+            "{corruption}"
         );
     }
 }

@@ -71,14 +71,16 @@ fn durable_records_survive_reopening() {
 #[test]
 fn records_appended_during_an_fsync_form_the_next_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
-    rig.medium
-        .set_host(|request: &Request<'_>| match request.durable {
-            true => Verdict {
+    rig.medium.set_host(|request: &Request<'_>| {
+        if request.durable {
+            Verdict {
                 delay: Delay::Held,
                 fault: None,
-            },
-            false => Verdict::PROMPT,
-        });
+            }
+        } else {
+            Verdict::PROMPT
+        }
+    });
     rig.extend(1, 10);
     rig.turn().unwrap();
     let second = rig.append(entry(2, 1, b"b"));
@@ -195,14 +197,16 @@ fn entries_are_superseded_also_across_segments() {
 #[test]
 fn a_superseding_entry_lowers_the_durable_index() {
     let mut rig = Rig::new(SMALL_SEGMENT);
-    rig.medium
-        .set_host(|request: &Request<'_>| match request.durable {
-            true => Verdict {
+    rig.medium.set_host(|request: &Request<'_>| {
+        if request.durable {
+            Verdict {
                 delay: Delay::Held,
                 fault: None,
-            },
-            false => Verdict::PROMPT,
-        });
+            }
+        } else {
+            Verdict::PROMPT
+        }
+    });
     rig.extend(5, 10);
     rig.turn().unwrap();
     rig.extend(5, 10);

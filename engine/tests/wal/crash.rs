@@ -161,10 +161,14 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
         (3..count).step_by(step).map(move |sector| (number, sector))
     });
     let image = |(number, sector)| {
-        medium.crash_image(|unit| match unit.number == number {
-            true => Fate::Unreadable(sector),
-            false if unit.is_name => Fate::Kept,
-            false => others.clone(),
+        medium.crash_image(|unit| {
+            if unit.number == number {
+                Fate::Unreadable(sector)
+            } else if unit.is_name {
+                Fate::Kept
+            } else {
+                others.clone()
+            }
         })
     };
     blocks.map(image).collect()
