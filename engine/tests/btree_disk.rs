@@ -176,7 +176,7 @@ impl Run {
 
     fn verify(&mut self) {
         self.rig.store.verify().unwrap();
-        self.rig.store.rest();
+        self.rig.store.unpin();
     }
 }
 

@@ -5,7 +5,7 @@ use crate::page::Page;
 use crate::{FileError, PAGE_HEADER_BYTES};
 
 /// A tree with two branches at each place has no more levels than this.
-const MOST_LEVELS: usize = 64;
+const MAX_LEVELS: usize = 64;
 
 /// A record, borrowed from the walk that found it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl<'a, S: Source> Records<'a, S> {
             page: number,
             what: "lies below itself",
         };
-        if self.pages_read >= self.database.pages() || self.path.len() >= MOST_LEVELS {
+        if self.pages_read >= self.database.pages() || self.path.len() >= MAX_LEVELS {
             return Err(damaged);
         }
         let page = self.database.page(number)?;

@@ -25,7 +25,7 @@ pub const CORRUPT: i64 = 2;
 const ALARM: &[u8] = b"alarm/";
 
 /// So many may be raised. Each command asks the table, and clients may raise whatever they like.
-const MOST: usize = 1024;
+const MAX_ALARMS: usize = 1024;
 
 /// First byte of a row; another value is refused.
 const FORMAT: u8 = 1;
@@ -34,7 +34,7 @@ const FORMAT: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Nothing: it is about members, alarms or users, which can always be changed.
-    Elsewhere,
+    None,
     /// It changes them, and needs no space but for that.
     Changes,
     /// It adds to them.
@@ -49,16 +49,19 @@ impl Effect {
             | Body::ClusterVersion(_)
             | Body::Alarm(_)
             | Body::Auth(_)
-            | Body::Downgrade(_) => Effect::Elsewhere,
+            | Body::Downgrade(_) => Effect::None,
             Body::Put(_)
             | Body::DeleteRange(_)
             | Body::Txn(_)
             | Body::Compact(_)
             | Body::LeaseGrant(_)
-            | Body::LeaseRevoke(_) => match size::needs_space(body) {
-                true => Effect::Grows,
-                false => Effect::Changes,
-            },
+            | Body::LeaseRevoke(_) => {
+                if size::needs_space(body) {
+                    Effect::Grows
+                } else {
+                    Effect::Changes
+                }
+            }
         }
     }
 }
@@ -126,7 +129,7 @@ impl AlarmTable {
 
     /// Why a command with this effect is refused, if an alarm forbids it.
     pub(crate) fn refusal(&self, effect: Effect) -> Option<Refusal> {
-        if self.raised.is_empty() || effect == Effect::Elsewhere {
+        if self.raised.is_empty() || effect == Effect::None {
             return None;
         }
         if self.is_corrupt() {
@@ -137,8 +140,8 @@ impl AlarmTable {
 
     /// Whether one more may be raised; one that is raised already may be again. Part of what a command does, so the same on
     /// every member.
-    pub(crate) fn has_room_for(&self, alarm: Alarm) -> bool {
-        self.raised.len() < MOST || self.raised.contains_key(&alarm)
+    pub(crate) fn can_raise(&self, alarm: Alarm) -> bool {
+        self.raised.len() < MAX_ALARMS || self.raised.contains_key(&alarm)
     }
 
     /// Raises an alarm. One that is raised stays as it is, unless a client now asks for what was only found.
@@ -242,16 +245,16 @@ mod tests {
     fn only_so_many_are_raised() {
         let mut store = Store::in_memory(StoreOptions::default());
         let mut table = AlarmTable::default();
-        for member in 1..=MOST as u64 {
-            assert!(table.has_room_for(alarm(77, member)));
+        for member in 1..=MAX_ALARMS as u64 {
+            assert!(table.can_raise(alarm(77, member)));
             let raised = table.raise(&mut store, alarm(77, member), AlarmCause::Request);
             raised.unwrap();
         }
-        assert!(!table.has_room_for(alarm(CORRUPT, 0)));
-        assert!(table.has_room_for(alarm(77, 5)));
+        assert!(!table.can_raise(alarm(CORRUPT, 0)));
+        assert!(table.can_raise(alarm(77, 5)));
         let ended = table.end(&mut store, alarm(77, 5), AlarmCause::Request);
         assert!(ended.unwrap());
-        assert!(table.has_room_for(alarm(CORRUPT, 0)));
+        assert!(table.can_raise(alarm(CORRUPT, 0)));
     }
 
     #[test]

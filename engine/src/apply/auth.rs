@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Applied, Applier, Context};
-use crate::auth::{AuthChange, Caller, Judgement, Need};
+use crate::auth::{AuthChange, Caller, Need, PermissionCheck};
 use crate::btree::View;
 use crate::command::{Body, Command};
 use crate::pages::Outcome;
@@ -11,16 +11,16 @@ use crate::rows::{Budget, Step, Writer};
 
 /// A command whose caller is being judged.
 #[derive(Debug)]
-pub(super) struct Trial {
+pub(super) struct CommandAuthorization {
     command: Bytes,
-    judgement: Judgement,
+    check: PermissionCheck,
 }
 
-impl Trial {
+impl CommandAuthorization {
     pub(super) fn new(command: &Bytes) -> Self {
-        Trial {
+        CommandAuthorization {
             command: command.clone(),
-            judgement: Judgement::default(),
+            check: PermissionCheck::default(),
         }
     }
 
@@ -38,10 +38,10 @@ impl Trial {
             user: header.user,
             revision: header.auth_revision,
         };
-        let (permits, state) = (&mut applier.permits, &applier.auth);
+        let (permission_cache, state) = (&mut applier.permission_cache, &applier.auth);
         let needs = Need::of(&body);
-        self.judgement
-            .step(view, permits, state, &caller, &needs, budget)
+        self.check
+            .step(view, permission_cache, state, &caller, &needs, budget)
     }
 }
 

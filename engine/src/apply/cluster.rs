@@ -34,18 +34,15 @@ impl<W: Writer> Context<'_, W> {
     pub(super) fn set_alarm(&mut self, change: AlarmChange) -> Outcome<Step<Applied>> {
         let AlarmChange { alarm, cause, ends } = change;
         let alarms = &mut self.applier.alarms;
-        if !ends && !alarms.has_room_for(alarm) {
+        if !ends && !alarms.can_raise(alarm) {
             return Ok(Step::Refused(Refusal::NoSpace));
         }
-        Ok(Step::Done(match ends {
-            true => {
-                let has_ended = alarms.end(self.store, alarm, cause)?;
-                Applied::AlarmEnded(has_ended.then_some(alarm))
-            }
-            false => {
-                alarms.raise(self.store, alarm, cause)?;
-                Applied::AlarmRaised(alarm)
-            }
+        Ok(Step::Done(if ends {
+            let has_ended = alarms.end(self.store, alarm, cause)?;
+            Applied::AlarmEnded(has_ended.then_some(alarm))
+        } else {
+            alarms.raise(self.store, alarm, cause)?;
+            Applied::AlarmRaised(alarm)
         }))
     }
 }

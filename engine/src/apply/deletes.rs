@@ -105,9 +105,10 @@ impl Deletes {
         let mut batch = Batch::default();
         let mut cursor = view.cursor(TreeId::Keys);
         let outcome = (|| {
-            let mut entry = match interval.is_empty() {
-                true => None,
-                false => cursor.seek_live(start)?,
+            let mut entry = if interval.is_empty() {
+                None
+            } else {
+                cursor.seek_live(start)?
             };
             while let Some(here) = live_key(entry, interval)? {
                 if !batch.push(&here) {

@@ -13,7 +13,7 @@ mod txn;
 use bytes::Bytes;
 
 use crate::alarms::{AlarmTable, Effect};
-use crate::auth::{AuthChange, AuthState, Permits};
+use crate::auth::{AuthChange, AuthState, PermissionCache};
 use crate::btree::{TreeId, View};
 use crate::command::{
     AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseGrant, LeaseRevoke, Put,
@@ -21,13 +21,13 @@ use crate::command::{
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
-    Answer, AnswerRoom, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, Revision, Scratch,
-    State, refuse_put,
+    Answer, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget, Revision,
+    Scratch, State, refuse_put,
 };
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
 use crate::value::StoredValue;
-use auth::Trial;
+use auth::CommandAuthorization;
 use deletes::Deletes;
 use outcome::mix_outcome;
 
@@ -43,7 +43,7 @@ pub struct Applier {
     alarms: AlarmTable,
     auth: AuthState,
     /// What the users who write may do.
-    permits: Permits,
+    permission_cache: PermissionCache,
     /// Bytes of keys and values that were put since somebody has asked.
     put_bytes: u64,
 }
@@ -59,7 +59,7 @@ impl Applier {
             scratch: Scratch::default(),
             alarms: AlarmTable::load(view)?,
             auth: AuthState::load(view)?,
-            permits: Permits::default(),
+            permission_cache: PermissionCache::default(),
             put_bytes: 0,
         })
     }
@@ -127,7 +127,7 @@ pub(crate) struct Context<'a, W> {
     pub(crate) store: &'a mut W,
     /// Changes that the command has made so far; also the sub revision of its next one.
     pub(crate) changes: &'a mut i64,
-    pub(crate) answer: &'a mut AnswerRoom,
+    pub(crate) answer: &'a mut ResponseBudget,
     pub(crate) budget: &'a mut Budget,
     pub(crate) events: &'a mut Events,
     has_packed_values: bool,
@@ -207,12 +207,12 @@ pub struct ApplyTask {
     term: u64,
     request: RequestId,
     name: &'static str,
-    answer: AnswerRoom,
+    answer: ResponseBudget,
     work: Work,
     /// What alarms may speak against.
     effect: Effect,
     /// Whether the caller may do it, as long as that is not decided.
-    trial: Option<Trial>,
+    authorization: Option<CommandAuthorization>,
     /// Changes made so far; also the sub revision of the next one.
     changes: i64,
     has_packed_values: bool,
@@ -296,10 +296,10 @@ impl ApplyTask {
             term,
             request: parsed.header.request,
             name,
-            answer: AnswerRoom::new(answer),
+            answer: ResponseBudget::new(answer),
             work,
             effect,
-            trial: Some(Trial::new(command)),
+            authorization: Some(CommandAuthorization::new(command)),
             changes: 0,
             has_packed_values: has_packed_values(command),
         })
@@ -319,7 +319,7 @@ impl ApplyTask {
 
     /// Nobody waits for it here after all.
     pub fn leave_unanswered(&mut self) {
-        self.answer = AnswerRoom::new(Answer::Unwanted);
+        self.answer = ResponseBudget::new(Answer::Unwanted);
     }
 
     /// Whether the command may change any number of keys: what was applied before should be published first, because
@@ -376,15 +376,15 @@ impl ApplyTask {
             return Ok(Step::Refused(refusal));
         }
         // Neither does anything else change what users may do.
-        if let Some(trial) = &mut self.trial {
+        if let Some(authorization) = &mut self.authorization {
             if applier.auth.enabled {
-                match trial.step(applier, store, budget)? {
+                match authorization.step(applier, store, budget)? {
                     Step::Done(()) => {}
                     Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
                     Step::Yield => return Ok(Step::Yield),
                 }
             }
-            self.trial = None;
+            self.authorization = None;
         }
         let mut context = Context {
             applier,

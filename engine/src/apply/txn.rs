@@ -50,7 +50,7 @@ impl TxnWork {
             if !context.budget.take() {
                 return Ok(Step::Yield);
             }
-            match carry_out(operation, progress, &mut self.deletion, context)? {
+            match execute(operation, progress, &mut self.deletion, context)? {
                 Step::Done(result) => progress.results.push(result),
                 Step::Yield => return Ok(Step::Yield),
                 Step::Refused(refusal) => unreachable!("{refusal}, though it was checked"),
@@ -64,7 +64,7 @@ impl TxnWork {
     }
 }
 
-fn carry_out<W: Writer>(
+fn execute<W: Writer>(
     operation: &Flat<'_>,
     progress: &mut TxnProgress,
     deletion: &mut Option<(Deletes, KeyValues)>,

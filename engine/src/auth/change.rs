@@ -241,13 +241,13 @@ impl<W: Writer> Changer<'_, W> {
         if role != ROOT && load_role(self.store, role)?.is_none() {
             return refused(AuthRefusal::RoleNotFound);
         }
-        let place = record
+        let index = record
             .roles
             .binary_search_by(|own| own.as_slice().cmp(role));
-        match place {
+        match index {
             Ok(_) => self.unchanged(),
-            Err(place) => {
-                record.roles.insert(place, role.to_vec());
+            Err(index) => {
+                record.roles.insert(index, role.to_vec());
                 self.save_user(name, &record)
             }
         }
@@ -333,13 +333,13 @@ impl<W: Writer> Changer<'_, W> {
         let all = &mut record.permissions;
         let known = all
             .iter_mut()
-            .find(|it| it.key == key && it.range_end == range_end);
+            .find(|granted| granted.key == key && granted.range_end == range_end);
         match known {
             Some(known) => known.access = access,
             None => {
-                let place = all.partition_point(|it| it.key.as_slice() <= key);
+                let index = all.partition_point(|granted| granted.key.as_slice() <= key);
                 all.insert(
-                    place,
+                    index,
                     Permission {
                         access,
                         key: key.to_vec(),
@@ -358,7 +358,7 @@ impl<W: Writer> Changer<'_, W> {
         let before = record.permissions.len();
         record
             .permissions
-            .retain(|it| it.key != key || it.range_end != range_end);
+            .retain(|granted| granted.key != key || granted.range_end != range_end);
         if record.permissions.len() == before {
             return refused(AuthRefusal::PermissionNotGranted);
         }

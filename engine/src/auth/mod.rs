@@ -11,24 +11,29 @@
 //! like all others. Whoever reads judges by the root that answers (`judge`), whoever writes is judged when the command is
 //! applied, by its name and the revision that stand in the command's header: all members decide alike.
 //!
-//! Each change of users and roles raises the revision, so what has been worked out from them ([`Permits`]) holds as long as
+//! Each change of users and roles raises the revision, so what has been worked out from them ([`PermissionCache`]) holds as long as
 //! the revision does.
 
 mod change;
-mod judge;
-mod permits;
+mod check;
+mod import;
+mod permissions;
 mod records;
 mod rows;
 mod spans;
-mod taken_over;
 
 pub use crate::command::{Access, Permission, Secret};
 pub use crate::rows::AuthRefusal;
-pub use judge::{Judgement, Need};
-pub use permits::{Permissions, Permits};
+pub use check::{Need, PermissionCheck};
+pub use import::{import_role, import_state, import_user};
+pub use permissions::{PermissionCache, Permissions};
 pub use records::{RoleRecord, UserRecord};
 pub use rows::{AuthState, load_role, load_user, role_names, user_names};
-pub use taken_over::{take_over_role, take_over_state, take_over_user};
+
+#[allow(deprecated)]
+pub use crate::deprecated_store::auth::{
+    Judgement, Permits, take_over_role, take_over_state, take_over_user,
+};
 
 pub(crate) use change::AuthChange;
 

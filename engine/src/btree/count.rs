@@ -6,10 +6,10 @@ use super::search::{child_index, find, malformed};
 use crate::pages::{Outcome, Pages, Reference, Stop};
 
 /// Pages that are asked for together when leaves are counted.
-const AT_ONCE: usize = 64;
+const MAX_FAULTS: usize = 64;
 
 /// An inner page that is missing counts as so many leaves: no more are asked for than the limit needs.
-const LEAVES_BELOW: u64 = 32;
+const ASSUMED_LEAVES_PER_PAGE: u64 = 32;
 
 /// Live records with keys in `from..to` (`None`: to the end).
 pub(crate) fn count_live(
@@ -95,12 +95,15 @@ fn leaves_below(
             Err(Stop::NeedPages(faults)) => missing.extend(faults),
             Err(stop) => return Err(stop),
         }
-        if sum + missing.len() as u64 * LEAVES_BELOW >= limit || missing.len() >= AT_ONCE {
+        if sum + missing.len() as u64 * ASSUMED_LEAVES_PER_PAGE >= limit
+            || missing.len() >= MAX_FAULTS
+        {
             break;
         }
     }
-    match missing.is_empty() {
-        true => Ok(sum),
-        false => Err(Stop::NeedPages(missing)),
+    if missing.is_empty() {
+        Ok(sum)
+    } else {
+        Err(Stop::NeedPages(missing))
     }
 }

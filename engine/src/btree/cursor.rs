@@ -45,9 +45,9 @@ pub struct Cursor<'v> {
     levels: Levels<'v>,
     read_ahead: usize,
     /// Standing behind the last entry; the levels then hold that one.
-    is_behind: bool,
+    is_past_end: bool,
     /// Standing before the first entry; the levels then hold that one.
-    is_before: bool,
+    is_before_start: bool,
 }
 
 impl<'v> Cursor<'v> {
@@ -59,8 +59,8 @@ impl<'v> Cursor<'v> {
             tree,
             levels,
             read_ahead: READ_AHEAD,
-            is_behind: false,
-            is_before: false,
+            is_past_end: false,
+            is_before_start: false,
         }
     }
 
@@ -137,10 +137,10 @@ impl<'v> Cursor<'v> {
     /// As [`Cursor::seek`].
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_behind {
+        if self.is_past_end {
             return Ok(None);
         }
-        if self.is_before || self.levels[0].is_none() {
+        if self.is_before_start || self.levels[0].is_none() {
             return self.first();
         }
         self.step_right(self.levels)
@@ -152,10 +152,10 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn previous(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_before {
+        if self.is_before_start {
             return Ok(None);
         }
-        if self.is_behind || self.levels[0].is_none() {
+        if self.is_past_end || self.levels[0].is_none() {
             return self.last();
         }
         self.step_left(self.levels)
@@ -166,13 +166,13 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn next_live(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_behind {
+        if self.is_past_end {
             return Ok(None);
         }
         let mut levels = self.levels;
         let mut from = 0;
         match &levels[0] {
-            Some(leaf) if !self.is_before => from = leaf.index + 1,
+            Some(leaf) if !self.is_before_start => from = leaf.index + 1,
             Some(_) => {}
             None => {
                 if self.root.is_empty() {
@@ -187,7 +187,7 @@ impl<'v> Cursor<'v> {
     /// The entry where the cursor stands.
     #[must_use]
     pub fn entry(&self) -> Option<Entry<'v>> {
-        if self.is_behind || self.is_before {
+        if self.is_past_end || self.is_before_start {
             return None;
         }
         let leaf = self.levels[0].as_ref()?;
@@ -206,7 +206,7 @@ impl<'v> Cursor<'v> {
         let entry = Entry::of(&self.pages, &leaf.node, leaf.index);
         let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell contradicts itself"))?;
         self.levels = levels;
-        (self.is_behind, self.is_before) = (false, false);
+        (self.is_past_end, self.is_before_start) = (false, false);
         Ok(Some(entry))
     }
 
@@ -297,33 +297,33 @@ impl<'v> Cursor<'v> {
 
     fn step_right(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
-            let Some(place) = &mut levels[level] else {
+            let Some(position) = &mut levels[level] else {
                 unreachable!("a way has all levels")
             };
-            if place.index + 1 < place.node.count() {
-                place.index += 1;
+            if position.index + 1 < position.node.count() {
+                position.index += 1;
                 let levels = self.complete(levels, level, Side::First)?;
                 return self.arrive(levels);
             }
         }
         self.levels = self.descend_side(levels, Side::Last)?;
-        (self.is_behind, self.is_before) = (true, false);
+        (self.is_past_end, self.is_before_start) = (true, false);
         Ok(None)
     }
 
     fn step_left(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
-            let Some(place) = &mut levels[level] else {
+            let Some(position) = &mut levels[level] else {
                 unreachable!("a way has all levels")
             };
-            if place.index > 0 {
-                place.index -= 1;
+            if position.index > 0 {
+                position.index -= 1;
                 let levels = self.complete(levels, level, Side::Last)?;
                 return self.arrive(levels);
             }
         }
         self.levels = self.descend_side(levels, Side::First)?;
-        (self.is_behind, self.is_before) = (false, true);
+        (self.is_past_end, self.is_before_start) = (false, true);
         Ok(None)
     }
 
@@ -348,7 +348,7 @@ impl<'v> Cursor<'v> {
             from = 0;
         }
         self.levels = self.descend_side(levels, Side::Last)?;
-        (self.is_behind, self.is_before) = (true, false);
+        (self.is_past_end, self.is_before_start) = (true, false);
         Ok(None)
     }
 
@@ -356,13 +356,13 @@ impl<'v> Cursor<'v> {
     fn next_live_leaf(&self, mut levels: Levels<'v>) -> Outcome<Option<Levels<'v>>> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
-            let Some(place) = levels[level] else {
+            let Some(position) = levels[level] else {
                 unreachable!("a way has all levels")
             };
-            match next_live_child(&place)? {
+            match next_live_child(&position)? {
                 None => level += 1,
                 Some(index) => {
-                    let above = Level { index, ..place };
+                    let above = Level { index, ..position };
                     levels[level] = Some(above);
                     let node = self.open_child(&above, level - 1)?;
                     if level == 1 {
@@ -382,10 +382,10 @@ impl<'v> Cursor<'v> {
     }
 }
 
-/// The next child, after the one at which `place` stands, with live records below.
-fn next_live_child(place: &Level<'_>) -> Outcome<Option<usize>> {
-    for index in place.index.wrapping_add(1)..place.node.count() {
-        if child(&place.node, index)?.amount > 0 {
+/// The next child, after the one at which `position` stands, with live records below.
+fn next_live_child(position: &Level<'_>) -> Outcome<Option<usize>> {
+    for index in position.index.wrapping_add(1)..position.node.count() {
+        if child(&position.node, index)?.amount > 0 {
             return Ok(Some(index));
         }
     }

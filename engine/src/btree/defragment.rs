@@ -8,7 +8,7 @@
 //! pass on single pages gather in front, and runs behind them.
 
 use super::cursor::Cursor;
-use super::descent::{Way, leaf, open_staged, way};
+use super::descent::{TreePath, find_path, leaf, open_staged};
 use super::editor::Editor;
 use super::record::Entry;
 use super::search::malformed;
@@ -31,12 +31,12 @@ pub struct DefragmentTask {
 }
 
 /// Level of a page on a way, and the offset of a reference in it.
-type Place = (usize, usize);
+type ReferenceLocation = (usize, usize);
 
 /// A run to be moved.
 struct HighRun {
     /// Where the reference to it stands.
-    place: Place,
+    location: ReferenceLocation,
     reference: Reference,
     bytes: Vec<u8>,
 }
@@ -60,7 +60,7 @@ struct Lowered {
 #[derive(Debug, Default)]
 struct Runs {
     /// Runs to be moved.
-    high: Vec<(Place, Reference)>,
+    high: Vec<(ReferenceLocation, Reference)>,
     /// There are more of them.
     has_more: bool,
     /// See [`Lowered::in_runs`].
@@ -157,10 +157,10 @@ impl Editor<'_> {
         if self.root.is_empty() {
             return Ok(Lowered::default());
         }
-        let mut way = way(self.workspace, self.root, self.tree, key)?;
-        let found = self.high_references(&way, limits, places)?;
+        let mut path = find_path(self.workspace, self.root, self.tree, key)?;
+        let found = self.high_references(&path, limits, places)?;
         let runs = self.copies(&found.high)?;
-        let mut steps = way.steps[..=way.top].iter();
+        let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| self.workspace.can_be_lowered(page, 1, limits.0, places);
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(Lowered {
@@ -168,8 +168,8 @@ impl Editor<'_> {
                 ..Lowered::default()
             });
         }
-        self.workspace.check_room(way.top as u64 + 1, false)?;
-        self.make_writable(&mut way);
+        self.workspace.check_room(path.top as u64 + 1, false)?;
+        self.make_writable(&mut path);
         let mut run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
@@ -181,8 +181,8 @@ impl Editor<'_> {
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
             run_pages += count;
-            let (level, at) = run.place;
-            let page = workspace.edit(way.steps[level].page);
+            let (level, at) = run.location;
+            let page = workspace.edit(path.steps[level].page);
             page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(&moved));
         }
         Ok(Lowered {
@@ -195,13 +195,13 @@ impl Editor<'_> {
     }
 
     /// Copies of these runs.
-    fn copies(&self, runs: &[(Place, Reference)]) -> Outcome<Vec<HighRun>> {
+    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<HighRun>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
-        for (place, reference) in runs {
+        for (location, reference) in runs {
             let count = RunShape::of(reference).pages;
             match self.workspace.copy_run(reference, count) {
                 Ok(bytes) => copies.push(HighRun {
-                    place: *place,
+                    location: *location,
                     reference: *reference,
                     bytes,
                 }),
@@ -217,17 +217,17 @@ impl Editor<'_> {
         }
     }
 
-    /// The runs that the pages of `way` refer to and that are to be moved, as many as one step moves.
+    /// The runs that the pages of `path` refer to and that are to be moved, as many as one step moves.
     fn high_references(
         &self,
-        way: &Way,
+        path: &TreePath,
         limits: (PageNumber, PageNumber),
         places: &mut Places,
     ) -> Outcome<Runs> {
         let (mut runs, mut found) = (Runs::default(), 0);
-        for level in (0..=way.top).rev() {
+        for level in (0..=path.top).rev() {
             let page = Reference {
-                page: way.steps[level].page,
+                page: path.steps[level].page,
                 ..Reference::default()
             };
             let node = open_staged(self.workspace, &page, self.tree, level as u8)?;

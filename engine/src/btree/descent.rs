@@ -77,7 +77,7 @@ pub(crate) struct Step {
 
 /// A way from the root to a leaf, for changes; element 0 is the leaf.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Way {
+pub(crate) struct TreePath {
     pub(crate) steps: [Step; DEPTH_LIMIT],
     /// The level of the root.
     pub(crate) top: usize,
@@ -86,34 +86,35 @@ pub(crate) struct Way {
 }
 
 /// Finds the way to `key` for an operation that may change all pages on it: they are staged.
-pub(crate) fn way(
+pub(crate) fn find_path(
     workspace: &mut Workspace,
     root: &TreeRoot,
     tree: u8,
     key: &[u8],
-) -> Outcome<Way> {
-    let mut way = Way {
+) -> Outcome<TreePath> {
+    let mut path = TreePath {
         top: usize::from(root.level),
         is_rightmost: true,
-        ..Way::default()
+        ..TreePath::default()
     };
     let mut reference = root.reference;
     let appends = TreeId::grows_at_its_end(tree);
     for level in (0..=root.level).rev() {
         workspace.stage(&reference)?;
         let node = open_staged(workspace, &reference, tree, level)?;
-        let step = &mut way.steps[usize::from(level)];
+        let step = &mut path.steps[usize::from(level)];
         step.page = reference.page;
         if level > 0 {
-            step.index = match appends && is_behind_last_key(&node, key) {
-                true => node.count() - 1,
-                false => child_index(&node, key, &workspace.pages())?,
+            step.index = if appends && is_behind_last_key(&node, key) {
+                node.count() - 1
+            } else {
+                child_index(&node, key, &workspace.pages())?
             };
-            way.is_rightmost &= step.index + 1 == node.count();
+            path.is_rightmost &= step.index + 1 == node.count();
             reference = child(&node, step.index)?;
         }
     }
-    Ok(way)
+    Ok(path)
 }
 
 /// Whether `key` is seen at once to belong to the last child of an inner page.
@@ -136,10 +137,14 @@ pub(crate) fn open_staged<'a>(
     fitting(page, reference, tree, level)
 }
 
-/// The leaf at the end of `way`, before anything is changed.
-pub(crate) fn staged_leaf<'a>(workspace: &'a Workspace, way: &Way, tree: u8) -> Outcome<Node<'a>> {
+/// The leaf at the end of `path`, before anything is changed.
+pub(crate) fn staged_leaf<'a>(
+    workspace: &'a Workspace,
+    path: &TreePath,
+    tree: u8,
+) -> Outcome<Node<'a>> {
     let reference = Reference {
-        page: way.steps[0].page,
+        page: path.steps[0].page,
         ..Reference::default()
     };
     open_staged(workspace, &reference, tree, 0)

@@ -1,6 +1,6 @@
 //! Changing one tree: what insertion and removal have in common.
 
-use super::descent::Way;
+use super::descent::TreePath;
 use super::root::TreeRoot;
 use super::run::{self, RunOwner};
 use crate::pages::cell::{CellKey, LONG_KEY_HERE, RunShape};
@@ -42,14 +42,14 @@ pub(crate) struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    /// Copies whatever on `way` others can see; from then on its pages may be changed in place.
-    pub(crate) fn make_writable(&mut self, way: &mut Way) {
-        for level in (0..=way.top).rev() {
-            let old = way.steps[level].page;
+    /// Copies whatever on `path` others can see; from then on its pages may be changed in place.
+    pub(crate) fn make_writable(&mut self, path: &mut TreePath) {
+        for level in (0..=path.top).rev() {
+            let old = path.steps[level].page;
             let page = self.workspace.writable(old);
             if page != old {
-                way.steps[level].page = page;
-                self.change_reference(way, level, |reference| {
+                path.steps[level].page = page;
+                self.change_reference(path, level, |reference| {
                     reference.page = page;
                     reference.generation = Generation::NONE;
                     reference.checksum = 0;
@@ -58,31 +58,31 @@ impl Editor<'_> {
         }
     }
 
-    /// Changes the reference to the page of `way` at `level`, in its parent or in the root.
+    /// Changes the reference to the page of `path` at `level`, in its parent or in the root.
     pub(crate) fn change_reference(
         &mut self,
-        way: &Way,
+        path: &TreePath,
         level: usize,
         change: impl FnOnce(&mut Reference),
     ) {
-        if level == way.top {
+        if level == path.top {
             change(&mut self.root.reference);
             return;
         }
-        let above = way.steps[level + 1];
+        let above = path.steps[level + 1];
         let mut parent = self.edit(above.page);
         let mut reference = parent.child(above.index);
         change(&mut reference);
         parent.set_child(above.index, &reference);
     }
 
-    /// Adds to the counts of live records above the page of `way` at `level`.
-    pub(crate) fn add_live(&mut self, way: &Way, level: usize, delta: i64) {
+    /// Adds to the counts of live records above the page of `path` at `level`.
+    pub(crate) fn add_live(&mut self, path: &TreePath, level: usize, delta: i64) {
         if delta == 0 {
             return;
         }
-        for level in level..=way.top {
-            self.change_reference(way, level, |reference| {
+        for level in level..=path.top {
+            self.change_reference(path, level, |reference| {
                 let amount = reference.amount.checked_add_signed(delta);
                 let Some(amount) = amount else {
                     unreachable!(
@@ -102,9 +102,10 @@ impl Editor<'_> {
     /// The stem of a leaf with the keys from the first of these to the second.
     pub(crate) fn stem_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
         // Cells that had a stem may not fit without, whatever a file says of itself.
-        match self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
-            true => Stem::common(first, last),
-            false => Stem::NONE,
+        if self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
+            Stem::common(first, last)
+        } else {
+            Stem::NONE
         }
     }
 
@@ -116,9 +117,10 @@ impl Editor<'_> {
         cell: impl Fn(usize) -> MovedCell<'c>,
     ) {
         // A single key would share all of itself, and nothing with the next one.
-        let stem = match numbers.len() > 1 {
-            true => self.stem_for(cell(numbers.start).key(), cell(numbers.end - 1).key()),
-            false => Stem::NONE,
+        let stem = if numbers.len() > 1 {
+            self.stem_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
+        } else {
+            Stem::NONE
         };
         self.edit(page).rebuild(stem.bytes(), numbers.map(cell));
     }

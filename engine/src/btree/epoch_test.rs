@@ -46,7 +46,7 @@ fn a_writer_that_does_nothing_holds_nothing() {
                 let Stop::NeedPages(faults) = stop else {
                     panic!("{stop}")
                 };
-                store.rest();
+                store.unpin();
                 store.space().bring_in(&faults).unwrap();
             }
         }

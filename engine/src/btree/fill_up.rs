@@ -4,7 +4,7 @@
 //! sweep removes records in order: when it is at a leaf, it is done with the two before. If these are to be written anyway, the
 //! first takes from the second what it has room for.
 
-use super::descent::{Way, open_staged};
+use super::descent::{TreePath, open_staged};
 use super::editor::Editor;
 use super::split::separate;
 use crate::pages::cell::{CAPACITY, CellKey, InnerCell};
@@ -22,10 +22,10 @@ struct Move {
 }
 
 impl Editor<'_> {
-    /// Fills up the last leaf but one before that of `way`, which is writable, from the last one. Copies these two at most.
-    pub(super) fn fill_up(&mut self, way: &Way) {
-        let above = way.steps[1];
-        if way.top == 0 || above.index < 2 {
+    /// Fills up the last leaf but one before that of `path`, which is writable, from the last one. Copies these two at most.
+    pub(super) fn fill_up(&mut self, path: &TreePath) {
+        let above = path.steps[1];
+        if path.top == 0 || above.index < 2 {
             return;
         }
         let right = above.index - 1;
@@ -39,10 +39,10 @@ impl Editor<'_> {
             return;
         }
         let planned = self.plan_move(&children);
-        let Some(planned) = planned.filter(|it| it.separator.len() <= room) else {
+        let Some(planned) = planned.filter(|plan| plan.separator.len() <= room) else {
             return;
         };
-        let [left_child, child] = self.carry_out(&planned, &children);
+        let [left_child, child] = self.apply_move(&planned, &children);
         let key = CellKey {
             here: &planned.separator,
             run: None,
@@ -56,7 +56,10 @@ impl Editor<'_> {
     }
 
     fn plan_move(&self, children: &[Reference; 2]) -> Option<Move> {
-        if !children.iter().all(|it| self.workspace.is_dirty(it.page)) {
+        if !children
+            .iter()
+            .all(|child| self.workspace.is_dirty(child.page))
+        {
             return None;
         }
         let left = open_staged(self.workspace, &children[0], self.tree, 0).ok()?;
@@ -92,7 +95,7 @@ impl Editor<'_> {
     }
 
     /// Answers the references to the two leaves.
-    fn carry_out(&mut self, planned: &Move, children: &[Reference; 2]) -> [Reference; 2] {
+    fn apply_move(&mut self, planned: &Move, children: &[Reference; 2]) -> [Reference; 2] {
         let [Some(left), Some(right)] = planned.pages.each_ref().map(Node::new) else {
             unreachable!("they were opened")
         };

@@ -1,6 +1,6 @@
 //! Inserting and replacing records.
 
-use super::descent::{Step, Way, staged_leaf, way};
+use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
 use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
@@ -108,9 +108,9 @@ impl Editor<'_> {
                 .check_room_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record);
         }
-        let mut way = way(self.workspace, self.root, self.tree, record.key)?;
-        let plan = self.plan(&way, record)?;
-        self.apply(&mut way, record, plan);
+        let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
+        let plan = self.plan(&path, record)?;
+        self.apply(&mut path, record, plan);
         Ok(())
     }
 
@@ -135,10 +135,10 @@ impl Editor<'_> {
             page,
             ..Reference::default()
         };
-        let mut way = Way::default();
-        way.steps[0] = Step { page, index: 0 };
+        let mut path = TreePath::default();
+        path.steps[0] = Step { page, index: 0 };
         self.apply(
-            &mut way,
+            &mut path,
             record,
             Plan {
                 index: 0,
@@ -149,9 +149,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, way: &Way, record: &NewRecord<'_>) -> Outcome<Plan> {
+    fn plan(&mut self, path: &TreePath, record: &NewRecord<'_>) -> Outcome<Plan> {
         let pages = self.workspace.pages();
-        let leaf = staged_leaf(self.workspace, way, self.tree)?;
+        let leaf = staged_leaf(self.workspace, path, self.tree)?;
         let found = find(&leaf, record.key, &pages)?;
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
@@ -167,7 +167,7 @@ impl Editor<'_> {
             key: record.key,
         };
         let mut left = None;
-        let mut needed = way.top as u64 + 1;
+        let mut needed = path.top as u64 + 1;
         let mut separator_run = 0;
         if cells.keeps_stem() && cells.bytes() <= CAPACITY {
             // It fits as it is.
@@ -176,13 +176,13 @@ impl Editor<'_> {
         } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
-                leaf: way.steps[0].page,
+                leaf: path.steps[0].page,
                 index: index.wrapping_sub(1),
             };
-            let is_ascending = appends && (way.is_rightmost || last == *self.last_insert);
+            let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
             left = Some(plan_split(&pages, &cells, is_ascending, separator)?);
-            needed += way.top as u64 + 2;
+            needed += path.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
         }
         let runs = self.runs(record, found.is_err(), separator_run);
@@ -201,15 +201,15 @@ impl Editor<'_> {
         stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
-    fn apply(&mut self, way: &mut Way, record: &NewRecord<'_>, plan: Plan) {
+    fn apply(&mut self, path: &mut TreePath, record: &NewRecord<'_>, plan: Plan) {
         let Plan {
             index,
             replaced,
             left,
         } = plan;
-        self.make_writable(way);
+        self.make_writable(path);
         let mut cell = std::mem::take(&mut self.scratch.cell);
-        let page = way.steps[0].page;
+        let page = path.steps[0].page;
         let stem = match left {
             Some(_) => 0,
             None => self.edit(page).node().stem().len(),
@@ -220,7 +220,7 @@ impl Editor<'_> {
         match left {
             Some(left) => {
                 let place = (index, replaced.is_some());
-                self.redistribute(way, place, MovedCell::whole(&cell, record.live), left);
+                self.redistribute(path, place, MovedCell::whole(&cell, record.live), left);
             }
             None => {
                 let (mut leaf, key) = (self.edit(page), &record.key_here()[stem..]);
@@ -229,7 +229,7 @@ impl Editor<'_> {
                     None => leaf.insert(index, key, &cell, record.live),
                 }
                 let before = replaced.is_some_and(|replaced| replaced.live);
-                self.add_live(way, 0, i64::from(record.live) - i64::from(before));
+                self.add_live(path, 0, i64::from(record.live) - i64::from(before));
             }
         }
         self.scratch.cell = cell;

@@ -55,7 +55,7 @@ impl TreeInspector {
         record: &mut dyn FnMut(&Entry<'_>, &PageSpace),
     ) -> Option<InspectedPage> {
         // Pages that were looked at may go.
-        store.rest();
+        store.unpin();
         let (reference, level) = self.waiting.pop()?;
         let mut seen = InspectedPage {
             page: reference.page,
@@ -77,7 +77,7 @@ impl TreeInspector {
         record: &mut dyn FnMut(&Entry<'_>, &PageSpace),
     ) -> Result<(), Damage> {
         let (pages, space, tree) = (store.pages(), &**store.space(), self.tree as u8);
-        let node: Node<'_> = patiently(space, || open(&pages, reference, tree, seen.level))?;
+        let node: Node<'_> = blocking_read(space, || open(&pages, reference, tree, seen.level))?;
         seen.cells = node.count();
         seen.generation = header::generation(node.page()).0;
         validate_tree_page(node.page()).map_err(|what| malformed(&node, what))?;
@@ -101,7 +101,7 @@ impl TreeInspector {
 ///
 /// # Errors
 /// What is damaged.
-pub fn patiently<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
+pub fn blocking_read<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
     match space.with_pages(look) {
         Ok(found) => Ok(found),
         Err(Stop::Damage(damage)) => Err(*damage),

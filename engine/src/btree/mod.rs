@@ -29,7 +29,7 @@ mod split;
 #[cfg(test)]
 mod stem_test;
 mod store;
-mod store_upkeep;
+mod store_maintenance;
 mod tree_end;
 mod verify;
 mod view;
@@ -37,13 +37,16 @@ mod view;
 pub use crate::pages::TreeId;
 pub use cursor::Cursor;
 pub use defragment::DefragmentTask;
-pub use inspect::{InspectedPage, TreeInspector, patiently};
+pub use inspect::{InspectedPage, TreeInspector, blocking_read};
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};
 pub use scrub::Scrub;
 pub use store::{OpenedStore, Store, StoreOptions};
-pub use verify::Census;
+pub use verify::TreeStats;
 pub use view::View;
+
+#[allow(deprecated)]
+pub use crate::deprecated_store::btree::{Census, patiently};
 
 pub(crate) use crate::pages::stem::STEM_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};

@@ -1,6 +1,6 @@
 //! Removing records, and pages that have become empty or small.
 
-use super::descent::{Way, leaf, open_staged, staged_leaf, way};
+use super::descent::{TreePath, find_path, leaf, open_staged, staged_leaf};
 use super::editor::Editor;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
@@ -35,8 +35,8 @@ impl Editor<'_> {
         if self.root.is_empty() {
             return Ok(false);
         }
-        let mut way = way(self.workspace, self.root, self.tree, key)?;
-        let leaf = staged_leaf(self.workspace, &way, self.tree)?;
+        let mut path = find_path(self.workspace, self.root, self.tree, key)?;
+        let leaf = staged_leaf(self.workspace, &path, self.tree)?;
         let Ok(index) = find(&leaf, key, &self.workspace.pages())? else {
             return Ok(false);
         };
@@ -49,19 +49,19 @@ impl Editor<'_> {
             None
         };
         // Copies of the way, of a neighbour at each level below the root, and of a further leaf.
-        self.workspace.check_room(2 * (way.top as u64 + 1), true)?;
+        self.workspace.check_room(2 * (path.top as u64 + 1), true)?;
 
-        self.make_writable(&mut way);
-        let mut leaf = self.edit(way.steps[0].page);
+        self.make_writable(&mut path);
+        let mut leaf = self.edit(path.steps[0].page);
         let was_live = leaf.node().slot(index).is_some_and(|slot| slot.is_live());
         leaf.remove(index);
-        self.add_live(&way, 0, -i64::from(was_live));
+        self.add_live(&path, 0, -i64::from(was_live));
         self.free_run(key_run);
         self.free_run(blob_run);
         if TreeId::grows_at_its_end(self.tree) {
-            self.fill_up(&way);
+            self.fill_up(&path);
         }
-        self.tidy(&way, 0);
+        self.rebalance(&path, 0);
         Ok(true)
     }
 
@@ -74,32 +74,32 @@ impl Editor<'_> {
         if self.root.level == 0 || find(&leaf, key, &pages)? != Ok(leaf.count() - 1) {
             return Ok(());
         }
-        let mut way = way(self.workspace, self.root, self.tree, key)?;
+        let mut path = find_path(self.workspace, self.root, self.tree, key)?;
         self.workspace
-            .check_room(2 * (way.top as u64 + 1), self.from_reserve)?;
-        self.make_writable(&mut way);
-        let index = way.steps[1].index;
-        if index > 0 && self.merge_pair(&way, 0, index) {
-            self.tidy(&way, 1);
+            .check_room(2 * (path.top as u64 + 1), self.from_reserve)?;
+        self.make_writable(&mut path);
+        let index = path.steps[1].index;
+        if index > 0 && self.merge_pair(&path, 0, index) {
+            self.rebalance(&path, 1);
         }
         Ok(())
     }
 
-    /// Removes empty pages and merges small ones, from the page of `way` at level `from` upwards.
-    fn tidy(&mut self, way: &Way, from: usize) {
-        for level in from..=way.top {
-            let page = way.steps[level].page;
+    /// Removes empty pages and merges small ones, from the page of `path` at level `from` upwards.
+    fn rebalance(&mut self, path: &TreePath, from: usize) {
+        for level in from..=path.top {
+            let page = path.steps[level].page;
             let node = self.edit(page);
             let (count, used) = (node.node().count(), node.node().used_bytes());
-            if level == way.top {
-                return self.tidy_root(count);
+            if level == path.top {
+                return self.shrink_root(count);
             }
             let shrinks = if count == 0 {
                 self.workspace.free(page, 1, self.workspace.stamp());
-                self.drop_child(way, level + 1, way.steps[level + 1].index);
+                self.drop_child(path, level + 1, path.steps[level + 1].index);
                 true
             } else {
-                used < self.merging().small && self.merge(way, level)
+                used < self.merging().small && self.merge(path, level)
             };
             if !shrinks {
                 return;
@@ -108,14 +108,15 @@ impl Editor<'_> {
     }
 
     fn merging(&self) -> Merging {
-        match TreeId::grows_at_its_end(self.tree) {
-            true => TIGHT,
-            false => LOOSE,
+        if TreeId::grows_at_its_end(self.tree) {
+            TIGHT
+        } else {
+            LOOSE
         }
     }
 
     /// The root with `count` cells left: an empty one goes, one with a single child gives way to it.
-    fn tidy_root(&mut self, mut count: usize) {
+    fn shrink_root(&mut self, mut count: usize) {
         if count == 0 {
             self.workspace
                 .free(self.root.reference.page, 1, self.workspace.stamp());
@@ -145,9 +146,9 @@ impl Editor<'_> {
         }
     }
 
-    /// Removes cell `index`, whose child is gone, from the page of `way` at `level`.
-    fn drop_child(&mut self, way: &Way, level: usize, index: usize) {
-        let mut parent = self.edit(way.steps[level].page);
+    /// Removes cell `index`, whose child is gone, from the page of `path` at `level`.
+    fn drop_child(&mut self, path: &TreePath, level: usize, index: usize) {
+        let mut parent = self.edit(path.steps[level].page);
         let run = parent
             .node()
             .inner_cell(index)
@@ -156,27 +157,28 @@ impl Editor<'_> {
         self.free_run(run);
     }
 
-    /// Merges the page of `way` at `level` with a neighbour, if one is in memory and small enough.
-    fn merge(&mut self, way: &Way, level: usize) -> bool {
-        let above = way.steps[level + 1];
+    /// Merges the page of `path` at `level` with a neighbour, if one is in memory and small enough.
+    fn merge(&mut self, path: &TreePath, level: usize) -> bool {
+        let above = path.steps[level + 1];
         let count = self.edit(above.page).node().count();
         let (before, behind) = (above.index, above.index + 1);
-        let pairs = match TreeId::grows_at_its_end(self.tree) && before > 0 {
+        let pairs = if TreeId::grows_at_its_end(self.tree) && before > 0 {
             // Records go in order there: the page before has its gaps, the next one may get some.
-            true => [before, 0],
-            false => [behind, before],
+            [before, 0]
+        } else {
+            [behind, before]
         };
         for right in pairs.into_iter().filter(|right| (1..count).contains(right)) {
-            if self.merge_pair(way, level, right) {
+            if self.merge_pair(path, level, right) {
                 return true;
             }
         }
         false
     }
 
-    /// Merges the children `right - 1` and `right` of the page of `way` above `level`.
-    fn merge_pair(&mut self, way: &Way, level: usize, right: usize) -> bool {
-        let above = way.steps[level + 1].page;
+    /// Merges the children `right - 1` and `right` of the page of `path` above `level`.
+    fn merge_pair(&mut self, path: &TreePath, level: usize, right: usize) -> bool {
+        let above = path.steps[level + 1].page;
         let parent = self.edit(above);
         let (left_child, right_child) = (parent.child(right - 1), parent.child(right));
         let Some(separator) = parent.node().inner_cell(right).map(own_key) else {

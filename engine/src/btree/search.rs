@@ -48,13 +48,14 @@ pub(crate) fn find(
         return Ok(Err(0));
     };
     let stem = node.stem();
-    let key = match stem.is_empty() {
-        true => key,
-        false => match key.strip_prefix(stem) {
+    let key = if stem.is_empty() {
+        key
+    } else {
+        match key.strip_prefix(stem) {
             Some(rest) => rest,
             None if key < stem => return Ok(Err(0)),
             None => return Ok(Err(node.count())),
-        },
+        }
     };
     let head = head_of(key, prefix);
     let mut low = first + heads_below(slots, head);
@@ -66,11 +67,12 @@ pub(crate) fn find(
     if prefix > 0 {
         // Every cell shows what all keys begin with. This one is looked at next anyway, and any other would have to come from
         // memory, too.
-        let next = match low < high {
-            true => low + (high - low) / 2,
-            false => low.saturating_sub(1).max(first),
+        let next = if low < high {
+            low + (high - low) / 2
+        } else {
+            low.saturating_sub(1).max(first)
         };
-        let sample = node.key(next).and_then(|it| it.here.get(..prefix));
+        let sample = node.key(next).and_then(|cell| cell.here.get(..prefix));
         let sample = sample.ok_or_else(|| malformed(node, "a key shorter than the prefix"))?;
         match key[..key.len().min(prefix)].cmp(sample) {
             Ordering::Less => return Ok(Err(first)),

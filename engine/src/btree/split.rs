@@ -1,6 +1,6 @@
 //! Splitting pages that have become too full.
 
-use super::descent::Way;
+use super::descent::TreePath;
 use super::editor::Editor;
 use super::run;
 use crate::pages::cell::{CAPACITY, CellKey, InnerCell, SLOT_BYTES};
@@ -69,9 +69,10 @@ impl<'a> VirtualLeaf<'a> {
 
     /// The key of a cell as a stem and its rest, as far as the page holds it.
     pub(crate) fn stem_and_key(&self, index: usize) -> [&'a [u8]; 2] {
-        match index == self.index {
-            true => [&[], self.key],
-            false => [self.node.stem(), self.key(index).here],
+        if index == self.index {
+            [&[], self.key]
+        } else {
+            [self.node.stem(), self.key(index).here]
         }
     }
 
@@ -183,31 +184,34 @@ struct Carry {
 }
 
 impl Editor<'_> {
-    /// Builds the leaf of `way` anew with the new cell, and moves all but the first `left` cells to a new page, if there are more.
+    /// Builds the leaf of `path` anew with the new cell, and moves all but the first `left` cells to a new page, if there are more.
     /// The counts above it follow.
     pub(crate) fn redistribute(
         &mut self,
-        way: &Way,
+        path: &TreePath,
         (index, replaces): (usize, bool),
         new: MovedCell<'_>,
         left: usize,
     ) {
-        let page = way.steps[0].page;
+        let page = path.steps[0].page;
         let old = *self.workspace.edit(page);
         let Some(node) = Node::new(&old) else {
             unreachable!("it was planned with")
         };
         let count = node.count() + usize::from(!replaces);
-        let cell = |at: usize| match at == index {
-            true => new,
-            false => node.moved_cell(at - usize::from(!replaces && at > index)),
+        let cell = |at: usize| {
+            if at == index {
+                new
+            } else {
+                node.moved_cell(at - usize::from(!replaces && at > index))
+            }
         };
         let keeps_left = !replaces && left == index && left == node.count();
         if !keeps_left {
             self.rebuild_leaf(page, 0..left, cell);
         }
         if left == count {
-            return self.carry_up(way, None);
+            return self.carry_up(path, None);
         }
         let right = self.create(0);
         self.rebuild_leaf(right, left..count, cell);
@@ -219,7 +223,7 @@ impl Editor<'_> {
             right: self.fresh(right),
         };
         self.scratch.separator = separator;
-        self.carry_up(way, Some(carry));
+        self.carry_up(path, Some(carry));
     }
 
     /// A reference to a page just made or changed.
@@ -237,17 +241,17 @@ impl Editor<'_> {
 
     /// Inserts the carried separator, if there is one, above the leaf, splitting inner pages as needed, and brings the
     /// counts on the way up to date.
-    fn carry_up(&mut self, way: &Way, mut carry: Option<Carry>) {
-        for level in 0..=way.top {
-            let page = way.steps[level].page;
+    fn carry_up(&mut self, path: &TreePath, mut carry: Option<Carry>) {
+        for level in 0..=path.top {
+            let page = path.steps[level].page;
             let left = self.fresh(page);
-            self.change_reference(way, level, |reference| *reference = left);
+            self.change_reference(path, level, |reference| *reference = left);
             let Some(up) = carry.take() else { continue };
-            if level == way.top {
+            if level == path.top {
                 self.grow(left, &up);
                 return;
             }
-            carry = self.insert_separator(way, level + 1, up);
+            carry = self.insert_separator(path, level + 1, up);
         }
     }
 
@@ -280,10 +284,10 @@ impl Editor<'_> {
         self.root.reference = self.fresh(page);
     }
 
-    /// Inserts a separator behind the cell of `way` in its page at `level`; what goes further up if that
+    /// Inserts a separator behind the cell of `path` in its page at `level`; what goes further up if that
     /// page splits.
-    fn insert_separator(&mut self, way: &Way, level: usize, up: Carry) -> Option<Carry> {
-        let step = way.steps[level];
+    fn insert_separator(&mut self, path: &TreePath, level: usize, up: Carry) -> Option<Carry> {
+        let step = path.steps[level];
         let mut cell = Vec::with_capacity(64 + up.here.len());
         let key = CellKey {
             here: &up.here,
@@ -300,7 +304,7 @@ impl Editor<'_> {
             return None;
         }
         let old = *self.workspace.edit(step.page);
-        let is_ascending = way.is_rightmost;
+        let is_ascending = path.is_rightmost;
         Some(self.split_inner(
             step.page,
             level as u8,

@@ -130,8 +130,8 @@ fn keys_that_begin_like_each_other_are_kept_as_by_a_map() {
             }
             let found = store.get(TreeId::Keys, &key).unwrap();
             assert_eq!(
-                found.map(|it| it.inline()),
-                model.get(&key).map(|it| &it[..])
+                found.map(|record| record.inline()),
+                model.get(&key).map(|inline| &inline[..])
             );
             if step % 1000 == 999 {
                 store.publish();

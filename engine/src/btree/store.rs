@@ -152,7 +152,7 @@ impl Store {
 
     /// Ends the epoch that the last operation began. To be called before waiting for anything, pages
     /// included: until then, what readers have left behind is not reclaimed. ([`Store::publish`] does it too.)
-    pub fn rest(&mut self) {
+    pub fn unpin(&mut self) {
         self.workspace.rest();
     }
 

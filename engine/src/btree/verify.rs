@@ -1,7 +1,7 @@
 //! Walking whole trees, to see whether they are as they should be.
 
 use super::descent::open;
-use super::inspect::patiently;
+use super::inspect::blocking_read;
 use super::run;
 use super::search::malformed;
 use super::store::Store;
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 /// What a walk over all trees has found.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Census {
+pub struct TreeStats {
     /// Pages of trees.
     pub tree_pages: u64,
     /// Pages of runs.
@@ -36,7 +36,7 @@ struct Walk<'a> {
     pages: Pages<'a>,
     space: &'a PageSpace,
     tree: u8,
-    census: Census,
+    stats: TreeStats,
     seen: BTreeSet<PageNumber>,
 }
 
@@ -57,14 +57,14 @@ impl Store {
     ///
     /// # Panics
     /// If pages are marked as used that no tree reaches.
-    pub fn verify(&self) -> Result<Census, Damage> {
-        let (census, seen) = (Census::default(), BTreeSet::new());
+    pub fn verify(&self) -> Result<TreeStats, Damage> {
+        let (stats, seen) = (TreeStats::default(), BTreeSet::new());
         let (pages, space) = (self.pages(), self.space());
         let mut walk = Walk {
             pages,
             space,
             tree: 0,
-            census,
+            stats,
             seen,
         };
         for tree in TreeId::ALL {
@@ -83,12 +83,12 @@ impl Store {
             }
         }
         let used = self.used_tree_pages();
-        let walked = walk.census.tree_pages + walk.census.run_pages;
+        let walked = walk.stats.tree_pages + walk.stats.run_pages;
         assert!(
             used == walked,
             "{used} pages are marked as used, {walked} are reachable"
         );
-        Ok(walk.census)
+        Ok(walk.stats)
     }
 }
 
@@ -103,8 +103,8 @@ fn agree(reference: &Reference, live: u64) -> Result<(), Damage> {
 }
 
 impl<'a> Walk<'a> {
-    fn patiently<T>(&self, look: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Damage> {
-        patiently(self.space, || look(&self.pages))
+    fn blocking_read<T>(&self, look: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Damage> {
+        blocking_read(self.space, || look(&self.pages))
     }
 
     fn see(&mut self, first: PageNumber, count: u32) -> Result<(), Damage> {
@@ -120,8 +120,8 @@ impl<'a> Walk<'a> {
     fn run(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Damage> {
         let pages = RunShape::of(reference).pages;
         self.see(reference.page, u32::from(pages))?;
-        self.census.run_pages += u64::from(pages);
-        self.patiently(|pages| run::read(pages, reference, kind))
+        self.stats.run_pages += u64::from(pages);
+        self.blocking_read(|pages| run::read(pages, reference, kind))
     }
 
     fn key(&mut self, key: &CellKey<'a>) -> Result<&'a [u8], Damage> {
@@ -139,9 +139,9 @@ impl<'a> Walk<'a> {
         bounds: Bounds<'_>,
     ) -> Result<u64, Damage> {
         self.see(reference.page, 1)?;
-        self.census.tree_pages += 1;
+        self.stats.tree_pages += 1;
         let tree = self.tree;
-        let node = self.patiently(|pages| open(pages, reference, tree, level))?;
+        let node = self.blocking_read(|pages| open(pages, reference, tree, level))?;
         validate_tree_page(node.page()).map_err(|what| malformed(&node, what))?;
         if level == 0 {
             self.leaf(&node, bounds)
@@ -198,10 +198,10 @@ impl<'a> Walk<'a> {
             }
         }
         let live = u64::from(header::live(node.page()));
-        self.census.records += node.count() as u64;
-        self.census.live += live;
-        self.census.leaves += 1;
-        self.census.leaf_bytes += node.used_bytes() as u64;
+        self.stats.records += node.count() as u64;
+        self.stats.live += live;
+        self.stats.leaves += 1;
+        self.stats.leaf_bytes += node.used_bytes() as u64;
         Ok(live)
     }
 }

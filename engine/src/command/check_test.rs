@@ -43,7 +43,7 @@ fn branches<'a>(success: Vec<Operation<'a>>, failure: Vec<Operation<'a>>) -> Ope
     })
 }
 
-fn judge(success: Vec<Operation<'_>>) -> Result<(), Refusal> {
+fn check_txn(success: Vec<Operation<'_>>) -> Result<(), Refusal> {
     check::txn(&then(success), 128)
 }
 
@@ -54,7 +54,7 @@ fn empty_keys_are_refused_everywhere() {
     assert_eq!(check::range(&RangeRequest::default()), no_key);
     assert_eq!(check::delete_range(&DeleteRange::default()), no_key);
     for operation in [put(""), get(""), delete("", "z")] {
-        assert_eq!(judge(vec![operation]), no_key);
+        assert_eq!(check_txn(vec![operation]), no_key);
     }
     let compare = Compare {
         key: b"",
@@ -141,37 +141,37 @@ fn a_nested_transaction_gets_what_is_left() {
     assert_eq!(nested(100, 29), Err(Refusal::TooManyOperations));
     // Siblings do not share the budget: each gets all of it.
     let sibling = || branches((0..126).map(|_| get("a")).collect(), vec![]);
-    assert_eq!(judge(vec![sibling(), sibling()]), Ok(()));
+    assert_eq!(check_txn(vec![sibling(), sibling()]), Ok(()));
 }
 
 #[test]
 fn an_operation_with_nothing_in_it_is_refused() {
-    assert_eq!(judge(vec![Operation::Unset]), Err(Refusal::KeyNotFound));
+    assert_eq!(check_txn(vec![Operation::Unset]), Err(Refusal::KeyNotFound));
     let nested = branches(vec![], vec![Operation::Unset]);
-    assert_eq!(judge(vec![nested]), Err(Refusal::KeyNotFound));
+    assert_eq!(check_txn(vec![nested]), Err(Refusal::KeyNotFound));
 }
 
 #[test]
 fn puts_and_deletes_of_one_branch_must_not_meet() {
     let duplicate = Err(Refusal::DuplicateKey);
-    assert_eq!(judge(vec![put("a"), put("b")]), Ok(()));
-    assert_eq!(judge(vec![put("a"), put("a")]), duplicate);
-    assert_eq!(judge(vec![put("a"), delete("a", "")]), duplicate);
-    assert_eq!(judge(vec![delete("a", ""), put("a")]), duplicate);
-    assert_eq!(judge(vec![put("b"), delete("a", "c")]), duplicate);
-    assert_eq!(judge(vec![put("c"), delete("a", "c")]), Ok(()));
-    assert_eq!(judge(vec![put("a\0"), delete("a", "")]), Ok(()));
-    assert_eq!(judge(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), put("b")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), put("a")]), duplicate);
+    assert_eq!(check_txn(vec![put("a"), delete("a", "")]), duplicate);
+    assert_eq!(check_txn(vec![delete("a", ""), put("a")]), duplicate);
+    assert_eq!(check_txn(vec![put("b"), delete("a", "c")]), duplicate);
+    assert_eq!(check_txn(vec![put("c"), delete("a", "c")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a\0"), delete("a", "")]), Ok(()));
+    assert_eq!(check_txn(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
     let joined = vec![
         delete("a", "c"),
         delete("e", "g"),
         delete("b", "f"),
         put("d"),
     ];
-    assert_eq!(judge(joined), duplicate);
-    assert_eq!(judge(vec![delete("c", "a"), put("b")]), Ok(()));
+    assert_eq!(check_txn(joined), duplicate);
+    assert_eq!(check_txn(vec![delete("c", "a"), put("b")]), Ok(()));
     // The quirk: everything from a key on does not count as holding the put.
-    assert_eq!(judge(vec![delete("a", "\0"), put("b")]), Ok(()));
+    assert_eq!(check_txn(vec![delete("a", "\0"), put("b")]), Ok(()));
     // The branches exclude each other.
     let txn = Txn {
         compares: vec![],
@@ -185,19 +185,19 @@ fn puts_and_deletes_of_one_branch_must_not_meet() {
 fn nested_branches_meet_their_surroundings() {
     let duplicate = Err(Refusal::DuplicateKey);
     let both = || branches(vec![put("a")], vec![put("a")]);
-    assert_eq!(judge(vec![both()]), Ok(()));
-    assert_eq!(judge(vec![put("a"), both()]), duplicate);
-    assert_eq!(judge(vec![both(), both()]), duplicate);
-    assert_eq!(judge(vec![both(), delete("a", "b")]), duplicate);
+    assert_eq!(check_txn(vec![both()]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), both()]), duplicate);
+    assert_eq!(check_txn(vec![both(), both()]), duplicate);
+    assert_eq!(check_txn(vec![both(), delete("a", "b")]), duplicate);
     // A delete in a nested transaction meets the puts of this level and of later siblings,
     let deleting = || branches(vec![], vec![delete("a", "b")]);
-    assert_eq!(judge(vec![put("a"), deleting()]), duplicate);
-    assert_eq!(judge(vec![deleting(), both()]), duplicate);
+    assert_eq!(check_txn(vec![put("a"), deleting()]), duplicate);
+    assert_eq!(check_txn(vec![deleting(), both()]), duplicate);
     // but not those of earlier siblings, nor those of its own other branch.
-    assert_eq!(judge(vec![both(), deleting()]), Ok(()));
+    assert_eq!(check_txn(vec![both(), deleting()]), Ok(()));
     let exclusive = branches(vec![put("a")], vec![delete("a", "")]);
-    assert_eq!(judge(vec![exclusive]), Ok(()));
+    assert_eq!(check_txn(vec![exclusive]), Ok(()));
     // Two levels down.
     let deep = branches(vec![branches(vec![put("x")], vec![])], vec![]);
-    assert_eq!(judge(vec![deep, delete("w", "y")]), duplicate);
+    assert_eq!(check_txn(vec![deep, delete("w", "y")]), duplicate);
 }

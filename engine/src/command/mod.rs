@@ -16,8 +16,8 @@ mod alarm;
 mod auth;
 pub mod check;
 mod encode;
-mod glance;
 mod interval;
+mod lengths;
 mod name;
 mod parse;
 mod permission;
@@ -38,7 +38,7 @@ pub use interval::Interval;
 pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
 
-pub(crate) use glance::note_lengths;
+pub(crate) use lengths::visit_lengths;
 
 /// How deep transactions may lie within transactions.
 ///

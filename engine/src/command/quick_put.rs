@@ -8,14 +8,14 @@ use super::{Body, Command, Header, Put, RequestId};
 use crate::value::StoredValue;
 
 /// The verifier allows a table for so many bytes, and a put has two.
-const LEAST_BYTES: usize = 16;
+const MIN_PUT_BYTES: usize = 16;
 
 #[derive(Clone, Copy)]
 struct Table<'a> {
     buffer: &'a [u8],
     start: usize,
     /// Its vtable: where each field lies.
-    places: &'a [u8],
+    vtable: &'a [u8],
 }
 
 /// The bytes of a number, which lies at a multiple of its size.
@@ -35,23 +35,23 @@ impl<'a> Table<'a> {
         let back = i32::from_le_bytes(number(buffer, start)?).checked_neg()?;
         let first = start.checked_add_signed(back as isize)?;
         let length = usize::from(u16::from_le_bytes(number(buffer, first)?));
-        let places = buffer.get(first..first + length)?;
+        let vtable = buffer.get(first..first + length)?;
         length.is_multiple_of(2).then_some(Table {
             buffer,
             start,
-            places,
+            vtable,
         })
     }
 
     /// `None` if the field is absent.
-    fn place(self, slot: u16) -> Option<usize> {
-        let place = u16::from_le_bytes(number(self.places, usize::from(slot))?);
-        (place != 0).then_some(self.start + usize::from(place))
+    fn field_position(self, slot: u16) -> Option<usize> {
+        let field_position = u16::from_le_bytes(number(self.vtable, usize::from(slot))?);
+        (field_position != 0).then_some(self.start + usize::from(field_position))
     }
 
     fn number<const N: usize>(self, slot: u16) -> Option<[u8; N]> {
-        let place = self.place(slot);
-        place.map_or(Some([0; N]), |at| number(self.buffer, at))
+        let field_position = self.field_position(slot);
+        field_position.map_or(Some([0; N]), |at| number(self.buffer, at))
     }
 
     fn unsigned(self, slot: u16) -> Option<u64> {
@@ -59,10 +59,10 @@ impl<'a> Table<'a> {
     }
 
     fn bytes(self, slot: u16) -> Option<&'a [u8]> {
-        let Some(place) = self.place(slot) else {
+        let Some(field_position) = self.field_position(slot) else {
             return Some(&[]);
         };
-        let start = follow(self.buffer, place)?;
+        let start = follow(self.buffer, field_position)?;
         let length = u32::from_le_bytes(number(self.buffer, start)?);
         self.buffer.get(start + 4..)?.get(..length as usize)
     }
@@ -76,7 +76,7 @@ pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
 /// The command, if it is a put that nothing is wrong with.
 #[inline]
 pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
-    if buffer.len() < LEAST_BYTES || buffer[4..8] != *IDENTIFIER.as_bytes() {
+    if buffer.len() < MIN_PUT_BYTES || buffer[4..8] != *IDENTIFIER.as_bytes() {
         return None;
     }
     let root = Table::open(buffer, 0)?;
@@ -84,10 +84,10 @@ pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
     if root.number(command::BODY_TYPE)? != [command::PUT] || bits & !command::PACKED_VALUES != 0 {
         return None;
     }
-    let body = Table::open(buffer, root.place(command::BODY)?)?;
+    let body = Table::open(buffer, root.field_position(command::BODY)?)?;
     let [flags] = body.number(put::FLAGS)?;
     if flags & !(put::PREV_KV | put::IGNORE_VALUE | put::IGNORE_LEASE) != 0
-        || body.place(put::KEY).is_none()
+        || body.field_position(put::KEY).is_none()
     {
         return None;
     }
@@ -151,7 +151,7 @@ mod tests {
 
     fn compare(buffer: &[u8]) {
         let verified = Command::verify_and_read(buffer).ok();
-        let put = verified.filter(|it| matches!(it.body, Body::Put(_)));
+        let put = verified.filter(|command| matches!(command.body, Body::Put(_)));
         assert_eq!(read(buffer), put, "{buffer:?}");
     }
 

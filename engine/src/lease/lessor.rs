@@ -225,9 +225,10 @@ impl Lessor {
                 continue;
             };
             let is_renewed = lease.deadline_ms > now_ms;
-            lease.listed_ms = match is_renewed {
-                true => lease.deadline_ms,
-                false => now_ms.saturating_add(self.options.retry_ms.max(1)),
+            lease.listed_ms = if is_renewed {
+                lease.deadline_ms
+            } else {
+                now_ms.saturating_add(self.options.retry_ms.max(1))
             };
             self.deadlines.insert(lease.listed_ms, id);
             if !is_renewed {
@@ -238,7 +239,7 @@ impl Lessor {
     }
 
     /// No revoke could be proposed for a lease that was named: it is named again at the next call, behind those that wait longer.
-    pub fn put_off(&mut self, id: i64, now_ms: u64) {
+    pub fn retry_later(&mut self, id: i64, now_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             self.deadlines.remove(lease.listed_ms, id);
             lease.listed_ms = now_ms;

@@ -51,7 +51,7 @@ fn a_lease_whose_revoke_could_not_be_proposed_is_named_again_at_once() {
     }
     let now = START + 10_000;
     assert_eq!(expired(&mut lessor, now), [7, 8]);
-    lessor.put_off(7, now);
+    lessor.retry_later(7, now);
     assert_eq!(expired(&mut lessor, now + 500), [7]);
     lessor.revoked(7);
     lessor.revoked(8);

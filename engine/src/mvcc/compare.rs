@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::history::{ReadPoint, Version};
-use super::walk::{Course, Flow, Walk, single_version};
+use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::View;
 use crate::command::{Compare, CompareTarget, Interval};
 use crate::pages::Outcome;
@@ -67,7 +67,7 @@ impl Compares {
         point: ReadPoint,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
-        let course = Course {
+        let spec = WalkSpec {
             interval,
             backward: false,
             at: point.current,
@@ -76,7 +76,7 @@ impl Compares {
         let found = &mut self.found;
         let step = self
             .walk
-            .step(view, &course, budget, &mut |view, _, version| {
+            .step(view, &spec, budget, &mut |view, _, version| {
                 let holds = holds(view, compare, Some(&version))?;
                 *found = true;
                 Ok(if holds { Flow::Continue } else { Flow::Stop })

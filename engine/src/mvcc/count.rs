@@ -3,7 +3,7 @@
 use super::history::{changed_key, decode_revision_row};
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
-use super::walk::{Course, Flow, Walk, single_version};
+use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
@@ -21,11 +21,11 @@ const CHANGES_PER_LOOKUP: u64 = 8;
 /// gives way to them.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
-    way: Way,
+    strategy: Strategy,
 }
 
 #[derive(Debug, Default)]
-enum Way {
+enum Strategy {
     #[default]
     Undecided,
     Walk {
@@ -44,48 +44,48 @@ impl Count {
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
     ) -> Outcome<Step<i64>> {
-        if let Interval::Key(key) = course.interval {
-            let version = single_version(view, key, course.at, course.point)?;
+        if let Interval::Key(key) = spec.interval {
+            let version = single_version(view, key, spec.at, spec.point)?;
             return Ok(Step::Done(i64::from(version.is_some())));
         }
-        if matches!(self.way, Way::Undecided) {
-            let now = count_now(view, &course.interval)?;
-            if course.is_present() {
+        if matches!(self.strategy, Strategy::Undecided) {
+            let now = count_now(view, &spec.interval)?;
+            if spec.is_present() {
                 return Ok(Step::Done(now));
             }
-            self.decide(view, course, now)?;
+            self.decide(view, spec, now)?;
         }
-        if let Way::Walk { rows_limit, .. } = self.way
-            && let Some(step) = self.walk(view, course, rows_limit, budget)?
+        if let Strategy::Walk { rows_limit, .. } = self.strategy
+            && let Some(step) = self.walk(view, spec, rows_limit, budget)?
         {
             return Ok(step);
         }
-        self.undo_changes(view, course, budget)
+        self.undo_changes(view, spec, budget)
     }
 
-    fn decide<V: View>(&mut self, view: &V, course: &Course<'_>, now: i64) -> Outcome<()> {
-        let since = Revision::new(course.at + 1, 0).key();
+    fn decide<V: View>(&mut self, view: &V, spec: &WalkSpec<'_>, now: i64) -> Outcome<()> {
+        let since = Revision::new(spec.at + 1, 0).key();
         let changes = view.count_live(TreeId::Revisions, &since, None)?;
         let lookups = now.unsigned_abs().saturating_mul(CHANGES_PER_LOOKUP);
-        self.way = if lookups < changes {
-            Way::Walk {
+        self.strategy = if lookups < changes {
+            Strategy::Walk {
                 walk: Walk::default(),
                 found: 0,
                 rows_limit: changes,
             }
         } else {
-            self.changes_since(course, now)
+            self.changes_since(spec, now)
         };
         Ok(())
     }
 
-    fn changes_since(&self, course: &Course<'_>, now: i64) -> Way {
-        Way::Changes {
-            next: Revision::new(course.at + 1, 0),
-            last: course.point.current,
+    fn changes_since(&self, spec: &WalkSpec<'_>, now: i64) -> Strategy {
+        Strategy::Changes {
+            next: Revision::new(spec.at + 1, 0),
+            last: spec.point.current,
             count: now,
         }
     }
@@ -94,17 +94,17 @@ impl Count {
     fn walk<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         rows_limit: u64,
         budget: &mut Budget,
     ) -> Outcome<Option<Step<i64>>> {
-        let Way::Walk { walk, found, .. } = &mut self.way else {
+        let Strategy::Walk { walk, found, .. } = &mut self.strategy else {
             return Ok(None);
         };
         while walk.rows <= rows_limit {
             // A slice at a time, so that the limit is looked at again.
             let mut slice = Budget::new(budget.left().min(1024));
-            let step = walk.step(view, course, &mut slice, &mut |_, _, _| {
+            let step = walk.step(view, spec, &mut slice, &mut |_, _, _| {
                 *found += 1;
                 Ok(Flow::Continue)
             })?;
@@ -115,18 +115,18 @@ impl Count {
                 return Ok(Some(Step::Yield));
             }
         }
-        let now = count_now(view, &course.interval)?;
-        self.way = self.changes_since(course, now);
+        let now = count_now(view, &spec.interval)?;
+        self.strategy = self.changes_since(spec, now);
         Ok(None)
     }
 
     fn undo_changes<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
     ) -> Outcome<Step<i64>> {
-        let Way::Changes { next, last, count } = &mut self.way else {
+        let Strategy::Changes { next, last, count } = &mut self.strategy else {
             unreachable!("the way has been decided");
         };
         let mut cursor = view.cursor(TreeId::Revisions);
@@ -143,7 +143,7 @@ impl Count {
                 return Ok(Step::Yield);
             }
             if !RevisionRow::is_plain_put(here.record().inline()) {
-                *count += effect(course, revision, here.record())?;
+                *count += effect(spec, revision, here.record())?;
             }
             *next = Revision::new(revision.main, revision.sub + 1);
             entry = cursor.next_live()?;
@@ -153,9 +153,9 @@ impl Count {
 }
 
 /// What has to be added to a count to undo a change.
-fn effect(course: &Course<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
+fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
     let change = decode_revision_row(revision, record)?;
-    if !course
+    if !spec
         .interval
         .contains(changed_key(revision, record, &change)?)
     {

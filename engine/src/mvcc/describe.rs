@@ -1,7 +1,7 @@
 //! What rows say, field by field, for people who look into a store. Values are left out, and so is what users log in with.
 
 use super::Revision;
-use super::key_row::{KeyRow, place_alone};
+use super::key_row::{KeyRow, decode_slot};
 use super::pieces::is_piece;
 use super::revision_row::{ChangeKind, RevisionRow};
 use crate::btree::TreeId;
@@ -65,8 +65,8 @@ pub fn describe_row(
 
 fn key_fields(key: &[u8], inline: &[u8]) -> Option<Vec<(&'static str, Field)>> {
     let mut fields = vec![("key", Field::Bytes(key.to_vec()))];
-    if let Some(place) = place_alone(inline) {
-        fields.push(("facts_at", Field::Revision(place)));
+    if let Some(slot) = decode_slot(inline) {
+        fields.push(("facts_at", Field::Revision(slot)));
         return Some(fields);
     }
     let row = KeyRow::decode(inline)?;

@@ -4,11 +4,11 @@ use super::compact::DeadRowLookup;
 use super::hash::{revision_of, stays};
 use super::history::{changed_key, decode_revision_row, made_version};
 use super::key_value::KeyValue;
-use super::overtaken::Overtaken;
 use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::state::State;
+use super::superseded_set::SupersededSet;
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
@@ -30,7 +30,7 @@ pub struct EtcdRecord<'a> {
 #[derive(Debug)]
 pub struct EtcdRecordsTask {
     reads_values: bool,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
 }
@@ -41,7 +41,7 @@ impl EtcdRecordsTask {
     pub fn new(reads_values: bool) -> Self {
         Self {
             reads_values,
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
         }
@@ -58,8 +58,8 @@ impl EtcdRecordsTask {
         sink: &mut dyn FnMut(EtcdRecord<'_>) -> bool,
     ) -> Outcome<Step<()>> {
         let state = State::load(view)?;
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, &state, state.compacted, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
@@ -71,7 +71,7 @@ impl EtcdRecordsTask {
             let (key, record) = (&*here.key()?, here.record());
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            let counts = stays(revision, &change, &state, &self.overtaken)
+            let counts = stays(revision, &change, &state, &self.superseded)
                 && (revision.main > state.compacted || !self.dead.contains(view, key)?);
             let mut goes_on = true;
             if counts {

@@ -179,7 +179,7 @@ fn previous_version<'v, V: View>(
 #[derive(Debug, Default)]
 pub struct Events {
     bytes: Vec<u8>,
-    places: Vec<Place>,
+    locations: Vec<EventLocation>,
     oversized: Vec<i64>,
     /// Where the events of the main revision that is being written begin.
     revision_start: Mark,
@@ -206,12 +206,12 @@ struct Decompressed {
 struct Mark {
     main: i64,
     bytes: usize,
-    places: usize,
+    locations: usize,
     deferred_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Place {
+struct EventLocation {
     revision: Revision,
     kind: ChangeKind,
     previous: Option<Revision>,
@@ -231,7 +231,7 @@ impl Events {
     /// Forgets all events; keeps the buffer.
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.places.clear();
+        self.locations.clear();
         self.oversized.clear();
         self.revision_start = Mark::default();
         self.has_gap = false;
@@ -253,13 +253,13 @@ impl Events {
     /// How many events there are, those of oversized revisions not counted.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.locations.len()
     }
 
     /// Whether nothing happened at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty() && self.oversized.is_empty()
+        self.locations.is_empty() && self.oversized.is_empty()
     }
 
     /// Main revisions whose events are not all here, because they hold too much or a value does not decompress. Watchers read
@@ -282,9 +282,9 @@ impl Events {
             let messages = decompressed.messages.iter();
             messages.map(|message| Some((&decompressed.bytes, message.clone()?)))
         });
-        self.places.iter().map(move |place| {
-            let stored = self.stored_event(place);
-            let decompressed = place.is_compressed.then(|| messages.next()?).flatten();
+        self.locations.iter().map(move |location| {
+            let stored = self.stored_event(location);
+            let decompressed = location.is_compressed.then(|| messages.next()?).flatten();
             decompressed.map_or(stored, |(bytes, [key, message])| Event {
                 key: &bytes[key],
                 message: &bytes[message],
@@ -293,13 +293,13 @@ impl Events {
         })
     }
 
-    fn stored_event(&self, place: &Place) -> Event<'_> {
+    fn stored_event(&self, location: &EventLocation) -> Event<'_> {
         Event {
-            revision: place.revision,
-            kind: place.kind,
-            previous: place.previous,
-            key: &self.bytes[place.key.clone()],
-            message: &self.bytes[place.message.clone()],
+            revision: location.revision,
+            kind: location.kind,
+            previous: location.previous,
+            key: &self.bytes[location.key.clone()],
+            message: &self.bytes[location.message.clone()],
         }
     }
 
@@ -314,12 +314,16 @@ impl Events {
             messages: Vec::new(),
             not_kept: self.oversized.clone(),
         };
-        for place in self.places.iter().filter(|place| place.is_compressed) {
-            let stored = self.stored_event(place).key_value();
+        for location in self
+            .locations
+            .iter()
+            .filter(|location| location.is_compressed)
+        {
+            let stored = self.stored_event(location).key_value();
             let Some(value) = PackedValue::parse(stored.value).and_then(|packed| packed.unpack())
             else {
                 all.messages.push(None);
-                all.not_kept.push(place.revision.main);
+                all.not_kept.push(location.revision.main);
                 continue;
             };
             let pair = KeyValue {
@@ -328,7 +332,7 @@ impl Events {
                 ..stored
             };
             let start = all.bytes.len();
-            let key = encode_event(&mut all.bytes, place.kind, &pair);
+            let key = encode_event(&mut all.bytes, location.kind, &pair);
             all.messages.push(Some([key, start..all.bytes.len()]));
         }
         all
@@ -359,7 +363,7 @@ impl Events {
             ..*pair
         };
         let key = encode_event(&mut self.bytes, kind, &pair);
-        self.places.push(Place {
+        self.locations.push(EventLocation {
             revision,
             kind,
             previous,
@@ -377,8 +381,8 @@ impl Events {
         {
             self.bytes.truncate(self.revision_start.bytes);
             self.bytes.shrink_to(REVISION_BYTES_LIMIT);
-            self.places.truncate(self.revision_start.places);
-            self.places.shrink_to(1024);
+            self.locations.truncate(self.revision_start.locations);
+            self.locations.shrink_to(1024);
             self.deferred_bytes = self.revision_start.deferred_bytes;
             self.oversized.push(revision.main);
         }
@@ -400,7 +404,7 @@ impl Events {
             self.revision_start = Mark {
                 main,
                 bytes: self.bytes.len(),
-                places: self.places.len(),
+                locations: self.locations.len(),
                 deferred_bytes: self.deferred_bytes,
             };
         }

@@ -8,26 +8,29 @@
 //!
 //! Neither depends on how far the space of compacted history has been given back.
 
+use crc32c::{crc32c, crc32c_append};
+
 use super::compact::DeadRowLookup;
 use super::count::Count;
-use super::crc32c::Crc32c;
 use super::history::{
     ReadPoint, changed_key, common_key_row, decode_key_row, decode_revision_row, made_version,
 };
+use super::import::load_bump;
 use super::key_value::KeyValue;
-use super::overtaken::Overtaken;
 use super::pieces::{is_piece, next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
-use super::taken_over::load_bump;
-use super::walk::Course;
+use super::superseded_set::SupersededSet;
+use super::walk::WalkSpec;
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::borrow::Cow;
+
+use crc32c::{crc32c, crc32c_append};
 
 /// The interval of all keys.
 const EVERYTHING: Interval<'static> = Interval::From(&[0]);
@@ -51,9 +54,9 @@ pub struct KvHash {
 #[derive(Debug)]
 pub struct HashKvTask {
     requested: i64,
-    crc: Crc32c,
+    crc: u32,
     live: Live,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
     message: Vec<u8>,
@@ -70,13 +73,11 @@ impl HashKvTask {
     /// A hash up to this revision; 0 for the current one.
     #[must_use]
     pub fn new(revision: i64) -> Self {
-        let mut crc = Crc32c::new();
-        crc.write(b"key");
         Self {
             requested: revision,
-            crc,
+            crc: crc32c(b"key"),
             live: Live::Counting(Count::default()),
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
             message: Vec::new(),
@@ -106,7 +107,7 @@ impl HashKvTask {
             return Ok(Step::Yield);
         }
         Ok(Step::Done(KvHash {
-            hash: self.crc.sum(),
+            hash: self.crc,
             compact_revision: state.compacted,
             hash_revision: at,
             revision: state.revision,
@@ -128,13 +129,13 @@ impl HashKvTask {
         let any_live = match &mut self.live {
             Live::Known { any } => *any,
             Live::Counting(count) => {
-                let course = Course {
+                let spec = WalkSpec {
                     interval: EVERYTHING,
                     backward: false,
                     at,
                     point,
                 };
-                let Step::Done(live) = count.step(view, &course, budget)? else {
+                let Step::Done(live) = count.step(view, &spec, budget)? else {
                     return Ok(false);
                 };
                 self.live = Live::Known { any: live > 0 };
@@ -145,8 +146,8 @@ impl HashKvTask {
         let bump = load_bump(view)?.filter(|bump| bump.main <= at);
         let any_live = any_live || bump.is_some();
         let newest_up_to = if any_live { at } else { state.compacted };
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, state, newest_up_to, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, state, newest_up_to, budget)? {
             return Ok(false);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
@@ -167,7 +168,7 @@ impl HashKvTask {
             // Tombstones never do: those before it are gone, and those at it are left out by rule.
             let counts = revision.main > state.compacted
                 || (change.kind != ChangeKind::Delete
-                    && !self.overtaken.contains(revision)
+                    && !self.superseded.contains(revision)
                     && !self.dead.contains(view, key)?);
             if counts {
                 let written = self.write(view, revision, here.record(), &change);
@@ -184,9 +185,9 @@ impl HashKvTask {
     /// Hashes the bump record, which has no value, unless the walk has passed it.
     fn write_bump(&mut self, bump: Option<Revision>) {
         if let Some(bump) = bump.filter(|bump| self.next <= *bump) {
-            self.crc.write(&bump.main.to_be_bytes());
-            self.crc.write(b"_");
-            self.crc.write(&bump.sub.to_be_bytes());
+            self.crc = crc32c_append(self.crc, &bump.main.to_be_bytes());
+            self.crc = crc32c_append(self.crc, b"_");
+            self.crc = crc32c_append(self.crc, &bump.sub.to_be_bytes());
             self.next = Revision::new(bump.main, bump.sub + 1);
         }
     }
@@ -221,7 +222,7 @@ impl HashKvTask {
             message.push(b't');
         }
         pair.encode(message);
-        self.crc.write(message);
+        self.crc = crc32c_append(self.crc, message);
         Ok(())
     }
 }
@@ -239,11 +240,11 @@ pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
 /// All slices must be given views of one root: pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct HashTask {
-    crc: Crc32c,
+    crc: u32,
     tree: usize,
     resume: Option<Vec<u8>>,
     dead: DeadRowLookup,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
 }
 
 /// The trees that members have in common, row by row. Of `meta` only the state is.
@@ -267,11 +268,11 @@ impl HashTask {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            crc: Crc32c::new(),
+            crc: 0,
             tree: 0,
             resume: None,
             dead: DeadRowLookup::default(),
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
         }
     }
 
@@ -282,13 +283,13 @@ impl HashTask {
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
         let state = State::load(view)?;
         let settled = CompactionProgress::load(view)?.finished >= state.compacted;
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, &state, state.compacted, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
         while let Some(&tree) = HASHED.get(self.tree) {
             if self.resume.is_none() {
-                self.crc.write(&[tree as u8]);
+                self.crc = crc32c_append(self.crc, &[tree as u8]);
                 self.resume = Some(Vec::new());
             }
             if !self.hash_tree(view, tree, &state, settled, budget)? {
@@ -298,9 +299,9 @@ impl HashTask {
             self.resume = None;
         }
         let mut crc = self.crc;
-        crc.write(&state.revision.to_be_bytes());
-        crc.write(&state.compacted.to_be_bytes());
-        Ok(Step::Done((crc.sum(), state.revision)))
+        crc = crc32c_append(crc, &state.revision.to_be_bytes());
+        crc = crc32c_append(crc, &state.compacted.to_be_bytes());
+        Ok(Step::Done((crc, state.revision)))
     }
 
     /// False if the budget was spent before.
@@ -326,13 +327,13 @@ impl HashTask {
             let is_skipped =
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
             if !is_skipped
-                && (settled || is_common(view, tree, key, record, state, &self.overtaken)?)
+                && (settled || is_common(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
-                    self.crc.write(&(part.len() as u64).to_le_bytes());
-                    self.crc.write(part);
+                    self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());
+                    self.crc = crc32c_append(self.crc, part);
                 }
             }
             resume.clear();
@@ -379,7 +380,7 @@ fn is_common<V: View>(
     key: &[u8],
     record: Record<'_>,
     state: &State,
-    overtaken: &Overtaken,
+    superseded: &SupersededSet,
 ) -> Outcome<bool> {
     match tree {
         TreeId::Keys => {
@@ -389,7 +390,7 @@ fn is_common<V: View>(
         TreeId::Revisions => {
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            Ok(stays(revision, &change, state, overtaken))
+            Ok(stays(revision, &change, state, superseded))
         }
         _ => Ok(true),
     }
@@ -401,9 +402,26 @@ pub(super) fn stays(
     revision: Revision,
     change: &RevisionRow<'_>,
     state: &State,
-    overtaken: &Overtaken,
+    superseded: &SupersededSet,
 ) -> bool {
     // A tombstone at exactly the compacted revision stays, unless the same transaction put the key again.
     let is_gone = change.kind == ChangeKind::Delete && revision.main < state.compacted;
-    revision.main > state.compacted || (!is_gone && !overtaken.contains(revision))
+    revision.main > state.compacted || (!is_gone && !superseded.contains(revision))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{crc32c, crc32c_append};
+
+    #[test]
+    fn crc32c_matches_known_answers() {
+        // RFC 3720, appendix B.4, and the standard check value.
+        assert_eq!(crc32c(b""), 0);
+        assert_eq!(crc32c(b"123456789"), 0xe306_9283);
+        assert_eq!(crc32c_append(crc32c(b"1234"), b"56789"), 0xe306_9283);
+        assert_eq!(crc32c(&[0; 32]), 0x8a91_36aa);
+        assert_eq!(crc32c(&[0xff; 32]), 0x62a8_ab43);
+        let ascending: Vec<u8> = (0..32).collect();
+        assert_eq!(crc32c(&ascending), 0x46dd_794e);
+    }
 }

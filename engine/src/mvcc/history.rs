@@ -1,7 +1,7 @@
 //! Finding a key's version as of a revision.
 
-use super::facts;
-use super::key_row::{KeyRow, place_alone, without_place};
+use super::key_metadata;
+use super::key_row::{KeyRow, decode_slot, without_slot};
 use super::key_value::KeyValue;
 use super::pieces;
 use super::revision::Revision;
@@ -29,15 +29,15 @@ pub(crate) struct Version<'v> {
     pub(crate) create: i64,
     pub(crate) version: i64,
     pub(crate) lease: i64,
-    value: ValuePlace<'v>,
+    value: ValueLocation<'v>,
 }
 
 /// Where the value of a version is to be had.
 #[derive(Clone, Copy, Debug)]
-enum ValuePlace<'v> {
+enum ValueLocation<'v> {
     Here(&'v [u8]),
     InRevisions { length: u64 },
-    Behind(Blob<'v>),
+    InBlob(Blob<'v>),
 }
 
 /// A value in the blob of a change's row.
@@ -94,13 +94,13 @@ impl<'v> Version<'v> {
     /// Bytes of the value. Never needs a page.
     pub(crate) fn value_length(&self) -> u64 {
         match self.value {
-            ValuePlace::Here(value) => value.len() as u64,
-            ValuePlace::InRevisions { length } => length,
-            ValuePlace::Behind(Blob {
+            ValueLocation::Here(value) => value.len() as u64,
+            ValueLocation::InRevisions { length } => length,
+            ValueLocation::InBlob(Blob {
                 packed: Some(packed),
                 ..
             }) => packed.value as u64,
-            ValuePlace::Behind(blob) => {
+            ValueLocation::InBlob(blob) => {
                 let length = blob.record.blob_length().unwrap_or(0);
                 length.saturating_sub(blob.key_length as u64)
             }
@@ -125,17 +125,17 @@ impl<'v> Version<'v> {
     /// The value as it is stored. It needs the same pages as [`Version::value`].
     pub(crate) fn stored<V: View>(&self, view: &'v V) -> Outcome<StoredBytes<'v>> {
         let blob = match self.value {
-            ValuePlace::Here(value) => {
+            ValueLocation::Here(value) => {
                 return Ok(StoredBytes {
                     bytes: Cow::Borrowed(value),
                     is_packed: false,
                 });
             }
-            ValuePlace::InRevisions { .. } => {
+            ValueLocation::InRevisions { .. } => {
                 let (record, change) = needed_revision(view, self.modified)?;
                 Blob::of(record, &change)
             }
-            ValuePlace::Behind(blob) => blob,
+            ValueLocation::InBlob(blob) => blob,
         };
         blob.read(view, self.modified)
     }
@@ -163,11 +163,11 @@ pub(crate) fn key_row<'v, V: View>(
     compacted: i64,
 ) -> Outcome<Option<KeyRow<'v>>> {
     let row = stored_key_row(view, key)?;
-    Ok(row.filter(|row| is_seen(row, compacted)))
+    Ok(row.filter(|row| is_visible(row, compacted)))
 }
 
 /// Whether a row counts when this revision is compacted.
-pub(crate) fn is_seen(row: &KeyRow<'_>, compacted: i64) -> bool {
+pub(crate) fn is_visible(row: &KeyRow<'_>, compacted: i64) -> bool {
     row.live || row.modified.main >= compacted
 }
 
@@ -179,21 +179,21 @@ pub(crate) fn stored_key_row<'v, V: View>(view: &'v V, key: &[u8]) -> Outcome<Op
     }
 }
 
-/// What a record of `keys` says, be it there or in `facts`.
+/// What a record of `keys` says, be it there or in `metadata`.
 pub(crate) fn decode_key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
     record: Record<'v>,
 ) -> Outcome<KeyRow<'v>> {
-    let place = place_of(record);
-    let row = match place {
-        Some(place) => facts_at(view, key, place)?,
+    let slot = slot_of(record);
+    let row = match slot {
+        Some(slot) => metadata_at(view, key, slot)?,
         None => record.inline(),
     };
     match KeyRow::decode(row) {
-        Some(row) if place.is_none() => Ok(row),
+        Some(row) if slot.is_none() => Ok(row),
         Some(mut row) if row.live => {
-            row.place = place;
+            row.slot = slot;
             Ok(row)
         }
         _ => bad_record(TreeId::Keys, key, "the row is malformed"),
@@ -201,13 +201,13 @@ pub(crate) fn decode_key_row<'v, V: View>(
 }
 
 /// Where the facts of an existing key stand, if not in its row.
-pub(crate) fn place_of(record: Record<'_>) -> Option<Revision> {
-    place_alone(record.inline())
+pub(crate) fn slot_of(record: Record<'_>) -> Option<Revision> {
+    decode_slot(record.inline())
 }
 
-fn facts_at<'v, V: View>(view: &'v V, key: &[u8], place: Revision) -> Outcome<&'v [u8]> {
-    let facts = facts::get(view, place)?;
-    facts.ok_or_else(|| bad_record_error(TreeId::Keys, key, "its facts are missing"))
+fn metadata_at<'v, V: View>(view: &'v V, key: &[u8], slot: Revision) -> Outcome<&'v [u8]> {
+    let metadata = key_metadata::get(view, slot)?;
+    metadata.ok_or_else(|| bad_record_error(TreeId::Keys, key, "its facts are missing"))
 }
 
 /// The inline part of a record of `keys` as all members have it, whether or not they keep facts apart.
@@ -216,9 +216,9 @@ pub(crate) fn common_key_row<'v, V: View>(
     key: &[u8],
     record: Record<'v>,
 ) -> Outcome<Cow<'v, [u8]>> {
-    match place_of(record) {
-        Some(place) => facts_at(view, key, place).map(Cow::Borrowed),
-        None => Ok(without_place(record.inline())),
+    match slot_of(record) {
+        Some(slot) => metadata_at(view, key, slot).map(Cow::Borrowed),
+        None => Ok(without_slot(record.inline())),
     }
 }
 
@@ -230,8 +230,8 @@ pub(crate) fn current_version<'v>(row: &KeyRow<'v>) -> Option<Version<'v>> {
         version: row.version,
         lease: row.lease,
         value: match row.value {
-            Some(value) => ValuePlace::Here(value),
-            None => ValuePlace::InRevisions {
+            Some(value) => ValueLocation::Here(value),
+            None => ValueLocation::InRevisions {
                 length: row.value_length,
             },
         },
@@ -321,7 +321,7 @@ pub(crate) fn made_version<'v>(
         create: change.create,
         version: change.version,
         lease: change.lease,
-        value: ValuePlace::Behind(Blob::of(record, change)),
+        value: ValueLocation::InBlob(Blob::of(record, change)),
     })
 }
 

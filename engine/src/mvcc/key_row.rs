@@ -21,7 +21,7 @@
 //! ```
 //!
 //! If a key with a place exists, its row ends behind the place, and the rest stands there with flags of its own. See
-//! [`super::facts`] for places, and [`super::spine`] for the trees of versions.
+//! [`super::key_metadata`] for places, and [`super::spine`] for the trees of versions.
 
 use super::VALUE_INLINE_LIMIT;
 use super::revision::Revision;
@@ -35,8 +35,8 @@ const VALUE_HERE: u8 = 2;
 const LEASED: u8 = 4;
 const HAS_SUB: u8 = 8;
 const HAS_SPINE: u8 = 16;
-const HAS_PLACE: u8 = 32;
-const KNOWN: u8 = DELETED | VALUE_HERE | LEASED | HAS_SUB | HAS_SPINE | HAS_PLACE;
+const HAS_SLOT: u8 = 32;
+const KNOWN: u8 = DELETED | VALUE_HERE | LEASED | HAS_SUB | HAS_SPINE | HAS_SLOT;
 
 /// The current state of a key. Create revision, version, lease and value are 0 or empty if deleted.
 #[derive(Clone, Copy, Debug)]
@@ -53,32 +53,32 @@ pub(crate) struct KeyRow<'a> {
     /// The value, unless it lies in the revision's row alone.
     pub(crate) value: Option<&'a [u8]>,
     /// The place that the key has in `facts`, if it has one.
-    pub(crate) place: Option<Revision>,
+    pub(crate) slot: Option<Revision>,
 }
 
 /// The place that a row names, if that is all it says: the key exists, and the rest stands there.
-pub(crate) fn place_alone(row: &[u8]) -> Option<Revision> {
+pub(crate) fn decode_slot(row: &[u8]) -> Option<Revision> {
     let mut reader = RowReader::new(row);
-    if reader.byte()? != HAS_PLACE {
+    if reader.byte()? != HAS_SLOT {
         return None;
     }
-    let place = Revision::new(reader.number()?, reader.number()?);
-    reader.is_empty().then_some(place)
+    let slot = Revision::new(reader.number()?, reader.number()?);
+    reader.is_empty().then_some(slot)
 }
 
-/// Appends the row of a key that exists and whose facts stand at `place`.
-pub(crate) fn encode_place(place: Revision, into: &mut Vec<u8>) {
-    into.push(HAS_PLACE);
-    put_varint(into, place.main.unsigned_abs());
-    put_varint(into, place.sub.unsigned_abs());
+/// Appends the row of a key that exists and whose facts stand at `slot`.
+pub(crate) fn encode_slot(slot: Revision, into: &mut Vec<u8>) {
+    into.push(HAS_SLOT);
+    put_varint(into, slot.main.unsigned_abs());
+    put_varint(into, slot.sub.unsigned_abs());
 }
 
 /// The row without the place that a tombstone names. What cannot be read stays as it is.
-pub(crate) fn without_place(row: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn without_slot(row: &[u8]) -> Cow<'_, [u8]> {
     let mut reader = RowReader::new(row);
     match (reader.byte(), reader.number(), reader.number()) {
-        (Some(flags), Some(_), Some(_)) if flags & HAS_PLACE != 0 => {
-            Cow::Owned([&[flags & !HAS_PLACE], reader.rest()].concat())
+        (Some(flags), Some(_), Some(_)) if flags & HAS_SLOT != 0 => {
+            Cow::Owned([&[flags & !HAS_SLOT], reader.rest()].concat())
         }
         _ => Cow::Borrowed(row),
     }
@@ -93,7 +93,7 @@ impl<'a> KeyRow<'a> {
             return None;
         }
         let live = flags & DELETED == 0;
-        let place = match flags & HAS_PLACE {
+        let slot = match flags & HAS_SLOT {
             0 => None,
             // Of a key that exists, the rest does not stand here.
             _ if live => return None,
@@ -104,9 +104,10 @@ impl<'a> KeyRow<'a> {
             0 => 0,
             _ => reader.number()?,
         };
-        let (create, version) = match live {
-            true => (main.checked_sub(reader.number()?)?, reader.number()?),
-            false => (0, 0),
+        let (create, version) = if live {
+            (main.checked_sub(reader.number()?)?, reader.number()?)
+        } else {
+            (0, 0)
         };
         let lease = match flags & LEASED {
             0 => 0,
@@ -136,7 +137,7 @@ impl<'a> KeyRow<'a> {
             older,
             value_length,
             value,
-            place,
+            slot,
         })
     }
 
@@ -163,7 +164,7 @@ pub(crate) struct NewKeyRow<'a> {
     /// `None` for a deleted key.
     pub(crate) pair: Option<NewPair<'a>>,
     /// The place of a deleted key, if it has one.
-    pub(crate) place: Option<Revision>,
+    pub(crate) slot: Option<Revision>,
 }
 
 /// What is written of a key that exists.
@@ -189,11 +190,11 @@ impl NewKeyRow<'_> {
                 | flag(lease != 0, LEASED)
                 | flag(self.modified.sub != 0, HAS_SUB)
                 | flag(has_spine, HAS_SPINE)
-                | flag(self.place.is_some(), HAS_PLACE),
+                | flag(self.slot.is_some(), HAS_SLOT),
         );
-        if let Some(place) = self.place {
-            put_varint(into, place.main.unsigned_abs());
-            put_varint(into, place.sub.unsigned_abs());
+        if let Some(slot) = self.slot {
+            put_varint(into, slot.main.unsigned_abs());
+            put_varint(into, slot.sub.unsigned_abs());
         }
         put_varint(into, self.modified.main.unsigned_abs());
         if self.modified.sub != 0 {

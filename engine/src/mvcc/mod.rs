@@ -10,32 +10,31 @@
 //! [`HashKvTask`], [`HashTask`]. All of them are tasks that are stepped: a step ends when the work is
 //! done, when its [`Budget`] is spent, or when pages are missing, and it may then be stepped again.
 
-mod answer;
 mod compact;
 mod compare;
 mod count;
-mod crc32c;
 mod describe;
 mod digest;
 mod etcd_records;
 mod events;
-mod facts;
 mod hash;
 mod history;
+mod import;
+mod key_metadata;
 mod key_row;
 mod key_value;
-mod overtaken;
+mod layout_migration;
 mod pieces;
 mod prefetch;
 mod range;
+mod response;
 mod revision;
 mod revision_row;
-mod room;
-mod separate;
 mod sorted;
+mod space_estimate;
 mod spine;
 mod state;
-mod taken_over;
+mod superseded_set;
 mod txn;
 mod walk;
 mod watch;
@@ -49,7 +48,6 @@ mod pieces_test;
 mod row_test;
 
 pub use crate::rows::{Budget, Refusal, Step, Writer};
-pub use answer::{ANSWER_BYTES, Answer};
 pub use compact::{CompactTask, Thoroughness};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
@@ -58,23 +56,27 @@ pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
 pub use events::previous_pair;
 pub use events::{Event, Events, append_previous, append_previous_pair, with_previous_pair};
 pub use hash::{HashKvTask, HashTask, KvHash};
+pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
 pub use key_value::{KeyValue, KeyValues};
+pub use layout_migration::LayoutMigrationTask;
 pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
 pub use range::{RangeSummary, RangeTask, Values};
+pub use response::{ANSWER_BYTES, Answer};
 pub use revision::Revision;
 pub use revision_row::ChangeKind;
-pub use room::{Demand, Room, RoomFor};
-pub use separate::SeparateTask;
+pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
 pub use state::{NEVER_COMPACTED, State};
-pub use taken_over::{TakeOver, TakenOverState, load_bump, save_bump};
 pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 
-pub(crate) use answer::AnswerRoom;
+#[allow(deprecated)]
+pub use crate::deprecated_store::mvcc::{Room, RoomFor, SeparateTask, TakeOver, TakenOverState};
+
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob};
+pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{Flat, TxnProgress};
 pub(crate) use write::{Change, NewValue, Scratch, refuse_put};
 

@@ -1,6 +1,6 @@
 //! Which rows a command will read, and which pages of them are missing.
 
-use super::facts;
+use super::key_metadata;
 use crate::btree::{Cursor, Entry, TreeId, View};
 use crate::command::{Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn};
 use crate::lease;
@@ -43,23 +43,23 @@ pub fn missing_pages(view: &impl View, command: &[u8], faults: &mut Vec<PageFaul
     // One that cannot be read is reported when it is applied.
     let _ = prefetch_keys(command, &mut |tree, key| match tree {
         TreeId::Keys => missing_pages_of_key(view, key, faults),
-        _ => note_missing(view, tree, key, faults),
+        _ => collect_faults(view, tree, key, faults),
     });
 }
 
 /// Appends the page that is missing on the way to what is known of a key, if one is.
 pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageFault>) {
     match view.get(TreeId::Keys, key) {
-        Ok(Some(record)) => facts::note_missing(view, record, faults),
-        look => note(look, faults),
+        Ok(Some(record)) => key_metadata::collect_faults(view, record, faults),
+        lookup => collect_faults_of(lookup, faults),
     }
 }
 
 /// Adds to the pages for which work has stopped those that it will need next: they come in together.
-pub(crate) fn also_missing(stop: Stop, look: impl FnOnce(&mut Vec<PageFault>)) -> Stop {
+pub(crate) fn also_missing(stop: Stop, lookup: impl FnOnce(&mut Vec<PageFault>)) -> Stop {
     match stop {
         Stop::NeedPages(mut faults) => {
-            look(&mut faults);
+            lookup(&mut faults);
             Stop::NeedPages(faults)
         }
         stop => stop,
@@ -67,18 +67,18 @@ pub(crate) fn also_missing(stop: Stop, look: impl FnOnce(&mut Vec<PageFault>)) -
 }
 
 /// Appends the page that is missing on the way to a row, if one is.
-pub(crate) fn note_missing(
+pub(crate) fn collect_faults(
     view: &impl View,
     tree: TreeId,
     key: &[u8],
     faults: &mut Vec<PageFault>,
 ) {
-    note(view.get(tree, key), faults);
+    collect_faults_of(view.get(tree, key), faults);
 }
 
 /// Appends the pages that a look has missed. Damage is reported by whoever needs what lies there.
-pub(crate) fn note<T>(look: Outcome<T>, faults: &mut Vec<PageFault>) {
-    let Err(Stop::NeedPages(missing)) = look else {
+pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFault>) {
+    let Err(Stop::NeedPages(missing)) = lookup else {
         return;
     };
     for fault in missing {
@@ -100,9 +100,9 @@ pub(crate) fn with_blobs_ahead<'v>(
                 return;
             };
             if is_wanted(&entry) {
-                note(entry.record().blob(), faults);
+                collect_faults_of(entry.record().blob(), faults);
             }
-            if are_enough(faults) {
+            if has_enough_faults(faults) {
                 return;
             }
         }
@@ -110,7 +110,7 @@ pub(crate) fn with_blobs_ahead<'v>(
 }
 
 /// Whether it is time to have pages brought in, and not to look for more.
-pub(crate) fn are_enough(faults: &[PageFault]) -> bool {
+pub(crate) fn has_enough_faults(faults: &[PageFault]) -> bool {
     const PAGES: u32 = 256;
     faults.iter().map(|fault| fault.count).sum::<u32>() >= PAGES
 }

@@ -3,10 +3,10 @@
 use super::count::Count;
 use super::history::{ReadPoint, Version, version_from};
 use super::key_value::KeyValue;
-use super::prefetch::{ROWS_AHEAD, also_missing, are_enough, note};
+use super::prefetch::{ROWS_AHEAD, also_missing, collect_faults_of, has_enough_faults};
 use super::sorted::Sorted;
 use super::state::State;
-use super::walk::{Course, Flow, Walk, single_version};
+use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{TreeId, View};
 use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
 use crate::pages::{Outcome, Stop};
@@ -158,17 +158,17 @@ impl RangeProgress {
             Ok(pinned) => pinned,
             Err(refusal) => return Ok(Step::Refused(refusal)),
         };
-        let course = Course {
+        let spec = WalkSpec {
             interval: request.interval(),
             backward: request.sort_target == SortTarget::Key
                 && request.sort_order == SortOrder::Descend,
             at: pinned.at,
             point,
         };
-        let step = match (request.count_only, course.interval) {
-            (true, _) => self.count(view, &course, false, budget),
-            (false, Interval::Key(key)) => self.single(view, request, &course, key, sink),
-            (false, _) => self.several(view, request, &course, budget, sink),
+        let step = match (request.count_only, spec.interval) {
+            (true, _) => self.count(view, &spec, false, budget),
+            (false, Interval::Key(key)) => self.single(view, request, &spec, key, sink),
+            (false, _) => self.several(view, request, &spec, budget, sink),
         }?;
         Ok(match step {
             Step::Done(summary) => Step::Done(RangeSummary {
@@ -209,15 +209,15 @@ impl RangeProgress {
         &self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         key: &[u8],
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
-        let version = single_version(view, key, course.at, course.point)?;
+        let version = single_version(view, key, spec.at, spec.point)?;
         if let Some(version) = &version
             && request.passes_filters(version.create, version.modified.main)
         {
-            answer_pair(view, request, self.values, key, version, sink)?;
+            emit_key_value(view, request, self.values, key, version, sink)?;
         }
         Ok(Step::Done(RangeSummary {
             count: i64::from(version.is_some()),
@@ -229,7 +229,7 @@ impl RangeProgress {
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
@@ -246,7 +246,7 @@ impl RangeProgress {
         let (found, more) = match &mut self.stage {
             Stage::Walk { walk, found } => {
                 let values = self.values;
-                let step = hand_out(view, request, course, values, walk, found, budget, sink)?;
+                let step = emit(view, request, spec, values, walk, found, budget, sink)?;
                 if step == Step::Yield {
                     return Ok(Step::Yield);
                 }
@@ -259,14 +259,13 @@ impl RangeProgress {
                 collected,
             } => {
                 if !*collected {
-                    if sorted.collect(view, request, course, walk, found, budget)? == Step::Yield {
+                    if sorted.collect(view, request, spec, walk, found, budget)? == Step::Yield {
                         return Ok(Step::Yield);
                     }
                     *collected = true;
                 }
-                let compacted = course.point.compacted;
-                if sorted.hand_out(view, request, self.values, compacted, budget, sink)?
-                    == Step::Yield
+                let compacted = spec.point.compacted;
+                if sorted.emit(view, request, self.values, compacted, budget, sink)? == Step::Yield
                 {
                     return Ok(Step::Yield);
                 }
@@ -274,11 +273,11 @@ impl RangeProgress {
             }
             Stage::Count { more, .. } => {
                 let more = *more;
-                return self.count(view, course, more, budget);
+                return self.count(view, spec, more, budget);
             }
         };
         if found.cut && self.total {
-            return self.count(view, course, more, budget);
+            return self.count(view, spec, more, budget);
         }
         Ok(Step::Done(RangeSummary {
             revision: 0,
@@ -290,7 +289,7 @@ impl RangeProgress {
     fn count<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         more: bool,
         budget: &mut Budget,
     ) -> Outcome<Step<RangeSummary>> {
@@ -304,7 +303,7 @@ impl RangeProgress {
             unreachable!("the stage was just set");
         };
         let more = *more;
-        Ok(match count.step(view, course, budget)? {
+        Ok(match count.step(view, spec, budget)? {
             Step::Done(count) => Step::Done(RangeSummary {
                 revision: 0,
                 count,
@@ -318,10 +317,10 @@ impl RangeProgress {
 
 /// Hands out pairs in the order of the walk, up to the limit.
 #[allow(clippy::too_many_arguments)]
-fn hand_out<V: View>(
+fn emit<V: View>(
     view: &V,
     request: &RangeRequest<'_>,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     values: Values,
     walk: &mut Walk,
     found: &mut Found,
@@ -329,13 +328,13 @@ fn hand_out<V: View>(
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<Step<Flow>> {
     walk.reads_values = !request.keys_only && values == Values::Loaded;
-    let step = walk.step(view, course, budget, &mut |view, key, version| {
+    let step = walk.step(view, spec, budget, &mut |view, key, version| {
         if request.passes_filters(version.create, version.modified.main) {
             if request.limit > 0 && found.matched == request.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
             }
-            answer_pair(view, request, values, key, &version, sink)?;
+            emit_key_value(view, request, values, key, &version, sink)?;
             found.matched += 1;
         }
         found.visited += 1;
@@ -348,17 +347,17 @@ fn hand_out<V: View>(
         let left = match request.limit {
             0 => ROWS_AHEAD,
             limit => {
-                u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |it| it.min(ROWS_AHEAD))
+                u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |left| left.min(ROWS_AHEAD))
             }
         };
-        with_values_ahead(view, course, walk, left, stop)
+        with_values_ahead(view, spec, walk, left, stop)
     })
 }
 
 /// Names also the pages with the values of the next pairs: they come in together.
 fn with_values_ahead<V: View>(
     view: &V,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     walk: &Walk,
     values: u32,
     stop: Stop,
@@ -367,18 +366,19 @@ fn with_values_ahead<V: View>(
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
         ahead.reads_values = false;
         // Where the walk itself comes to a missing page, it ends.
-        let _ = ahead.step(view, course, &mut budget, &mut |view, _, version| {
-            note(version.stored(view), faults);
-            Ok(match are_enough(faults) {
-                true => Flow::Stop,
-                false => Flow::Continue,
+        let _ = ahead.step(view, spec, &mut budget, &mut |view, _, version| {
+            collect_faults_of(version.stored(view), faults);
+            Ok(if has_enough_faults(faults) {
+                Flow::Stop
+            } else {
+                Flow::Continue
             })
         });
     })
 }
 
 /// Passes the key-value to `sink` in the form that the request asks for.
-pub(crate) fn answer_pair<'v, V: View>(
+pub(crate) fn emit_key_value<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
     values: Values,

@@ -1,7 +1,7 @@
 //! Rows survive their encoding; what no writer writes is not read; the skip chain is short.
 
 use super::ChangeKind;
-use super::key_row::{KeyRow, NewKeyRow, NewPair, encode_place, place_alone, without_place};
+use super::key_row::{KeyRow, NewKeyRow, NewPair, decode_slot, encode_slot, without_slot};
 use super::key_value::{KeyValue, KeyValues};
 use super::revision::Revision;
 use super::revision_row::{NewRevisionRow, RevisionRow};
@@ -64,7 +64,7 @@ fn key_rows_come_back() {
                 rank,
                 older,
                 pair: Some(pair),
-                place: None,
+                slot: None,
             };
             let mut bytes = Vec::new();
             new.encode(&mut bytes);
@@ -89,7 +89,7 @@ fn a_deleted_key_has_a_row_of_a_few_bytes() {
         rank: 1,
         older: &[],
         pair: None,
-        place: None,
+        slot: None,
     };
     let mut bytes = Vec::new();
     new.encode(&mut bytes);
@@ -102,27 +102,27 @@ fn a_deleted_key_has_a_row_of_a_few_bytes() {
     assert!(KeyRow::decode(&[0x40, 0]).is_none());
 
     bytes.pop();
-    let (bare, place) = (bytes.clone(), Revision::new(300, 5));
-    new.place = Some(place);
+    let (bare, slot) = (bytes.clone(), Revision::new(300, 5));
+    new.slot = Some(slot);
     bytes.clear();
     new.encode(&mut bytes);
-    assert_eq!(KeyRow::decode(&bytes).unwrap().place, Some(place));
-    assert_eq!(place_alone(&bytes), None);
-    assert_eq!(without_place(&bytes), bare);
+    assert_eq!(KeyRow::decode(&bytes).unwrap().slot, Some(slot));
+    assert_eq!(decode_slot(&bytes), None);
+    assert_eq!(without_slot(&bytes), bare);
 }
 
 #[test]
 fn a_row_may_hold_nothing_but_a_place() {
-    let place = Revision::new(300, 5);
+    let slot = Revision::new(300, 5);
     let mut bytes = Vec::new();
-    encode_place(place, &mut bytes);
-    assert_eq!(place_alone(&bytes), Some(place));
+    encode_slot(slot, &mut bytes);
+    assert_eq!(decode_slot(&bytes), Some(slot));
     assert!(KeyRow::decode(&bytes).is_none());
     for length in 0..bytes.len() {
-        assert_eq!(place_alone(&bytes[..length]), None);
+        assert_eq!(decode_slot(&bytes[..length]), None);
     }
     bytes.push(0);
-    assert_eq!(place_alone(&bytes), None);
+    assert_eq!(decode_slot(&bytes), None);
 }
 
 #[test]

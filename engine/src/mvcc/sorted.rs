@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 
 use super::history::Version;
 use super::key_value::KeyValue;
-use super::range::{Found, Values, answer_pair, found_version};
+use super::range::{Found, Values, emit_key_value, found_version};
 use super::revision::Revision;
-use super::walk::{Course, Flow, Walk};
+use super::walk::{Flow, Walk, WalkSpec};
 use crate::btree::View;
 use crate::command::{RangeRequest, SortOrder, SortTarget};
 use crate::pages::Outcome;
@@ -100,19 +100,19 @@ impl Sorted {
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         walk: &mut Walk,
         found: &mut Found,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         loop {
-            if self.is_merging && !self.merge(view, course.point.compacted, budget)? {
+            if self.is_merging && !self.merge(view, spec.point.compacted, budget)? {
                 return Ok(Step::Yield);
             }
             if self.is_walk_done {
                 return Ok(Step::Done(Flow::Continue));
             }
-            let step = self.walk_slice(view, request, course, walk, found, budget)?;
+            let step = self.walk_slice(view, request, spec, walk, found, budget)?;
             self.is_walk_done = matches!(step, Step::Done(_));
             self.is_merging =
                 self.is_walk_done || self.held.saturating_sub(SURPLUS) / 2 > self.limit;
@@ -127,14 +127,14 @@ impl Sorted {
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         walk: &mut Walk,
         found: &mut Found,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         let mut run = Vec::new();
         walk.reads_values = request.sort_target == SortTarget::Value;
-        let step = walk.step(view, course, budget, &mut |view, key, version| {
+        let step = walk.step(view, spec, budget, &mut |view, key, version| {
             if self.first_only && self.matched > self.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
@@ -192,7 +192,7 @@ impl Sorted {
     }
 
     /// Hands out what was kept, in order.
-    pub(crate) fn hand_out<V: View>(
+    pub(crate) fn emit<V: View>(
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
@@ -209,7 +209,7 @@ impl Sorted {
                 return Ok(Step::Yield);
             }
             let version = found_version(view, candidate.modified, compacted)?;
-            answer_pair(
+            emit_key_value(
                 view,
                 request,
                 values,

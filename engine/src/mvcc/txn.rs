@@ -5,11 +5,11 @@
 //! operations of those branches are checked; then they are carried out in order. The first two
 //! stages see the state before the transaction, whatever it is going to write (etcd's rule).
 
-use super::answer::{Answer, AnswerRoom};
 use super::compare::Compares;
 use super::history::ReadPoint;
 use super::key_value::KeyValues;
 use super::range::{RangeProgress, Values};
+use super::response::{Answer, ResponseBudget};
 use super::state::State;
 use super::write::refuse_put;
 use crate::btree::View;
@@ -164,7 +164,7 @@ impl TxnProgress {
         view: &V,
         request: &RangeRequest<'_>,
         point: ReadPoint,
-        answer: &mut AnswerRoom,
+        answer: &mut ResponseBudget,
         budget: &mut Budget,
     ) -> Outcome<Step<OperationResult>> {
         let (progress, pairs) = self.range.get_or_insert_with(|| {
@@ -275,7 +275,7 @@ fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome
 pub struct ReadTxnTask<'r> {
     txn: &'r Txn<'r>,
     progress: TxnProgress,
-    answer: AnswerRoom,
+    answer: ResponseBudget,
 }
 
 impl<'r> ReadTxnTask<'r> {
@@ -289,7 +289,7 @@ impl<'r> ReadTxnTask<'r> {
         Self {
             txn,
             progress: TxnProgress::default(),
-            answer: AnswerRoom::new(Answer::Wanted),
+            answer: ResponseBudget::new(Answer::Wanted),
         }
     }
 

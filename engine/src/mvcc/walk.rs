@@ -19,7 +19,7 @@ pub(crate) type Visit<'a, 'v, V> = dyn FnMut(&'v V, &[u8], Version<'v>) -> Outco
 
 /// What a walk goes over, and as of when.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Course<'r> {
+pub(crate) struct WalkSpec<'r> {
     pub(crate) interval: Interval<'r>,
     /// From the greatest key to the smallest.
     pub(crate) backward: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Course<'r> {
     pub(crate) point: ReadPoint,
 }
 
-impl Course<'_> {
+impl WalkSpec<'_> {
     /// Whether the walk reads the present: then deleted keys are skipped by the tree's counts.
     pub(crate) fn is_present(&self) -> bool {
         self.at == self.point.current
@@ -52,12 +52,12 @@ impl Walk {
     pub(crate) fn step<'v, V: View>(
         &mut self,
         view: &'v V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         visit: &mut Visit<'_, 'v, V>,
     ) -> Outcome<Step<Flow>> {
         let mut last = None;
-        let outcome = self.walk(view, course, budget, visit, &mut last);
+        let outcome = self.walk(view, spec, budget, visit, &mut last);
         if let Some(last) = last
             && !matches!(outcome, Ok(Step::Done(_)))
         {
@@ -71,25 +71,25 @@ impl Walk {
     fn walk<'v, V: View>(
         &mut self,
         view: &'v V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         visit: &mut Visit<'_, 'v, V>,
         last: &mut Option<Cow<'v, [u8]>>,
     ) -> Outcome<Step<Flow>> {
-        if course.interval.is_empty() {
+        if spec.interval.is_empty() {
             return Ok(Step::Done(Flow::Continue));
         }
         let mut cursor = view.cursor(TreeId::Keys);
-        let mut entry = self.begin(&mut cursor, course)?;
+        let mut entry = self.begin(&mut cursor, spec)?;
         while let Some(here) = entry {
             let key = here.key()?;
-            if is_past(course, &key) {
+            if is_past(spec, &key) {
                 break;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, course, &key, &here)? {
+            if let Some(version) = version_here(view, spec, &key, &here)? {
                 let mut bytes = key.len() as u64;
                 if self.reads_values {
                     bytes += version.value_length();
@@ -101,7 +101,7 @@ impl Walk {
             }
             self.rows += 1;
             *last = Some(key);
-            entry = advance(&mut cursor, course)?;
+            entry = advance(&mut cursor, spec)?;
         }
         Ok(Step::Done(Flow::Continue))
     }
@@ -110,37 +110,35 @@ impl Walk {
     fn begin<'v>(
         &self,
         cursor: &mut Cursor<'v>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
     ) -> Outcome<Option<Entry<'v>>> {
-        let first = match (self.started, course.backward, course.interval) {
-            (true, false, _) if course.is_present() => cursor.seek_live(&self.resume)?,
+        let first = match (self.started, spec.backward, spec.interval) {
+            (true, false, _) if spec.is_present() => cursor.seek_live(&self.resume)?,
             (true, false, _) => cursor.seek(&self.resume)?,
-            (true, true, _) => at_or_before(cursor, course, &self.resume)?,
-            (false, false, interval) if course.is_present() => {
-                cursor.seek_live(interval.start())?
-            }
+            (true, true, _) => at_or_before(cursor, spec, &self.resume)?,
+            (false, false, interval) if spec.is_present() => cursor.seek_live(interval.start())?,
             (false, false, interval) => cursor.seek(interval.start())?,
-            (false, true, Interval::From(_)) if course.is_present() => cursor.previous_live()?,
+            (false, true, Interval::From(_)) if spec.is_present() => cursor.previous_live()?,
             (false, true, Interval::From(_)) => cursor.last()?,
             (false, true, Interval::Range(_, to)) => {
                 // The end does not belong to the interval.
-                return match at_or_before(cursor, course, to)? {
-                    Some(entry) if entry.key()? == to => advance(cursor, course),
+                return match at_or_before(cursor, spec, to)? {
+                    Some(entry) if entry.key()? == to => advance(cursor, spec),
                     entry => Ok(entry),
                 };
             }
-            (false, true, Interval::Key(key)) => at_or_before(cursor, course, key)?,
+            (false, true, Interval::Key(key)) => at_or_before(cursor, spec, key)?,
         };
         match first {
             // The last key of the slice before has been dealt with.
-            Some(entry) if self.started && entry.key()? == self.resume => advance(cursor, course),
+            Some(entry) if self.started && entry.key()? == self.resume => advance(cursor, spec),
             first => Ok(first),
         }
     }
 }
 
-fn advance<'v>(cursor: &mut Cursor<'v>, course: &Course<'_>) -> Outcome<Option<Entry<'v>>> {
-    match (course.backward, course.is_present()) {
+fn advance<'v>(cursor: &mut Cursor<'v>, spec: &WalkSpec<'_>) -> Outcome<Option<Entry<'v>>> {
+    match (spec.backward, spec.is_present()) {
         (true, true) => cursor.previous_live(),
         (true, false) => cursor.previous(),
         (false, true) => cursor.next_live(),
@@ -150,35 +148,36 @@ fn advance<'v>(cursor: &mut Cursor<'v>, course: &Course<'_>) -> Outcome<Option<E
 
 fn at_or_before<'v>(
     cursor: &mut Cursor<'v>,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     key: &[u8],
 ) -> Outcome<Option<Entry<'v>>> {
-    match course.is_present() {
-        true => cursor.seek_live_at_or_before(key),
-        false => cursor.seek_at_or_before(key),
+    if spec.is_present() {
+        cursor.seek_live_at_or_before(key)
+    } else {
+        cursor.seek_at_or_before(key)
     }
 }
 
 /// Whether the key lies beyond the interval, in the direction of the walk.
-fn is_past(course: &Course<'_>, key: &[u8]) -> bool {
-    if course.backward {
-        key < course.interval.start()
+fn is_past(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
+    if spec.backward {
+        key < spec.interval.start()
     } else {
-        course.interval.is_beyond(key)
+        spec.interval.is_beyond(key)
     }
 }
 
 fn version_here<'v, V: View>(
     view: &'v V,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     key: &[u8],
     entry: &Entry<'v>,
 ) -> Outcome<Option<Version<'v>>> {
     let row = decode_key_row(view, key, entry.record())?;
-    if course.is_present() {
+    if spec.is_present() {
         return Ok(current_version(&row));
     }
-    version_at(view, key, &row, course.at, course.point.compacted)
+    version_at(view, key, &row, spec.at, spec.point.compacted)
 }
 
 /// The version of a single key as of a revision.

@@ -165,7 +165,8 @@ impl<'r> WatchScan<'r> {
     /// Whether the value of a change will be read. One with a long key, which lies beside its value, is not looked at.
     fn wants(&self, change: &Entry<'_>, observer: &mut dyn Observer) -> bool {
         let revision = change.key().ok().and_then(|key| Revision::from_key(&key));
-        let change = revision.and_then(|it| decode_revision_row(it, change.record()).ok());
+        let change =
+            revision.and_then(|revision| decode_revision_row(revision, change.record()).ok());
         let key = change.and_then(|change| change.key);
         key.is_some_and(|key| self.interval.contains(key) && observer.wants(key))
     }
@@ -203,14 +204,14 @@ impl<'r> WatchScan<'r> {
             self.revisions += 1;
             self.newest = revision.main;
         }
-        let appetite = observer.take(&Event {
+        let flow = observer.take(&Event {
             revision,
             kind: change.kind,
             previous: change.previous,
             key,
             message: &self.message,
         })?;
-        if appetite.is_break() {
+        if flow.is_break() {
             self.revisions_limit = self.revisions;
         }
         Ok(())

@@ -5,13 +5,13 @@
 //! insert or a remove that may be repeated: if any of them needs a page, the whole change is made again from the start, with
 //! the same outcome, because what it starts from has not changed.
 
-mod taken_over;
+mod import;
 
 use super::digest::Mixer;
 use super::events::Events;
-use super::facts;
-use super::history::{current_version, is_seen, key_row, stored_key_row};
-use super::key_row::{KeyRow, NewKeyRow, NewPair, encode_place};
+use super::history::{current_version, is_visible, key_row, stored_key_row};
+use super::key_metadata;
+use super::key_row::{KeyRow, NewKeyRow, NewPair, encode_slot};
 use super::key_value::{KeyValue, KeyValues};
 use super::pieces::append_packed;
 use super::revision::Revision;
@@ -34,7 +34,7 @@ pub(crate) struct Scratch {
     value: Vec<u8>,
     packed: Vec<u8>,
     lease_key: Vec<u8>,
-    facts: Vec<u8>,
+    metadata: Vec<u8>,
     /// The changes of the present command, for the digest of the history.
     pub(crate) changed: Mixer,
 }
@@ -93,8 +93,8 @@ struct Start {
     /// The key's state, if it ever had one that counts.
     before: Option<Before>,
     pushed: Pushed,
-    /// The key's place in `facts`, if it has one.
-    place: Option<Revision>,
+    /// The key's place in `metadata`, if it has one.
+    slot: Option<Revision>,
 }
 
 impl Start {
@@ -181,7 +181,7 @@ impl<W: Writer> Change<'_, W> {
         };
         let outcome = self.write_put(&change, value, &start, old_lease);
         if outcome.is_ok() {
-            self.note(&change, digested);
+            self.add_to_digest(&change, digested);
         }
         (self.scratch.value, self.scratch.packed) = (kept, kept_packed);
         outcome
@@ -248,12 +248,12 @@ impl<W: Writer> Change<'_, W> {
         self.detach(before.lease, key)?;
         self.write_key(revision, key, &start, None)?;
         self.events.delete(revision, key, change.previous);
-        self.note(&change, &[]);
+        self.add_to_digest(&change, &[]);
         Ok(true)
     }
 
     /// Mixes a finished change into what the command has changed. A deletion makes version 0.
-    fn note(&mut self, change: &NewRevisionRow<'_>, value: &[u8]) {
+    fn add_to_digest(&mut self, change: &NewRevisionRow<'_>, value: &[u8]) {
         let changed = &mut self.scratch.changed;
         changed.numbers([
             change.revision.main,
@@ -284,12 +284,12 @@ impl<W: Writer> Change<'_, W> {
         };
         let store = &*self.store;
         let row = stored_key_row(store, key)?;
-        let place = row.and_then(|row| row.place);
-        let Some(row) = row.filter(|row| is_seen(row, self.compacted)) else {
+        let slot = row.and_then(|row| row.slot);
+        let Some(row) = row.filter(|row| is_visible(row, self.compacted)) else {
             return Ok(Start {
                 before: None,
                 pushed: first,
-                place,
+                slot,
             });
         };
         if row.modified >= revision {
@@ -329,7 +329,7 @@ impl<W: Writer> Change<'_, W> {
         Ok(Start {
             before: Some(Before::new(&row)),
             pushed,
-            place,
+            slot,
         })
     }
 
@@ -369,10 +369,10 @@ impl<W: Writer> Change<'_, W> {
         pair: Option<NewPair<'_>>,
     ) -> Outcome<()> {
         let (lives, lived) = (pair.is_some(), start.live().is_some());
-        let place = match start.place {
+        let slot = match start.slot {
             // A key that comes into a large store gets a place; one that was there without has to wait for its turn.
-            None if lives && !lived && facts::are_apart(self.store)? => Some(modified),
-            place => place,
+            None if lives && !lived && key_metadata::is_separate(self.store)? => Some(modified),
+            slot => slot,
         };
         let row = &mut self.scratch.row;
         row.clear();
@@ -381,16 +381,16 @@ impl<W: Writer> Change<'_, W> {
             rank: start.pushed.rank,
             older: &self.scratch.spine,
             pair,
-            place: place.filter(|_| !lives),
+            slot: slot.filter(|_| !lives),
         };
         new.encode(row);
-        if let Some(place) = place.filter(|_| lives) {
-            facts::put(self.store, place, row, &mut self.scratch.facts)?;
+        if let Some(slot) = slot.filter(|_| lives) {
+            key_metadata::put(self.store, slot, row, &mut self.scratch.metadata)?;
             if lived {
                 return Ok(());
             }
             row.clear();
-            encode_place(place, row);
+            encode_slot(slot, row);
         }
         self.store.insert(TreeId::Keys, key, row, None, lives)
     }

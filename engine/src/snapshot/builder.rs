@@ -1,7 +1,7 @@
 //! From a stream to a page file.
 
 use super::record::StreamRecord;
-use super::{StreamSummary, Tally};
+use super::{StreamHasher, StreamSummary};
 use crate::btree::{Store, StoreOptions, TreeId};
 use crate::disk::{
     AlignedBuffer, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation, Outcome,
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Records that one step puts into the trees.
-const RECORDS_AT_ONCE: usize = 256;
+const RECORDS_PER_STEP: usize = 256;
 
 /// Checkpoints at the end, so that both meta pages describe the whole snapshot.
 const LAST_CHECKPOINTS: u8 = 2;
@@ -138,7 +138,7 @@ pub struct SnapshotBuilder {
     input: BytesMut,
     /// Tree and key of the last record.
     last: Option<(TreeId, Vec<u8>)>,
-    tally: Tally,
+    stream_hasher: StreamHasher,
     /// What the sender says, and index and term of the last entry in it.
     expected: Option<(StreamSummary, (u64, u64))>,
     failure: Option<DiskError>,
@@ -161,7 +161,7 @@ impl SnapshotBuilder {
             room: None,
             input: BytesMut::new(),
             last: None,
-            tally: Tally::default(),
+            stream_hasher: StreamHasher::default(),
             expected: None,
             failure: None,
         }
@@ -186,7 +186,7 @@ impl SnapshotBuilder {
 
     /// Whether more of the stream may be fed.
     #[must_use]
-    pub fn is_hungry(&self) -> bool {
+    pub fn needs_input(&self) -> bool {
         let builds = self.phase == Phase::Build && self.expected.is_none();
         builds && (self.input.len() < self.options.input_bytes || self.lacks_input())
     }
@@ -360,8 +360,8 @@ impl SnapshotBuilder {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
             unreachable!("the file is there")
         };
-        store.rest();
-        for _ in 0..RECORDS_AT_ONCE {
+        store.unpin();
+        for _ in 0..RECORDS_PER_STEP {
             if store.dirty_bytes() >= self.options.dirty_bytes {
                 self.begin_checkpoint();
                 return Ok(Building::Busy);
@@ -377,7 +377,7 @@ impl SnapshotBuilder {
                 disk.submit(self.token, operation);
                 return Ok(Building::Waiting);
             }
-            let at = self.tally.bytes;
+            let at = self.stream_hasher.bytes;
             let decoded = StreamRecord::decode(&self.input);
             let decoded = decoded.map_err(|what| BuildError::Malformed { at, what })?;
             let Some((record, length)) = decoded else {
@@ -407,7 +407,7 @@ impl SnapshotBuilder {
                 })?;
                 return Ok(Building::Busy);
             }
-            self.tally.add(tree, &self.input[..length]);
+            self.stream_hasher.add(tree, &self.input[..length]);
             let mut last = self.last.take().map_or_else(Vec::new, |(_, key)| key);
             last.clear();
             last.extend_from_slice(key);
@@ -424,11 +424,11 @@ impl SnapshotBuilder {
         };
         if !self.input.is_empty() {
             return Err(BuildError::Malformed {
-                at: self.tally.bytes,
+                at: self.stream_hasher.bytes,
                 what: "the last record is cut short",
             });
         }
-        let found = self.tally.summary();
+        let found = self.stream_hasher.summary();
         if found != expected {
             return Err(BuildError::Differs {
                 found: Box::new(found),
@@ -503,7 +503,7 @@ impl SnapshotBuilder {
 fn resolve(store: &mut Store, stop: Stop) -> Result<(), Stop> {
     match stop {
         Stop::NeedPages(faults) => {
-            store.rest();
+            store.unpin();
             let space = Arc::clone(store.space());
             Ok(space.bring_in(&faults)?)
         }

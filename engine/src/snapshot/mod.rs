@@ -34,13 +34,13 @@ pub struct StreamSummary {
 
 /// Sums a stream up as it goes by.
 #[derive(Clone, Default)]
-struct Tally {
+struct StreamHasher {
     records: [u64; TreeId::TRAVELLING],
     bytes: u64,
     hasher: Xxh3,
 }
 
-impl std::fmt::Debug for Tally {
+impl std::fmt::Debug for StreamHasher {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_struct("Tally")
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Tally {
     }
 }
 
-impl Tally {
+impl StreamHasher {
     fn add(&mut self, tree: TreeId, record: &[u8]) {
         self.records[tree as usize] += 1;
         self.bytes += record.len() as u64;

@@ -1,9 +1,9 @@
 //! From a pinned root to a stream.
 
 use super::record::StreamRecord;
-use super::{StreamSummary, Tally};
+use super::{StreamHasher, StreamSummary};
 use crate::btree::{TreeId, View};
-use crate::mvcc::{DeadRowLookup, SeparateTask, common_key_row, is_piece, whole_blob};
+use crate::mvcc::{DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob};
 use crate::pages::Outcome;
 
 /// Walks over all trees of one root, in slices.
@@ -16,7 +16,7 @@ pub struct SnapshotReader {
     /// The lowest key that has not been looked at.
     resume: Vec<u8>,
     dead: DeadRowLookup,
-    tally: Tally,
+    stream_hasher: StreamHasher,
 }
 
 impl SnapshotReader {
@@ -40,13 +40,13 @@ impl SnapshotReader {
                     return Ok(false);
                 }
                 let (key, record) = (&*here.key()?, here.record());
-                let travels = match tree {
+                let is_included = match tree {
                     // The receiver would never learn that they are dead.
                     TreeId::Revisions => !is_piece(key) && !self.dead.contains(view, key)?,
-                    TreeId::Meta => !SeparateTask::is_progress(key),
+                    TreeId::Meta => !LayoutMigrationTask::is_progress(key),
                     _ => true,
                 };
-                if travels {
+                if is_included {
                     let start = into.len();
                     let inline = match tree {
                         TreeId::Keys => common_key_row(view, key, record)?,
@@ -64,7 +64,7 @@ impl SnapshotReader {
                         blob: blob.as_deref(),
                     };
                     record.encode(into);
-                    self.tally.add(tree, &into[start..]);
+                    self.stream_hasher.add(tree, &into[start..]);
                 }
                 self.resume.clear();
                 self.resume.extend_from_slice(key);
@@ -80,6 +80,6 @@ impl SnapshotReader {
     /// What has been given out so far; once the stream is complete, what has to follow it.
     #[must_use]
     pub fn summary(&self) -> StreamSummary {
-        self.tally.summary()
+        self.stream_hasher.summary()
     }
 }

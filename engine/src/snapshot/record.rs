@@ -50,8 +50,8 @@ impl<'a> StreamRecord<'a> {
             return Ok(None);
         };
         let [tree, flags, i0, i1, k0, k1, k2, k3, b0, b1, b2, b3] = *header;
-        let travels = usize::from(tree) < TreeId::TRAVELLING;
-        let Some(tree) = TreeId::from_number(tree).filter(|_| travels) else {
+        let is_included = usize::from(tree) < TreeId::TRAVELLING;
+        let Some(tree) = TreeId::from_number(tree).filter(|_| is_included) else {
             return Err("a record of a tree that does not exist");
         };
         let inline = usize::from(u16::from_le_bytes([i0, i1]));

@@ -195,7 +195,7 @@ fn a_permission_is_granted_again_with_other_rights() {
     let shown: Vec<_> = role
         .permissions
         .iter()
-        .map(|it| (it.access, it.range_end.as_slice()))
+        .map(|permission| (permission.access, permission.range_end.as_slice()))
         .collect();
     assert_eq!(
         shown,

@@ -56,9 +56,10 @@ pub(crate) enum Request<'a> {
 
 impl Keys {
     fn key(&self, random: &mut Random) -> &[u8] {
-        match random.chance(12) {
-            true => b"\0",
-            false => &self.0[random.below(self.0.len())],
+        if random.chance(12) {
+            b"\0"
+        } else {
+            &self.0[random.below(self.0.len())]
         }
     }
 
@@ -74,9 +75,10 @@ impl Keys {
         Put {
             key: self.key(random),
             value: b"v",
-            lease: match random.chance(3) {
-                true => 1 + random.below(LEASES as usize) as i64,
-                false => 0,
+            lease: if random.chance(3) {
+                1 + random.below(LEASES as usize) as i64
+            } else {
+                0
             },
             prev_kv: random.chance(3),
             ..Put::default()
@@ -176,9 +178,10 @@ pub(crate) fn principal(random: &mut Random, revision: u64) -> Principal {
             revision: 0,
         };
     }
-    let name = match random.chance(20) {
-        true => b"stranger".to_vec(),
-        false => random.of(&USERS).to_vec(),
+    let name = if random.chance(20) {
+        b"stranger".to_vec()
+    } else {
+        random.of(&USERS).to_vec()
     };
     let age = u64::from(random.chance(20) && revision > 1);
     Principal {

@@ -13,8 +13,8 @@ use generate::{Keys, LEASES, Random, Request, principal};
 use oracle::{Oracle, Principal, Reading};
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
 use reeve_engine::auth::{
-    AuthRefusal, AuthState, Caller, Judgement, Need, Permits, Secret, load_role, load_user,
-    role_names, user_names,
+    AuthRefusal, AuthState, Caller, Need, PermissionCache, PermissionCheck, Secret, load_role,
+    load_user, role_names, user_names,
 };
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{AuthCommand, Body, Encoder, Header, Interval, LeaseGrant, Refusal};
@@ -139,9 +139,9 @@ impl Server {
     }
 
     /// What the engine says to a request that is not carried out.
-    fn judge(
+    fn authorize(
         &self,
-        permits: &mut Permits,
+        permission_cache: &mut PermissionCache,
         who: &Principal,
         needs: &[Need<'_>],
     ) -> Option<AuthRefusal> {
@@ -149,10 +149,17 @@ impl Server {
             user: &who.name,
             revision: who.revision,
         };
-        let mut judgement = Judgement::default();
+        let mut check = PermissionCheck::default();
         loop {
             let budget = &mut Budget::new(3);
-            match judgement.step(&self.store, permits, &self.state(), &caller, needs, budget) {
+            match check.step(
+                &self.store,
+                permission_cache,
+                &self.state(),
+                &caller,
+                needs,
+                budget,
+            ) {
                 Ok(Step::Done(())) => return None,
                 Ok(Step::Refused(Refusal::Auth(refusal))) => return Some(refusal),
                 Ok(Step::Yield) => {}
@@ -179,7 +186,7 @@ fn decisions_are_the_oracles() {
         server.apply(&nobody, &grant).unwrap();
     }
     server.enable();
-    let (mut permits, mut oracle) = (Permits::default(), server.known());
+    let (mut permission_cache, mut oracle) = (PermissionCache::default(), server.known());
     let (mut allowed, mut refused) = (0_u64, 0_u64);
     for decision in 0..decisions {
         if random.chance(200) {
@@ -195,16 +202,15 @@ fn decisions_are_the_oracles() {
                     Reading::LeaseKeys(id) => [Need::ReadLease(id)],
                     Reading::KeepAlive(id) => [Need::WriteLease(id)],
                 };
-                let said = server.judge(&mut permits, &who, &needs);
-                let expected = oracle.judge_reading(&who, reading, key, end);
+                let said = server.authorize(&mut permission_cache, &who, &needs);
+                let expected = oracle.authorize_read(&who, reading, key, end);
                 (expected, said, format!("{reading:?} {key:?} {end:?}"))
             }
             Request::Command(body) => {
-                let expected = oracle.judge(&who, &body);
+                let expected = oracle.authorize(&who, &body);
                 // A few are really carried out, with the keys of leases that come of it.
-                let said = match random.chance(8) {
-                    false => server.judge(&mut permits, &who, &Need::of(&body)),
-                    true => match server.apply(&who, &body) {
+                let said = if random.chance(8) {
+                    match server.apply(&who, &body) {
                         Err(Refusal::Auth(AuthRefusal::UserNotFound))
                             if expected != Some(AuthRefusal::UserNotFound) =>
                         {
@@ -224,7 +230,9 @@ fn decisions_are_the_oracles() {
                                 (1..=LEASES).map(|id| (id, server.attached(id))).collect();
                             None
                         }
-                    },
+                    }
+                } else {
+                    server.authorize(&mut permission_cache, &who, &Need::of(&body))
                 };
                 (expected, said, format!("{body:?}"))
             }

@@ -81,13 +81,13 @@ impl Oracle {
                 .iter()
                 .filter_map(|role| self.roles.get(role))
                 .flatten();
-            all.any(|it| {
-                let fits = match it.access {
+            all.any(|permission| {
+                let fits = match permission.access {
                     Access::Read => !writes,
                     Access::Write => writes,
                     Access::ReadWrite => true,
                 };
-                fits && holds(&it.key, &it.range_end, one)
+                fits && holds(&permission.key, &permission.range_end, one)
             })
         };
         let inside = landmarks().into_iter().filter(|one| holds(key, end, one));
@@ -118,13 +118,21 @@ impl Oracle {
 
     fn txn(&self, who: &Principal, txn: &Txn<'_>) -> Option<AuthRefusal> {
         let mut compares = txn.compares.iter();
-        let refused = compares.find_map(|it| self.access(who, false, it.key, it.range_end));
+        let refused =
+            compares.find_map(|compare| self.access(who, false, compare.key, compare.range_end));
         let operations = || {
             let mut all = txn.success.iter().chain(&txn.failure);
             all.find_map(|operation| match operation {
-                Operation::Range(it) => self.access(who, false, it.key, it.range_end),
+                Operation::Range(permission) => {
+                    self.access(who, false, permission.key, permission.range_end)
+                }
                 Operation::Put(put) => self.put(who, put),
-                Operation::DeleteRange(it) => self.delete(who, it.key, it.range_end, it.prev_kv),
+                Operation::DeleteRange(permission) => self.delete(
+                    who,
+                    permission.key,
+                    permission.range_end,
+                    permission.prev_kv,
+                ),
                 Operation::Txn(nested) => self.txn(who, nested),
                 Operation::Unset => None,
             })
@@ -138,10 +146,15 @@ impl Oracle {
     }
 
     /// What speaks against a command.
-    pub(crate) fn judge(&self, who: &Principal, body: &Body<'_>) -> Option<AuthRefusal> {
+    pub(crate) fn authorize(&self, who: &Principal, body: &Body<'_>) -> Option<AuthRefusal> {
         match body {
             Body::Put(put) => self.put(who, put),
-            Body::DeleteRange(it) => self.delete(who, it.key, it.range_end, it.prev_kv),
+            Body::DeleteRange(permission) => self.delete(
+                who,
+                permission.key,
+                permission.range_end,
+                permission.prev_kv,
+            ),
             Body::Txn(txn) => self.txn(who, txn),
             Body::LeaseRevoke(revoke) => self.lease(who, true, revoke.id),
             Body::Auth(_) if who.name.is_empty() => Some(AuthRefusal::UserEmpty),
@@ -155,7 +168,7 @@ impl Oracle {
     }
 
     /// What speaks against a request that does not pass through the log.
-    pub(crate) fn judge_reading(
+    pub(crate) fn authorize_read(
         &self,
         who: &Principal,
         reading: Reading,

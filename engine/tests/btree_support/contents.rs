@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub type Contents = BTreeMap<(u8, Vec<u8>), Value>;
 
 /// Repeats a look, with the same view, until the pages that it needs are there or one of them is damaged.
-pub fn patiently_or_damage<T>(
+pub fn try_blocking_read<T>(
     space: &PageSpace,
     mut look: impl FnMut() -> Outcome<T>,
 ) -> Result<T, Damage> {
@@ -34,12 +34,12 @@ fn walk_tree(
     mut each: impl FnMut(&[u8], Value),
 ) -> Result<(), Damage> {
     let mut cursor = view.cursor(tree);
-    let mut entry = patiently_or_damage(space, || cursor.first())?;
+    let mut entry = try_blocking_read(space, || cursor.first())?;
     while let Some(here) = entry {
-        let key = patiently_or_damage(space, || here.key())?;
-        let value = patiently_or_damage(space, || value_of(&here.record()))?;
+        let key = try_blocking_read(space, || here.key())?;
+        let value = try_blocking_read(space, || value_of(&here.record()))?;
         each(&key, value);
-        entry = patiently_or_damage(space, || cursor.next())?;
+        entry = try_blocking_read(space, || cursor.next())?;
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ pub fn read_all(view: &impl View, space: &PageSpace, expected: &Contents) -> Res
 pub fn get_each(store: &Store, space: &PageSpace, expected: &Contents) {
     for ((tree, key), expected) in expected {
         let tree = TreeId::from_number(*tree).unwrap();
-        let found = patiently_or_damage(space, || match store.get(tree, key)? {
+        let found = try_blocking_read(space, || match store.get(tree, key)? {
             Some(record) => value_of(&record).map(Some),
             None => Ok(None),
         });

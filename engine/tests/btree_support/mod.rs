@@ -194,7 +194,7 @@ pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) ->
 }
 
 /// Repeats a look until the pages it needs are there, with the same view.
-pub fn patiently<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
+pub fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
     loop {
         match look() {
             Err(Stop::NeedPages(faults)) => {
@@ -209,19 +209,19 @@ pub fn patiently<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> 
 /// The whole tree is the whole model, forward and backward.
 pub fn check_all(view: &impl View, model: &Model, space: &PageSpace) {
     let mut cursor = view.cursor(TreeId::Keys);
-    let mut entry = patiently(space, || cursor.first());
+    let mut entry = blocking_read(space, || cursor.first());
     for (key, value) in model {
         let here = entry.expect("the tree has as many records");
-        assert_eq!(patiently(space, || here.key()), &key[..]);
-        assert_eq!(patiently(space, || value_of(&here.record())), **value);
-        entry = patiently(space, || cursor.next());
+        assert_eq!(blocking_read(space, || here.key()), &key[..]);
+        assert_eq!(blocking_read(space, || value_of(&here.record())), **value);
+        entry = blocking_read(space, || cursor.next());
     }
     assert!(entry.is_none());
-    let mut entry = patiently(space, || cursor.last());
+    let mut entry = blocking_read(space, || cursor.last());
     for key in model.keys().rev() {
         let here = entry.expect("the tree has as many records backwards");
-        assert_eq!(patiently(space, || here.key()), &key[..]);
-        entry = patiently(space, || cursor.previous());
+        assert_eq!(blocking_read(space, || here.key()), &key[..]);
+        entry = blocking_read(space, || cursor.previous());
     }
     assert!(entry.is_none());
 }

@@ -116,7 +116,7 @@ impl Rig {
             match act(&mut self.store) {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
-                    self.store.rest();
+                    self.store.unpin();
                     self.page_ins += 1;
                     self.space.bring_in(&faults)?;
                 }

@@ -1,7 +1,7 @@
 //! A script for a store and its file: random changes, checkpoints, write-outs without one, and what the
 //! file must hold at each moment.
 
-use super::contents::{patiently_or_damage, walk_keys};
+use super::contents::{try_blocking_read, walk_keys};
 use super::rig::Rig;
 use super::{Model, Random, Shape, key, value};
 use reeve_engine::btree::TreeId;
@@ -121,7 +121,7 @@ impl Script {
             match act(&mut self.rig) {
                 Ok(done) => return Ok(done),
                 Err(Stop::NeedPages(faults)) => {
-                    self.rig.store.rest();
+                    self.rig.store.unpin();
                     self.rig.space.bring_in(&faults).map_err(End::Damage)?;
                 }
                 Err(Stop::NoSpace(_)) => self.allocate()?,
@@ -271,10 +271,10 @@ pub fn compare(rig: &Rig, model: &Model) -> Result<(), Damage> {
         assert_eq!(found, **value);
     })?;
     assert_eq!(expected.next(), None, "a record is missing");
-    let counted = patiently_or_damage(&rig.space, || {
+    let counted = try_blocking_read(&rig.space, || {
         reeve_engine::btree::View::count_live(&rig.store, TreeId::Keys, b"", None)
     })?;
-    patiently_or_damage(&rig.space, || {
+    try_blocking_read(&rig.space, || {
         reeve_engine::btree::View::get(&rig.store, TreeId::Facts, b"any").map(drop)
     })?;
     let live = model.values().filter(|value| value.live).count();

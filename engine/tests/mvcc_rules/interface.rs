@@ -69,7 +69,7 @@ fn a_delete_of_everything_yields_and_is_one_revision() {
         let reader = server.store.reader();
         let mut range = RangeTask::new(key_range("0500", ""));
         let step = range.step(&reader.view(), &mut Budget::unlimited(), &mut |_| {});
-        assert_eq!(said(step).unwrap().count, 1);
+        assert_eq!(response(step).unwrap().count, 1);
     };
     assert!(slices >= 9);
     assert!(matches!(

@@ -222,7 +222,7 @@ fn the_last_key_of_a_prefix_is_found_without_looking_at_those_that_are_gone() {
     let step = task.step(&server.store, &mut Budget::new(10), &mut |pair| {
         found.push(&pair)
     });
-    assert_eq!(said(step).unwrap().count, 1);
+    assert_eq!(response(step).unwrap().count, 1);
     assert_eq!(keys_of(&found), "p/0");
 }
 
@@ -249,7 +249,7 @@ fn a_page_in_the_past_costs_no_more_for_values_that_changed_since() {
     let mut found = KeyValues::default();
     let budget = &mut Budget::new(20);
     let step = task.step(&server.store, budget, &mut |pair| found.push(&pair));
-    let summary = said(step).unwrap();
+    let summary = response(step).unwrap();
     assert_eq!((summary.count, summary.more), (keys, true));
     assert_eq!(found.iter().count(), 10);
 }

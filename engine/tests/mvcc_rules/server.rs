@@ -22,9 +22,9 @@ pub(crate) struct Server {
     pub(crate) index: u64,
 }
 
-pub(crate) type Said<T> = Result<T, Refusal>;
+pub(crate) type Response<T> = Result<T, Refusal>;
 
-pub(crate) fn said<T>(step: Outcome<Step<T>>) -> Said<T> {
+pub(crate) fn response<T>(step: Outcome<Step<T>>) -> Response<T> {
     match step.unwrap() {
         Step::Done(done) => Ok(done),
         Step::Refused(refusal) => Err(refusal),
@@ -44,7 +44,7 @@ impl Server {
         }
     }
 
-    pub(crate) fn apply_in_term(&mut self, body: &Body<'_>, term: u64) -> Said<Applied> {
+    pub(crate) fn apply_in_term(&mut self, body: &Body<'_>, term: u64) -> Response<Applied> {
         let command = self.encoder.encode(&Header::default(), body).unwrap();
         self.index += 1;
         let mut task = ApplyTask::new(self.index, term, &command, Answer::Wanted).unwrap();
@@ -53,10 +53,10 @@ impl Server {
         let step = task.step(&mut self.applier, &mut self.store, budget, &mut self.events);
         self.applier.save(&mut self.store).unwrap();
         self.store.publish();
-        said(step)
+        response(step)
     }
 
-    pub(crate) fn apply(&mut self, body: &Body<'_>) -> Said<Applied> {
+    pub(crate) fn apply(&mut self, body: &Body<'_>) -> Response<Applied> {
         self.apply_in_term(body, 1)
     }
 
@@ -70,7 +70,7 @@ impl Server {
         .0
     }
 
-    pub(crate) fn put_as(&mut self, put: Put<'_>) -> Said<(i64, Option<KeyValues>)> {
+    pub(crate) fn put_as(&mut self, put: Put<'_>) -> Response<(i64, Option<KeyValues>)> {
         match self.apply(&Body::Put(put))? {
             Applied::Put { revision, previous } => Ok((revision, previous)),
             other => panic!("{other:?}"),
@@ -91,14 +91,14 @@ impl Server {
         }
     }
 
-    pub(crate) fn txn(&mut self, txn: Txn<'_>) -> Said<(i64, TxnResult)> {
+    pub(crate) fn txn(&mut self, txn: Txn<'_>) -> Response<(i64, TxnResult)> {
         match self.apply(&Body::Txn(txn))? {
             Applied::Txn { revision, result } => Ok((revision, result)),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(crate) fn then(&mut self, success: Vec<Operation<'_>>) -> Said<(i64, TxnResult)> {
+    pub(crate) fn then(&mut self, success: Vec<Operation<'_>>) -> Response<(i64, TxnResult)> {
         self.txn(Txn {
             success,
             ..Txn::default()
@@ -117,7 +117,7 @@ impl Server {
         result.succeeded
     }
 
-    pub(crate) fn compact(&mut self, revision: i64) -> Said<Applied> {
+    pub(crate) fn compact(&mut self, revision: i64) -> Response<Applied> {
         let compacted = self.apply(&Body::Compact(Compact {
             revision,
             physical: true,
@@ -126,27 +126,27 @@ impl Server {
         let mut task = CompactTask::new();
         let budget = &mut Budget::unlimited();
         let all = Thoroughness::Everything;
-        said(task.step(&mut self.store, state.compacted, all, budget)).unwrap();
+        response(task.step(&mut self.store, state.compacted, all, budget)).unwrap();
         Ok(compacted)
     }
 
-    pub(crate) fn grant(&mut self, id: i64, ttl: i64) -> Said<Applied> {
+    pub(crate) fn grant(&mut self, id: i64, ttl: i64) -> Response<Applied> {
         self.apply(&Body::LeaseGrant(LeaseGrant { id, ttl }))
     }
 
-    pub(crate) fn revoke(&mut self, id: i64) -> Said<Applied> {
+    pub(crate) fn revoke(&mut self, id: i64) -> Response<Applied> {
         self.apply(&Body::LeaseRevoke(LeaseRevoke {
             id,
             expired_in_term: 0,
         }))
     }
 
-    pub(crate) fn range(&self, request: RangeRequest<'_>) -> Said<(RangeSummary, KeyValues)> {
+    pub(crate) fn range(&self, request: RangeRequest<'_>) -> Response<(RangeSummary, KeyValues)> {
         let mut pairs = KeyValues::default();
         let mut task = RangeTask::new(request);
         let budget = &mut Budget::unlimited();
         let step = task.step(&self.store, budget, &mut |pair| pairs.push(&pair));
-        said(step).map(|summary| (summary, pairs))
+        response(step).map(|summary| (summary, pairs))
     }
 
     /// The keys of an answer, joined.
@@ -170,9 +170,9 @@ impl Server {
         self.applier.state().revision
     }
 
-    pub(crate) fn hash_kv(&self, revision: i64) -> Said<(u32, i64)> {
+    pub(crate) fn hash_kv(&self, revision: i64) -> Response<(u32, i64)> {
         let mut task = HashKvTask::new(revision);
-        let hash = said(task.step(&self.store, &mut Budget::unlimited()))?;
+        let hash = response(task.step(&self.store, &mut Budget::unlimited()))?;
         Ok((hash.hash, hash.compact_revision))
     }
 
@@ -181,7 +181,7 @@ impl Server {
         let mut task = LeaseKeysTask::new(lease);
         let budget = &mut Budget::unlimited();
         let sink = &mut |key: &[u8]| keys.push(key.to_vec());
-        said(task.step(&self.store, budget, sink)).unwrap();
+        response(task.step(&self.store, budget, sink)).unwrap();
         keys
     }
 }

@@ -289,7 +289,7 @@ fn read_only_transactions_answer_from_a_view() {
     };
     assert!(txn.is_read_only() && !txn.is_serializable());
     let mut task = ReadTxnTask::new(&txn);
-    let (revision, result) = said(task.step(&server.store, &mut Budget::unlimited())).unwrap();
+    let (revision, result) = response(task.step(&server.store, &mut Budget::unlimited())).unwrap();
     assert_eq!((revision, result.succeeded), (3, true));
     assert_eq!(range_result(&result.results[0]), (3, 2, "a b".to_owned()));
     let future = Txn {
@@ -300,6 +300,6 @@ fn read_only_transactions_answer_from_a_view() {
         ..Txn::default()
     };
     let mut task = ReadTxnTask::new(&future);
-    let refused = said(task.step(&server.store, &mut Budget::unlimited()));
+    let refused = response(task.step(&server.store, &mut Budget::unlimited()));
     assert_eq!(refused, Err(Refusal::FutureRevision { current: 3 }));
 }

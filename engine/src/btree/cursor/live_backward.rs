@@ -23,11 +23,11 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn previous_live(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_before || self.root.is_empty() {
+        if self.is_before_start || self.root.is_empty() {
             return Ok(None);
         }
         let (levels, end) = match &self.levels[0] {
-            Some(leaf) if !self.is_behind => (self.levels, leaf.index),
+            Some(leaf) if !self.is_past_end => (self.levels, leaf.index),
             _ => {
                 let levels = self.descend_side(self.levels, Side::Last)?;
                 (levels, self.leaf(&levels)?.node.count())
@@ -56,7 +56,7 @@ impl<'v> Cursor<'v> {
             end = self.leaf(&levels)?.index;
         }
         self.levels = self.descend_side(levels, Side::First)?;
-        (self.is_behind, self.is_before) = (false, true);
+        (self.is_past_end, self.is_before_start) = (false, true);
         Ok(None)
     }
 
@@ -64,14 +64,14 @@ impl<'v> Cursor<'v> {
     fn previous_live_leaf(&self, mut levels: Levels<'v>) -> Outcome<Option<Levels<'v>>> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
-            let Some(place) = levels[level] else {
+            let Some(position) = levels[level] else {
                 unreachable!("a way has all levels")
             };
-            let Some(index) = previous_live_child(&place)? else {
+            let Some(index) = previous_live_child(&position)? else {
                 level += 1;
                 continue;
             };
-            let above = Level { index, ..place };
+            let above = Level { index, ..position };
             let node = self.open_child(&above, level - 1)?;
             levels[level] = Some(above);
             let index = node.count();
@@ -85,10 +85,10 @@ impl<'v> Cursor<'v> {
     }
 }
 
-/// The last child, before the one at which `place` stands, with live records below.
-fn previous_live_child(place: &Level<'_>) -> Outcome<Option<usize>> {
-    for index in (0..place.index).rev() {
-        if child(&place.node, index)?.amount > 0 {
+/// The last child, before the one at which `position` stands, with live records below.
+fn previous_live_child(position: &Level<'_>) -> Outcome<Option<usize>> {
+    for index in (0..position.index).rev() {
+        if child(&position.node, index)?.amount > 0 {
             return Ok(Some(index));
         }
     }

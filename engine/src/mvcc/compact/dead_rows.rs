@@ -20,7 +20,7 @@ const STRETCH_BITS: u32 = if cfg!(test) { 4 } else { 10 };
 const STRETCH: i64 = 1 << STRETCH_BITS;
 
 /// Changes from this sub revision on are not noted: there could be millions of them.
-const SUBS_NOTED: i64 = if cfg!(test) { 3 } else { 128 };
+const MAX_LISTED_SUB: i64 = if cfg!(test) { 3 } else { 128 };
 
 /// Bits that the sub revision has in memory.
 const SUB_BITS: u32 = 7;
@@ -92,19 +92,19 @@ impl Stretch {
 }
 
 /// Whether a change can be noted as dead.
-pub(super) fn can_be_noted(revision: Revision) -> bool {
-    revision.sub < SUBS_NOTED
+pub(super) fn can_be_listed(revision: Revision) -> bool {
+    revision.sub < MAX_LISTED_SUB
 }
 
 /// What a row says without its blob.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct StretchStats {
     pub(super) bytes: u64,
     pub(super) dead_bytes: u64,
     dead: u64,
 }
 
-impl Share {
+impl StretchStats {
     pub(super) fn read(key: &[u8], record: Record<'_>) -> Outcome<Self> {
         let mut reader = RowReader::new(record.inline());
         let numbers = [reader.varint(), reader.varint(), reader.varint()];
@@ -128,9 +128,9 @@ impl Share {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DeadRows {
     stretch: Stretch,
-    pub(super) share: Share,
+    pub(super) stats: StretchStats,
     /// In ascending order.
-    places: Vec<u32>,
+    offsets: Vec<u32>,
 }
 
 impl DeadRows {
@@ -140,14 +140,14 @@ impl DeadRows {
         if let Some(record) = view.get(TreeId::Dead, &key)? {
             return Self::decode(stretch, record);
         }
-        let share = Share {
+        let stats = StretchStats {
             bytes: stretch.measure(view)?,
-            ..Share::default()
+            ..StretchStats::default()
         };
         Ok(Self {
             stretch,
-            share,
-            places: Vec::new(),
+            stats,
+            offsets: Vec::new(),
         })
     }
 
@@ -157,33 +157,33 @@ impl DeadRows {
 
     fn decode(stretch: Stretch, record: Record<'_>) -> Outcome<Self> {
         let key = stretch.key();
-        let share = Share::read(&key, record)?;
+        let stats = StretchStats::read(&key, record)?;
         let blob = record.blob()?.unwrap_or_default();
-        let places = read_places(blob).filter(|places| places.len() as u64 == share.dead);
-        let Some(places) = places else {
+        let offsets = read_offsets(blob).filter(|offsets| offsets.len() as u64 == stats.dead);
+        let Some(offsets) = offsets else {
             let what = "the list of dead rows is malformed";
             return Err(bad_record_error(TreeId::Dead, &key, what));
         };
         Ok(Self {
             stretch,
-            share,
-            places,
+            stats,
+            offsets,
         })
     }
 
     pub(super) fn save(&self, store: &mut impl Writer) -> Outcome<()> {
-        let (mut inline, mut blob) = (Vec::new(), Vec::with_capacity(self.places.len() * 2));
-        let Share {
+        let (mut inline, mut blob) = (Vec::new(), Vec::with_capacity(self.offsets.len() * 2));
+        let StretchStats {
             bytes,
             dead_bytes,
             dead,
-        } = self.share;
+        } = self.stats;
         for number in [bytes, dead_bytes, dead] {
             put_varint(&mut inline, number);
         }
         let mut last = 0;
-        for &place in &self.places {
-            let (main, sub) = (place >> SUB_BITS, place % (1 << SUB_BITS));
+        for &offset in &self.offsets {
+            let (main, sub) = (offset >> SUB_BITS, offset % (1 << SUB_BITS));
             put_varint(
                 &mut blob,
                 u64::from((main - last) << 1 | u32::from(sub > 0)),
@@ -203,48 +203,49 @@ impl DeadRows {
 
     /// How many rows are noted.
     pub(super) fn count(&self) -> usize {
-        self.places.len()
+        self.offsets.len()
     }
 
     /// Adds changes of this stretch that can be noted, and the bytes that they take.
     pub(super) fn add(&mut self, revisions: impl Iterator<Item = Revision>, bytes: u64) {
-        let before = self.places.len();
-        self.places.extend(revisions.map(place));
-        let noted = (self.places.len() - before) as u64;
+        let before = self.offsets.len();
+        self.offsets.extend(revisions.map(offset));
+        let noted = (self.offsets.len() - before) as u64;
         // Two runs that are in order nearly: the stable sort merges them.
-        self.places.sort();
-        self.places.dedup();
+        self.offsets.sort();
+        self.offsets.dedup();
         // Those that were there were counted then.
-        let added = (self.places.len() - before) as u64;
-        self.share.dead_bytes += bytes * added / noted.max(1);
-        self.share.dead = self.places.len() as u64;
+        let added = (self.offsets.len() - before) as u64;
+        self.stats.dead_bytes += bytes * added / noted.max(1);
+        self.stats.dead = self.offsets.len() as u64;
     }
 
     pub(super) fn contains(&self, revision: Revision) -> bool {
-        can_be_noted(revision) && self.places.binary_search(&place(revision)).is_ok()
+        can_be_listed(revision) && self.offsets.binary_search(&offset(revision)).is_ok()
     }
 
     /// The dead rows in the order in which they lie in history.
     pub(super) fn revisions(&self) -> Vec<Revision> {
         let start = self.stretch.start().main;
-        let revision = |place: &u32| {
-            let (main, sub) = (place >> SUB_BITS, place % (1 << SUB_BITS));
+        let revision = |offset: &u32| {
+            let (main, sub) = (offset >> SUB_BITS, offset % (1 << SUB_BITS));
             Revision::new(start + i64::from(main), i64::from(sub))
         };
-        self.places.iter().map(revision).collect()
+        self.offsets.iter().map(revision).collect()
     }
 }
 
 /// Where a change lies in its stretch; in the order of revisions.
-fn place(revision: Revision) -> u32 {
-    let place = (revision.main % STRETCH) << SUB_BITS | revision.sub;
-    u32::try_from(place).unwrap_or_else(|_| unreachable!("{revision:?} is not among what is noted"))
+fn offset(revision: Revision) -> u32 {
+    let offset = (revision.main % STRETCH) << SUB_BITS | revision.sub;
+    u32::try_from(offset)
+        .unwrap_or_else(|_| unreachable!("{revision:?} is not among what is noted"))
 }
 
 /// `None` if no writer can have written it.
-fn read_places(blob: &[u8]) -> Option<Vec<u32>> {
+fn read_offsets(blob: &[u8]) -> Option<Vec<u32>> {
     let mut reader = RowReader::new(blob);
-    let mut places: Vec<u32> = Vec::new();
+    let mut offsets: Vec<u32> = Vec::new();
     let mut main = 0;
     while !reader.is_empty() {
         let distance = u32::try_from(reader.varint()?).ok()?;
@@ -255,16 +256,16 @@ fn read_places(blob: &[u8]) -> Option<Vec<u32>> {
                 .filter(|sub| *sub > 0)?,
         };
         main += distance >> 1;
-        if i64::from(main) >= STRETCH || i64::from(sub) >= SUBS_NOTED {
+        if i64::from(main) >= STRETCH || i64::from(sub) >= MAX_LISTED_SUB {
             return None;
         }
-        let place = main << SUB_BITS | sub;
-        if places.last().is_some_and(|last| *last >= place) {
+        let offset = main << SUB_BITS | sub;
+        if offsets.last().is_some_and(|last| *last >= offset) {
             return None;
         }
-        places.push(place);
+        offsets.push(offset);
     }
-    Some(places)
+    Some(offsets)
 }
 
 /// Tells for changes that are looked at in order whether they are dead. All views must be of one root.
@@ -321,10 +322,10 @@ mod tests {
             dead = DeadRows::load(&store, stretch).unwrap();
         }
         assert_eq!(dead.revisions(), revisions);
-        assert_eq!(dead.share.dead_bytes, 500, "each counts once");
+        assert_eq!(dead.stats.dead_bytes, 500, "each counts once");
         let mut lookup = DeadRowLookup::default();
         for main in stretch.start().main - 1..=stretch.next().start().main {
-            for sub in 0..=SUBS_NOTED {
+            for sub in 0..=MAX_LISTED_SUB {
                 let revision = Revision::new(main, sub);
                 let found = lookup.contains(&store, &revision.key()).unwrap();
                 assert_eq!(found, revisions.contains(&revision), "{revision:?}");
@@ -370,7 +371,7 @@ mod tests {
             (good, &[2, 0]),
             (good, &[2, 1, 0]),
             (good, &[2, 3]),
-            (good, &[2, 3, SUBS_NOTED as u8]),
+            (good, &[2, 3, MAX_LISTED_SUB as u8]),
             (good, &[2, 0x80]),
             (&[9, 5, 1], &far),
         ];

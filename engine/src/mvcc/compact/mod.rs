@@ -46,7 +46,7 @@ pub struct CompactTask {
     superseded: Superseded,
     sweep: Sweep,
     /// Changes that were let go of since somebody has asked.
-    let_go: u64,
+    compacted_count: u64,
 }
 
 impl CompactTask {
@@ -69,13 +69,13 @@ impl CompactTask {
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
-    pub fn has_left_some(view: &impl View) -> Outcome<bool> {
+    pub fn has_dead_rows(view: &impl View) -> Outcome<bool> {
         Ok(view.cursor(TreeId::Dead).first()?.is_some())
     }
 
     /// Takes the number of changes that were let go of since the last time.
-    pub fn take_let_go(&mut self) -> u64 {
-        std::mem::take(&mut self.let_go)
+    pub fn take_compacted_count(&mut self) -> u64 {
+        std::mem::take(&mut self.compacted_count)
     }
 
     /// Goes on; done when what may go up to the compacted revision, as far as it should, has gone. Tells
@@ -132,13 +132,13 @@ impl CompactTask {
                 self.sweep = Sweep::default();
             }
             if !self.superseded.find(store, progress.target, budget)?
-                || !self.superseded.let_go(store, budget)?
+                || !self.superseded.discard(store, budget)?
             {
                 return Ok(Step::Yield);
             }
-            self.let_go += self.superseded.count();
+            self.compacted_count += self.superseded.count();
             progress.next = self.superseded.next();
-            if self.superseded.is_all() {
+            if self.superseded.reached_target() {
                 progress.finished = progress.target;
             }
             self.superseded = Superseded::from(progress.next);

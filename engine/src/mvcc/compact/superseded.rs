@@ -9,13 +9,13 @@
 //! snapshot, which leaves out what is noted, lets go of all that is left.
 
 use super::Budget;
-use super::dead_rows::{DeadRows, Stretch, can_be_noted, row_bytes};
+use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
 use crate::btree::{Record, TreeId, View};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
 use crate::mvcc::pieces::{next_change, remove_change, seek_change};
-use crate::mvcc::prefetch::{also_missing, note_missing};
+use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
-use crate::mvcc::{Revision, facts};
+use crate::mvcc::{Revision, key_metadata};
 use crate::pages::{Outcome, PAGE_BYTES, Stop};
 use crate::rows::{Writer, bad_record};
 use std::collections::BTreeMap;
@@ -24,10 +24,10 @@ use std::collections::BTreeMap;
 const BATCH: usize = 128;
 
 /// Rows that are let go of together: the more, the fewer times each stretch is written.
-const TOGETHER: usize = if cfg!(test) { 40 } else { 1 << 16 };
+const MAX_PENDING_ROWS: usize = if cfg!(test) { 40 } else { 1 << 16 };
 
 /// So many noted rows are read and written in the time that a budget has for one unit.
-const NOTES_PER_UNIT: usize = 64;
+const DEAD_ROWS_PER_UNIT: usize = 64;
 
 /// A larger value has pages of its own, about, which are worth more than the page that a removal copies.
 const LARGE_ROW: u64 = PAGE_BYTES as u64 / 2;
@@ -47,7 +47,7 @@ struct Change {
 
 /// What is known of a change that goes.
 #[derive(Clone, Copy, Debug)]
-struct Gone {
+struct Obsolete {
     /// Bytes of its row, about.
     bytes: u64,
     /// It does not wait for its stretch to be swept.
@@ -62,11 +62,11 @@ pub(super) struct Superseded {
     changes: Vec<Change>,
     changes_done: usize,
     /// No further change is left up to the target.
-    is_all: bool,
+    reached_target: bool,
     /// Enough was found: it is noted now, in order.
-    is_found: bool,
+    is_full: bool,
     /// What goes, and is neither noted nor removed yet.
-    gone: BTreeMap<Revision, Gone>,
+    obsolete: BTreeMap<Revision, Obsolete>,
     /// What is noted, and is to be removed all the same.
     removals: Vec<Revision>,
     /// How many changes have gone, or will.
@@ -95,8 +95,8 @@ impl Superseded {
     }
 
     /// Whether the walk has come to its target.
-    pub(super) fn is_all(&self) -> bool {
-        self.is_all
+    pub(super) fn reached_target(&self) -> bool {
+        self.reached_target
     }
 
     /// Walks on until there is enough to let go of, or all is found up to the target; false if the budget was spent before.
@@ -106,13 +106,13 @@ impl Superseded {
         target: i64,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        while !self.is_found {
-            let judged = self.judge(store, target, budget);
-            if !judged.map_err(|stop| self.with_pages_of_batch(store, stop))? {
+        while !self.is_full {
+            let classified = self.classify(store, target, budget);
+            if !classified.map_err(|stop| self.with_pages_of_batch(store, stop))? {
                 return Ok(false);
             }
             self.gather(store, target)?;
-            self.is_found = self.is_all || self.gone.len() >= TOGETHER;
+            self.is_full = self.reached_target || self.obsolete.len() >= MAX_PENDING_ROWS;
         }
         Ok(true)
     }
@@ -126,7 +126,7 @@ impl Superseded {
             Err(_) if !self.changes.is_empty() => {}
             outcome => outcome?,
         }
-        self.is_all = self.changes.is_empty();
+        self.reached_target = self.changes.is_empty();
         Ok(())
     }
 
@@ -143,9 +143,10 @@ impl Superseded {
             }
             let change = decode_revision_row(revision, record)?;
             let is_put = change.kind != ChangeKind::Delete;
-            let dropped_key = match !is_put && revision.main < target {
-                true => Some(changed_key(revision, record, &change)?.into()),
-                false => None,
+            let dropped_key = if !is_put && revision.main < target {
+                Some(changed_key(revision, record, &change)?.into())
+            } else {
+                None
             };
             self.changes.push(Change {
                 revision,
@@ -160,7 +161,7 @@ impl Superseded {
     }
 
     /// Finds out what the gathered changes let go of; false if the budget was spent before.
-    fn judge<W: Writer>(
+    fn classify<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
@@ -173,11 +174,13 @@ impl Superseded {
             let revision = change.revision;
             assert!(revision.main <= target, "the walk is past its target");
             let previous = match change.previous {
-                Some(previous) => bytes_before(store, previous, change)?.map(|it| (previous, it)),
+                Some(previous) => {
+                    bytes_before(store, previous, change)?.map(|bytes| (previous, bytes))
+                }
                 None => None,
             };
             if let (Some(removed), None) = (change.previous, previous)
-                && !can_be_noted(removed)
+                && !can_be_listed(removed)
             {
                 // A crash may have interrupted its removal, and no note of it exists for a sweep to find the remaining pieces.
                 remove_change(store, removed)?;
@@ -185,19 +188,19 @@ impl Superseded {
             if let Some(key) = &change.dropped_key {
                 let row = stored_key_row(store, key)?;
                 let row = row.filter(|row| row.modified == revision);
-                if let Some(place) = row.map(|row| row.place) {
-                    if let Some(place) = place {
-                        facts::remove(store, place)?;
+                if let Some(slot) = row.map(|row| row.slot) {
+                    if let Some(slot) = slot {
+                        key_metadata::remove(store, slot)?;
                     }
                     store.remove(TreeId::Keys, key)?;
                 }
             }
             let dropped = change.dropped_key.as_ref();
             let dropped = dropped.map(|_| (revision, change.bytes));
-            for (gone, bytes) in previous.into_iter().chain(dropped) {
+            for (obsolete, bytes) in previous.into_iter().chain(dropped) {
                 // A watch may begin at the very revision that is compacted, and must not see what was superseded there.
-                let at_once = gone.main == target || bytes > LARGE_ROW;
-                let known = self.gone.insert(gone, Gone { bytes, at_once });
+                let at_once = obsolete.main == target || bytes > LARGE_ROW;
+                let known = self.obsolete.insert(obsolete, Obsolete { bytes, at_once });
                 self.count += u64::from(known.is_none());
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -207,20 +210,20 @@ impl Superseded {
     }
 
     /// Notes what was found, and removes what should go at once; false if the budget was spent before.
-    pub(super) fn let_go<W: Writer>(
+    pub(super) fn discard<W: Writer>(
         &mut self,
         store: &mut W,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        while let Some((&first, _)) = self.gone.first_key_value() {
+        while let Some((&first, _)) = self.obsolete.first_key_value() {
             if !budget.take() {
                 return Ok(false);
             }
-            if can_be_noted(first) {
-                self.note_stretch(store, Stretch::of(first), budget)?;
+            if can_be_listed(first) {
+                self.list_as_dead(store, Stretch::of(first), budget)?;
             } else {
                 remove_change(store, first)?;
-                self.gone.pop_first();
+                self.obsolete.pop_first();
             }
         }
         while let Some(revision) = self.removals.last() {
@@ -234,28 +237,28 @@ impl Superseded {
     }
 
     /// Notes the first changes that go, as far as they are of this stretch and there is none between that cannot be noted.
-    fn note_stretch<W: Writer>(
+    fn list_as_dead<W: Writer>(
         &mut self,
         store: &mut W,
         stretch: Stretch,
         budget: &mut Budget,
     ) -> Outcome<()> {
         let together =
-            |revision: Revision| Stretch::of(revision) == stretch && can_be_noted(revision);
+            |revision: Revision| Stretch::of(revision) == stretch && can_be_listed(revision);
         let first = || {
-            let gone = self.gone.iter();
-            gone.take_while(|(revision, _)| together(**revision))
+            let obsolete = self.obsolete.iter();
+            obsolete.take_while(|(revision, _)| together(**revision))
         };
         let mut dead = DeadRows::load(store, stretch)?;
-        let bytes = first().map(|(_, gone)| gone.bytes).sum();
+        let bytes = first().map(|(_, obsolete)| obsolete.bytes).sum();
         dead.add(first().map(|(revision, _)| *revision), bytes);
         dead.save(store)?;
-        budget.take_all((dead.count() / NOTES_PER_UNIT) as u32);
-        while let Some(entry) = self.gone.first_entry()
+        budget.take_all((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
+        while let Some(entry) = self.obsolete.first_entry()
             && together(*entry.key())
         {
-            let (revision, gone) = entry.remove_entry();
-            if gone.at_once {
+            let (revision, obsolete) = entry.remove_entry();
+            if obsolete.at_once {
                 self.removals.push(revision);
             }
         }
@@ -267,10 +270,10 @@ impl Superseded {
         also_missing(stop, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {
                 if let Some(previous) = change.previous.filter(|_| !change.is_put) {
-                    note_missing(view, TreeId::Revisions, &previous.key(), faults);
+                    collect_faults(view, TreeId::Revisions, &previous.key(), faults);
                 }
                 if let Some(key) = &change.dropped_key {
-                    note_missing(view, TreeId::Keys, key, faults);
+                    collect_faults(view, TreeId::Keys, key, faults);
                 }
             }
         })

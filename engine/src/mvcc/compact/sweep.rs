@@ -1,11 +1,11 @@
 //! Removing dead rows, stretch by stretch: each page of a stretch is copied once, however many of its rows go.
 
-use super::dead_rows::{DeadRows, Share, Stretch};
+use super::dead_rows::{DeadRows, Stretch, StretchStats};
 use super::{Budget, Step, Thoroughness};
 use crate::btree::{TreeId, View};
 use crate::mvcc::Revision;
 use crate::mvcc::pieces::remove_change;
-use crate::mvcc::prefetch::{also_missing, note_missing};
+use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::pages::{Outcome, Stop};
 use crate::rows::Writer;
 
@@ -22,7 +22,7 @@ pub(super) struct Sweep {
     /// All that cost little are done; what is left goes too.
     is_thorough: bool,
     /// Some stretch keeps its dead rows.
-    has_left_some: bool,
+    has_dead_rows: bool,
 }
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ struct Current {
 }
 
 /// What a look at the next stretches has come to.
-enum Look {
+enum Search {
     /// The dead rows of one can go.
     Found(DeadRows),
     /// There is no further one.
@@ -59,13 +59,13 @@ impl Sweep {
                 self.next = current.stretch.next();
                 self.current = None;
             }
-            match self.look(store, budget)? {
-                Look::Found(dead) => self.take(store, dead)?,
-                Look::Spent => return Ok(Step::Yield),
-                Look::End => {
+            match self.find_stretch(store, budget)? {
+                Search::Found(dead) => self.take(store, dead)?,
+                Search::Spent => return Ok(Step::Yield),
+                Search::End => {
                     let goes_on = thoroughness == Thoroughness::Everything && !self.is_thorough;
-                    if !self.has_left_some || !goes_on {
-                        return Ok(Step::Done(std::mem::take(self).has_left_some));
+                    if !self.has_dead_rows || !goes_on {
+                        return Ok(Step::Done(std::mem::take(self).has_dead_rows));
                     }
                     *self = Self {
                         is_thorough: true,
@@ -77,32 +77,32 @@ impl Sweep {
     }
 
     /// Looks for the next stretch that is mostly dead, by what was noted; for any, if all are to go.
-    fn look(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Look> {
+    fn find_stretch(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Search> {
         let mut cursor = view.cursor(TreeId::Dead);
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(here) = entry {
             if !budget.take() {
-                return Ok(Look::Spent);
+                return Ok(Search::Spent);
             }
             let key = &*here.key()?;
-            if self.is_thorough || Share::read(key, here.record())?.is_mostly_dead() {
-                return Ok(Look::Found(DeadRows::of_entry(&here)?));
+            if self.is_thorough || StretchStats::read(key, here.record())?.is_mostly_dead() {
+                return Ok(Search::Found(DeadRows::of_entry(&here)?));
             }
-            self.has_left_some = true;
+            self.has_dead_rows = true;
             self.next = Stretch::from_key(key)?.next();
             entry = cursor.next()?;
         }
-        Ok(Look::End)
+        Ok(Search::End)
     }
 
     /// Begins with a stretch, unless it turns out to have more that lives than was noted.
     fn take<W: Writer>(&mut self, store: &mut W, mut dead: DeadRows) -> Outcome<()> {
         let stretch = dead.stretch();
         if !self.is_thorough {
-            dead.share.bytes = stretch.measure(store)?;
-            if !dead.share.is_mostly_dead() {
+            dead.stats.bytes = stretch.measure(store)?;
+            if !dead.stats.is_mostly_dead() {
                 dead.save(store)?;
-                self.has_left_some = true;
+                self.has_dead_rows = true;
                 self.next = stretch.next();
                 return Ok(());
             }
@@ -135,7 +135,7 @@ impl Current {
         also_missing(stop, |faults| {
             let ahead = self.rows.iter().skip(self.done + 1).take(ROWS_AHEAD);
             for revision in ahead.step_by(4) {
-                note_missing(view, TreeId::Revisions, &revision.key(), faults);
+                collect_faults(view, TreeId::Revisions, &revision.key(), faults);
             }
         })
     }

@@ -24,9 +24,10 @@ impl Faults {
     }
 
     fn strike(&self) -> Outcome<()> {
-        match self.one_in > 0 && self.random.borrow_mut().one_in(self.one_in) {
-            true => Err(Stop::NeedPages(Vec::new())),
-            false => Ok(()),
+        if self.one_in > 0 && self.random.borrow_mut().one_in(self.one_in) {
+            Err(Stop::NeedPages(Vec::new()))
+        } else {
+            Ok(())
         }
     }
 }

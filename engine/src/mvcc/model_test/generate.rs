@@ -135,9 +135,12 @@ impl Generator {
         }
         range.revision = self.revision(model);
         if self.random.one_in(3) {
-            let mut bound = |chance: u64| match self.random.one_in(chance) {
-                true => self.random.between(0, model.revision + 1),
-                false => 0,
+            let mut bound = |chance: u64| {
+                if self.random.one_in(chance) {
+                    self.random.between(0, model.revision + 1)
+                } else {
+                    0
+                }
             };
             range.min_mod_revision = bound(2);
             range.max_mod_revision = bound(3);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::faults::{Faults, FaultyStore, FaultyView};
 use super::model::{Answered, Pair, Reply};
-use super::paged::{File, bring_in, patiently};
+use super::paged::{File, blocking_read, bring_in};
 use super::random::Random;
 use crate::apply::{Applied, Applier, ApplyTask};
 use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
@@ -12,8 +12,8 @@ use crate::command::{RangeRequest, Txn};
 use crate::lease::LeaseKeysTask;
 use crate::mvcc::{
     Answer, CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash,
-    OperationResult, RangeTask, ReadTxnTask, ScanSummary, SeparateTask, State, Thoroughness,
-    TxnResult, Values, WatchScan, facts,
+    LayoutMigrationTask, OperationResult, RangeTask, ReadTxnTask, ScanSummary, State, Thoroughness,
+    TxnResult, Values, WatchScan, key_metadata,
 };
 use crate::pages::{Outcome, Stop};
 use crate::rows::{Budget, Refusal, Step};
@@ -23,7 +23,7 @@ const LARGE_STORE: u64 = 30;
 
 /// How rough a member is treated.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Treatment {
+pub(super) struct Conditions {
     /// One operation in so many stops for pages; 0 for none.
     pub(super) faults_one_in: u64,
     /// Slices have budgets up to this.
@@ -31,12 +31,12 @@ pub(super) struct Treatment {
     /// After one command in so many, compaction gets a slice.
     pub(super) compaction_one_in: u64,
     /// Where the store lies.
-    pub(super) place: Place,
+    pub(super) backing: Backing,
 }
 
 /// Where a store lies.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum Backing {
     Memory,
     /// In a file, with memory for so many pages besides the changed ones, and a checkpoint after one command
     /// in so many.
@@ -53,20 +53,20 @@ pub(super) struct Member {
     applier: Applier,
     pub(super) events: Events,
     compaction: CompactTask,
-    separation: SeparateTask,
+    separation: LayoutMigrationTask,
     faults: Faults,
     random: Random,
-    treatment: Treatment,
+    conditions: Conditions,
     index: u64,
 }
 
 type View_<'a> = FaultyView<'a, ReadView<'a>>;
 
 impl Member {
-    pub(super) fn new(seed: u64, treatment: Treatment) -> Self {
-        let (file, store) = match treatment.place {
-            Place::Memory => (None, Store::in_memory(StoreOptions::default())),
-            Place::File {
+    pub(super) fn new(seed: u64, conditions: Conditions) -> Self {
+        let (file, store) = match conditions.backing {
+            Backing::Memory => (None, Store::in_memory(StoreOptions::default())),
+            Backing::File {
                 cache_pages,
                 checkpoint_one_in,
             } => {
@@ -79,10 +79,10 @@ impl Member {
             applier: Applier::open(&store).unwrap(),
             events: Events::new(),
             compaction: CompactTask::new(),
-            separation: SeparateTask::new(),
-            faults: Faults::new(seed ^ 1, treatment.faults_one_in),
+            separation: LayoutMigrationTask::new(),
+            faults: Faults::new(seed ^ 1, conditions.faults_one_in),
             random: Random::new(seed),
-            treatment,
+            conditions,
             index: 0,
             store,
             file,
@@ -105,12 +105,12 @@ impl Member {
             (self.store, again) = file.reopen(store);
             self.reader = self.store.reader();
             self.store.verify().unwrap();
-            self.store.rest();
+            self.store.unpin();
         }
         let (store, space) = (&self.store, self.store.space());
-        self.applier = patiently(space, || Applier::open(store));
+        self.applier = blocking_read(space, || Applier::open(store));
         self.compaction = CompactTask::new();
-        self.separation = SeparateTask::new();
+        self.separation = LayoutMigrationTask::new();
         let mut expected = self.applier.state().applied_index;
         for (index, command) in again {
             expected += 1;
@@ -128,11 +128,11 @@ impl Member {
     /// Steps until done, in slices of random size.
     fn finish<T>(
         random: &mut Random,
-        treatment: Treatment,
+        conditions: Conditions,
         mut step: impl FnMut(&mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
         loop {
-            let units = 1 + random.below(u64::from(treatment.budget));
+            let units = 1 + random.below(u64::from(conditions.budget));
             match step(&mut Budget::new(units as u32)) {
                 Ok(Step::Done(done)) => return Ok(done),
                 Ok(Step::Refused(refusal)) => return Err(refusal),
@@ -143,7 +143,7 @@ impl Member {
     }
 
     /// Carries out a command and publishes it. The events are those of this command.
-    pub(super) fn carry_out(&mut self, command: &Bytes, answer: Answer) -> Answered {
+    pub(super) fn execute(&mut self, command: &Bytes, answer: Answer) -> Answered {
         self.index += 1;
         if let Some(file) = &mut self.file {
             file.log(self.index, command);
@@ -158,18 +158,18 @@ impl Member {
         let applied = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, budget| task.step(applier, store, budget, events),
         );
         let saved = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, _| applier.save(store).map(Step::Done),
         );
         saved.unwrap();
         self.store.publish();
-        let seldom = self.treatment.compaction_one_in;
+        let seldom = self.conditions.compaction_one_in;
         if self.random.one_in(seldom) {
             // Who comes late has more to do.
             (0..seldom).for_each(|_| self.compact_some());
@@ -185,10 +185,10 @@ impl Member {
     fn write<T>(
         (store, file, faults): (&mut Store, &mut Option<File>, &Faults),
         random: &mut Random,
-        treatment: Treatment,
+        conditions: Conditions,
         mut step: impl FnMut(&mut FaultyStore<'_>, &mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
-        Self::finish(random, treatment, |budget| {
+        Self::finish(random, conditions, |budget| {
             let outcome = step(&mut FaultyStore { store, faults }, budget);
             match file {
                 Some(file) => file.serve(store, outcome),
@@ -200,15 +200,16 @@ impl Member {
     /// One slice of compaction.
     pub(super) fn compact_some(&mut self) {
         let compacted = self.applier.state().compacted;
-        let units = 1 + self.random.below(u64::from(self.treatment.budget));
+        let units = 1 + self.random.below(u64::from(self.conditions.budget));
         let mut store = FaultyStore {
             store: &mut self.store,
             faults: &self.faults,
         };
         let budget = &mut Budget::new(units as u32);
-        let thoroughness = match self.random.one_in(8) {
-            true => Thoroughness::Everything,
-            false => Thoroughness::Worthwhile,
+        let thoroughness = if self.random.one_in(8) {
+            Thoroughness::Everything
+        } else {
+            Thoroughness::Worthwhile
         };
         let mut outcome = self
             .compaction
@@ -224,16 +225,18 @@ impl Member {
 
     fn is_separation_due(&self) -> bool {
         let store = &self.store;
-        patiently(store.space(), || SeparateTask::is_due(store, LARGE_STORE))
+        blocking_read(store.space(), || {
+            LayoutMigrationTask::is_due(store, LARGE_STORE)
+        })
     }
 
     /// One slice of giving places to the keys, if there are enough of them.
     fn separate_some(&mut self) {
         if !self.is_separation_due() {
-            self.separation = SeparateTask::new();
+            self.separation = LayoutMigrationTask::new();
             return;
         }
-        let budget = 1 + self.random.below(u64::from(self.treatment.budget));
+        let budget = 1 + self.random.below(u64::from(self.conditions.budget));
         let (store, faults) = (&mut self.store, &self.faults);
         let store = &mut FaultyStore { store, faults };
         let mut outcome = self.separation.step(store, &mut Budget::new(budget as u32));
@@ -248,7 +251,7 @@ impl Member {
 
     /// As after a restart.
     pub(super) fn forget_separation(&mut self) {
-        self.separation = SeparateTask::new();
+        self.separation = LayoutMigrationTask::new();
     }
 
     /// Goes on with it until all keys have their places, and looks whether nobody else has any.
@@ -257,8 +260,8 @@ impl Member {
             self.separate_some();
         }
         let store = &self.store;
-        patiently(store.space(), || facts::check_places(store));
-        self.store.rest();
+        blocking_read(store.space(), || key_metadata::check_slots(store));
+        self.store.unpin();
     }
 
     /// Compacts until nothing is left to do.
@@ -268,12 +271,12 @@ impl Member {
         let done = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, budget| compaction.step(store, compacted, Thoroughness::Everything, budget),
         );
         assert_eq!(done, Ok(false), "nothing is left");
         let store = &self.store;
-        assert!(!patiently(store.space(), || CompactTask::is_due(store)));
+        assert!(!blocking_read(store.space(), || CompactTask::is_due(store)));
         self.store.publish();
     }
 
@@ -283,7 +286,7 @@ impl Member {
         mut step: impl FnMut(&View_<'_>, &mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
         let (reader, faults) = (&self.reader, &self.faults);
-        Self::finish(&mut self.random, self.treatment, |budget| {
+        Self::finish(&mut self.random, self.conditions, |budget| {
             let view = reader.view();
             let outcome = step(
                 &FaultyView {
@@ -421,12 +424,12 @@ impl Member {
     pub(super) fn rows(&mut self, tree: TreeId) -> usize {
         let (mut cursor, space) = (self.store.cursor(tree), self.store.space());
         let mut rows = 0;
-        let mut entry = patiently(space, || cursor.first().map(|entry| entry.is_some()));
+        let mut entry = blocking_read(space, || cursor.first().map(|entry| entry.is_some()));
         while entry {
             rows += 1;
-            entry = patiently(space, || cursor.next().map(|entry| entry.is_some()));
+            entry = blocking_read(space, || cursor.next().map(|entry| entry.is_some()));
         }
-        self.store.rest();
+        self.store.unpin();
         rows
     }
 
@@ -434,7 +437,7 @@ impl Member {
     pub(super) fn changes(&mut self) -> usize {
         let (mut cursor, space) = (self.store.cursor(TreeId::Revisions), self.store.space());
         let (mut changes, mut last) = (0, Vec::new());
-        let mut entry = patiently(space, || cursor.first());
+        let mut entry = blocking_read(space, || cursor.first());
         while let Some(here) = entry {
             let key = here.key().unwrap();
             if crate::mvcc::is_piece(&key) {
@@ -442,9 +445,9 @@ impl Member {
             } else {
                 (changes, last) = (changes + 1, key.to_vec());
             }
-            entry = patiently(space, || cursor.next());
+            entry = blocking_read(space, || cursor.next());
         }
-        self.store.rest();
+        self.store.unpin();
         changes
     }
 
@@ -460,7 +463,7 @@ impl Member {
 }
 
 fn previous_pair(reader: &Reader, state: &State, event: &crate::mvcc::Event<'_>) -> Option<Pair> {
-    patiently(reader.space(), || {
+    blocking_read(reader.space(), || {
         let view = reader.view();
         crate::mvcc::with_previous_pair(&view, state, event, pair)
     })

@@ -16,10 +16,10 @@ mod member;
 mod model;
 mod paged;
 mod random;
-mod travelled;
+mod snapshot;
 
 use generate::Generator;
-use member::{Member, Place, Treatment};
+use member::{Backing, Conditions, Member};
 use model::{Model, Pairs, Reply, lies_in};
 
 use crate::btree::TreeId;
@@ -49,21 +49,21 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(seed: u64, keys: usize, compactions_one_in: u64, treatment: Treatment) -> Self {
-        let lagging = Treatment {
+    fn new(seed: u64, keys: usize, compactions_one_in: u64, conditions: Conditions) -> Self {
+        let lagging = Conditions {
             compaction_one_in: 50,
-            ..treatment
+            ..conditions
         };
         Self {
             generator: Generator::new(seed, keys),
             encoder: Encoder::new(),
             model: Model::new(),
-            member: Member::new(seed ^ 0xaaaa, treatment),
+            member: Member::new(seed ^ 0xaaaa, conditions),
             follower: Member::new(seed ^ 0x5555, lagging),
             compactions_one_in,
-            reopen_every: match treatment.place {
-                Place::Memory => 4096,
-                Place::File { .. } => 1024,
+            reopen_every: match conditions.backing {
+                Backing::Memory => 4096,
+                Backing::File { .. } => 1024,
             },
         }
     }
@@ -86,7 +86,7 @@ impl Driver {
                 self.every_revision();
                 self.nothing_is_left_over();
                 assert_eq!(self.member.hash(), self.follower.hash());
-                self.follower.travel();
+                self.follower.transfer_snapshot();
                 // If it lagged ever more, each hash of its history would take longer than the one before.
                 self.follower.compact_all();
             }
@@ -98,7 +98,7 @@ impl Driver {
     fn command(&mut self) {
         let body = self.generator.body(&self.model, self.compactions_one_in);
         let before = self.model.history.len();
-        let expected = self.model.carry_out(&body);
+        let expected = self.model.execute(&body);
         let encodings = [
             ValueEncoding::Plain,
             ValueEncoding::Packed,
@@ -108,14 +108,14 @@ impl Driver {
         let encoding = self.generator.random.pick(&encodings);
         let command = self.encoder.encode_as(&Header::default(), &body, encoding);
         let command = command.unwrap();
-        let answered = self.member.carry_out(&command, Answer::Wanted);
+        let answered = self.member.execute(&command, Answer::Wanted);
         assert_eq!(answered, expected, "{body:?}");
         assert_eq!(self.member.state().revision, self.model.revision);
         let compacted = matches!(expected, Ok(Reply::Compacted { .. }));
         if !compacted {
             self.events_since(before);
         }
-        let unheard = self.follower.carry_out(&command, Answer::Unwanted);
+        let unheard = self.follower.execute(&command, Answer::Unwanted);
         assert_eq!(unheard.is_ok(), expected.is_ok());
         if compacted {
             assert_eq!(self.member.state().compacted, self.model.compacted);
@@ -220,7 +220,7 @@ impl Driver {
 
     fn read_only_txn(&mut self) {
         let txn = self.generator.read_only_txn(&self.model);
-        let expected = self.model.carry_out(&Body::Txn(txn.clone()));
+        let expected = self.model.execute(&Body::Txn(txn.clone()));
         assert_eq!(self.member.read_only_txn(&txn), expected, "{txn:?}");
     }
 
@@ -250,7 +250,7 @@ impl Driver {
 fn check_event(
     model: &Model,
     event: &Event<'_>,
-    happened: &model::Happened,
+    happened: &model::HistoryEntry,
     previous: Option<model::Pair>,
 ) {
     assert_eq!(
@@ -276,21 +276,24 @@ fn check_event(
         }
     }
     let before = happened.main - 1;
-    let expected = match before < model.compacted || event.kind == ChangeKind::Create {
-        true => None,
-        false => model.pair_at(&happened.key, before),
+    let expected = if before < model.compacted || event.kind == ChangeKind::Create {
+        None
+    } else {
+        model.pair_at(&happened.key, before)
     };
     assert_eq!(previous, expected);
 }
 
-fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, treatment: Treatment) {
-    println!("REEVE_MVCC_SEED={seed} REEVE_MVCC_OPERATIONS={operations} keys {keys} {treatment:?}");
-    let mut driver = Driver::new(seed, keys, compactions, treatment);
+fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, conditions: Conditions) {
+    println!(
+        "REEVE_MVCC_SEED={seed} REEVE_MVCC_OPERATIONS={operations} keys {keys} {conditions:?}"
+    );
+    let mut driver = Driver::new(seed, keys, compactions, conditions);
     driver.run(operations);
     let checkpoints = driver.member.checkpoints() + driver.follower.checkpoints();
-    match treatment.place {
-        Place::Memory => assert_eq!(checkpoints, 0),
-        Place::File {
+    match conditions.backing {
+        Backing::Memory => assert_eq!(checkpoints, 0),
+        Backing::File {
             checkpoint_one_in, ..
         } => assert!(
             checkpoints > operations / checkpoint_one_in / 4,
@@ -311,75 +314,75 @@ fn operations(percent: u64) -> u64 {
 
 #[test]
 fn many_keys_in_large_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 0,
         budget: 1000,
         compaction_one_in: 2,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed(), operations(28), 150, 150, treatment);
+    drive(seed(), operations(28), 150, 150, conditions);
 }
 
 #[test]
 fn few_keys_with_long_histories() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 100,
         budget: 50,
         compaction_one_in: 4,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed() + 1, operations(37), 8, 400, treatment);
+    drive(seed() + 1, operations(37), 8, 400, conditions);
 }
 
 #[test]
 fn constant_faults_in_the_smallest_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 3,
         budget: 3,
         compaction_one_in: 3,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed() + 2, operations(15), 60, 100, treatment);
+    drive(seed() + 2, operations(15), 60, 100, conditions);
 }
 
 #[test]
 fn pages_that_come_in_and_go_out() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 0,
         budget: 200,
         compaction_one_in: 2,
-        place: Place::File {
+        backing: Backing::File {
             cache_pages: 48,
             checkpoint_one_in: 20,
         },
     };
-    drive(seed() + 3, operations(14), 400, 200, treatment);
+    drive(seed() + 3, operations(14), 400, 200, conditions);
 }
 
 #[test]
 fn constant_checkpoints_in_small_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 40,
         budget: 6,
         compaction_one_in: 3,
-        place: Place::File {
+        backing: Backing::File {
             cache_pages: 24,
             checkpoint_one_in: 3,
         },
     };
-    drive(seed() + 4, operations(6), 100, 150, treatment);
+    drive(seed() + 4, operations(6), 100, 150, conditions);
 }
 
 #[test]
 fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 3,
         budget: 6,
         compaction_one_in: 1,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
     for round in 0..40 {
-        let mut driver = Driver::new(seed() + 6 + round, 70, 40, treatment);
+        let mut driver = Driver::new(seed() + 6 + round, 70, 40, conditions);
         for _ in 0..250 {
             driver.command();
             if driver.generator.random.one_in(6) {
@@ -394,25 +397,23 @@ fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
 
 #[test]
 fn a_copy_made_in_the_midst_of_a_compaction_leaves_nothing_over() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 5,
         budget: 12,
         compaction_one_in: 1 << 40,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    let mut driver = Driver::new(seed() + 5, 40, u64::MAX, treatment);
+    let mut driver = Driver::new(seed() + 5, 40, u64::MAX, conditions);
     (0..300).for_each(|_| driver.command());
     let (revision, physical) = (driver.model.revision - 20, false);
     let compact = Body::Compact(Compact { revision, physical });
     let command = driver.encoder.encode(&Header::default(), &compact);
     let member = &mut driver.member;
-    member
-        .carry_out(&command.unwrap(), Answer::Unwanted)
-        .unwrap();
+    member.execute(&command.unwrap(), Answer::Unwanted).unwrap();
     let mut steps = 0;
     while CompactTask::is_due(&member.store).unwrap() {
         member.compact_some();
-        member.travel();
+        member.transfer_snapshot();
         steps += 1;
     }
     assert!(steps > 30, "{steps} steps");

@@ -23,14 +23,14 @@ pub(super) struct Pair {
 
 /// Everything that happened to one key at one moment. `pair` is `None` for a delete.
 #[derive(Clone, Debug)]
-pub(super) struct Happened {
+pub(super) struct HistoryEntry {
     pub(super) main: i64,
     pub(super) sub: i64,
     pub(super) key: Rc<[u8]>,
     pub(super) pair: Option<Rc<Pair>>,
 }
 
-impl Happened {
+impl HistoryEntry {
     /// Lets it happen.
     pub(super) fn add_to(&self, pairs: &mut Pairs) {
         match &self.pair {
@@ -97,9 +97,9 @@ pub(super) struct Model {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     /// All changes since the store was empty, or since `base`.
-    pub(super) history: Vec<Happened>,
+    pub(super) history: Vec<HistoryEntry>,
     /// Where the history begins: the changes that the last compaction kept.
-    pub(super) base: Vec<Happened>,
+    pub(super) base: Vec<HistoryEntry>,
     /// All pairs after the last change: most requests ask for no others, and need not go through everything.
     latest: Pairs,
     /// Tombstones that the last compaction kept because they lie at its very revision.
@@ -167,7 +167,7 @@ impl Model {
         self.revision + i64::from(self.changes > 0)
     }
 
-    pub(super) fn carry_out(&mut self, body: &Body<'_>) -> Answered {
+    pub(super) fn execute(&mut self, body: &Body<'_>) -> Answered {
         self.changes = 0;
         let answered = match body {
             Body::Put(put) => self.check_put(put).map(|()| self.put(put)),
@@ -188,7 +188,7 @@ impl Model {
     }
 
     fn happens(&mut self, key: &[u8], pair: Option<Pair>) {
-        let happened = Happened {
+        let happened = HistoryEntry {
             main: self.revision + 1,
             sub: self.changes,
             key: key.into(),
@@ -267,7 +267,7 @@ impl Model {
         for happened in &before {
             newest.insert(happened.key.clone(), happened.clone());
         }
-        let stays = |happened: &&Happened| happened.pair.is_none() && happened.main == revision;
+        let stays = |happened: &&HistoryEntry| happened.pair.is_none() && happened.main == revision;
         self.kept_tombstones = newest.values().filter(stays).count();
         self.history = after;
         self.base = before;
@@ -426,9 +426,10 @@ impl Model {
         }
         let pairs = self.within(&range.interval(), at);
         let count = pairs.len() as i64;
-        let (pairs, more) = match range.count_only {
-            true => (Vec::new(), false),
-            false => select(range, pairs),
+        let (pairs, more) = if range.count_only {
+            (Vec::new(), false)
+        } else {
+            select(range, pairs)
         };
         Ok(Reply::Range {
             revision: current,
@@ -443,7 +444,7 @@ impl Model {
         let live = self.at(revision);
         let mut bytes = b"key".to_vec();
         for happened in self.base.iter().chain(&self.history) {
-            let Happened {
+            let HistoryEntry {
                 main,
                 sub,
                 key,

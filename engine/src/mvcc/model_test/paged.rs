@@ -37,7 +37,7 @@ pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
 }
 
 /// Repeats a look until the pages that it needs are there.
-pub(super) fn patiently<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
+pub(super) fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
     loop {
         match look() {
             Ok(found) => return found,
@@ -117,7 +117,7 @@ impl File {
     pub(super) fn serve<T>(&mut self, store: &mut Store, outcome: Outcome<T>) -> Outcome<T> {
         match &outcome {
             Err(Stop::NeedPages(faults)) if !faults.is_empty() => {
-                store.rest();
+                store.unpin();
                 bring_in(store.space(), faults);
             }
             Err(Stop::NoSpace(_)) => {
@@ -128,9 +128,10 @@ impl File {
         }
         if self.random.one_in(8 * self.checkpoint_one_in) && self.job.is_none() {
             let plan = self.plan();
-            self.job = match self.random.one_in(2) {
-                true => store.begin_spill(plan),
-                false => store.begin_advance(plan),
+            self.job = if self.random.one_in(2) {
+                store.begin_spill(plan)
+            } else {
+                store.begin_advance(plan)
             };
         }
         outcome

@@ -1,7 +1,7 @@
 //! What a request needs, and whether its caller has it.
 
 use super::Caller;
-use super::permits::{Permits, Right};
+use super::permissions::{AccessKind, PermissionCache};
 use super::rows::AuthState;
 use super::spans::Reach;
 use crate::btree::{TreeId, View};
@@ -118,14 +118,14 @@ impl<'a> Needs<'a> {
 
 /// Looks whether a caller has what a request needs, in slices.
 #[derive(Debug, Default)]
-pub struct Judgement {
+pub struct PermissionCheck {
     /// Needs that the caller has.
     met: usize,
     /// Where to go on among the keys of a lease; empty at its beginning.
     resume: Vec<u8>,
 }
 
-impl Judgement {
+impl PermissionCheck {
     /// Goes on. All slices must be given the same needs; the views may get newer.
     ///
     /// # Errors
@@ -133,15 +133,15 @@ impl Judgement {
     pub fn step(
         &mut self,
         view: &impl View,
-        permits: &mut Permits,
+        permission_cache: &mut PermissionCache,
         state: &AuthState,
         caller: &Caller<'_>,
         needs: &[Need<'_>],
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
-        let mut court = Court {
+        let mut authorizer = Authorizer {
             view,
-            permits,
+            permission_cache,
             state,
             caller,
         };
@@ -150,17 +150,17 @@ impl Judgement {
                 return Ok(Step::Yield);
             }
             let verdict = match need {
-                Need::Root => court.is_root()?,
+                Need::Root => authorizer.is_root()?,
                 Need::Current if caller.revision == state.revision => Ok(()),
                 Need::Current => Err(AuthRefusal::OldRevision),
-                Need::Read(interval) => court.may(Right::Read, interval)?,
-                Need::Write(interval) => court.may(Right::Write, interval)?,
+                Need::Read(interval) => authorizer.check_range(AccessKind::Read, interval)?,
+                Need::Write(interval) => authorizer.check_range(AccessKind::Write, interval)?,
                 Need::ReadLease(id) | Need::WriteLease(id) => {
-                    let right = match need {
-                        Need::ReadLease(_) => Right::Read,
-                        _ => Right::Write,
+                    let access = match need {
+                        Need::ReadLease(_) => AccessKind::Read,
+                        _ => AccessKind::Write,
                     };
-                    match court.next_of_lease(right, *id, &mut self.resume)? {
+                    match authorizer.next_of_lease(access, *id, &mut self.resume)? {
                         Ok(true) => Ok(()),
                         Ok(false) => continue,
                         Err(refusal) => Err(refusal),
@@ -178,22 +178,24 @@ impl Judgement {
 }
 
 /// What a caller is judged by.
-struct Court<'a, V> {
+struct Authorizer<'a, V> {
     view: &'a V,
-    permits: &'a mut Permits,
+    permission_cache: &'a mut PermissionCache,
     state: &'a AuthState,
     caller: &'a Caller<'a>,
 }
 
 type Verdict<T> = Outcome<Result<T, AuthRefusal>>;
 
-impl<V: View> Court<'_, V> {
+impl<V: View> Authorizer<'_, V> {
     /// As with etcd, old credentials are good enough here: what counts is the role that the user has now.
     fn is_root(&mut self) -> Verdict<()> {
         if self.caller.user.is_empty() {
             return Ok(Err(AuthRefusal::UserEmpty));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
         Ok(match permissions {
             None => Err(AuthRefusal::UserNotFound),
             Some(permissions) if permissions.is_root() => Ok(()),
@@ -209,19 +211,26 @@ impl<V: View> Court<'_, V> {
         }
     }
 
-    fn may(&mut self, right: Right, interval: &Interval<'_>) -> Verdict<()> {
+    fn check_range(&mut self, access: AccessKind, interval: &Interval<'_>) -> Verdict<()> {
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
-        let is_allowed = permissions.is_some_and(|it| it.allow(right, interval));
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
+        let is_allowed = permissions.is_some_and(|granted| granted.allow(access, interval));
         Ok(is_allowed.then_some(()).ok_or(AuthRefusal::Denied))
     }
 
     /// Looks at the next key of a lease that nothing is known of yet; true if there is none. What the user may do reaches
     /// over many keys mostly, and all of these are passed over: so a lease with a million keys costs no more than one with
     /// a few.
-    fn next_of_lease(&mut self, right: Right, id: i64, resume: &mut Vec<u8>) -> Verdict<bool> {
+    fn next_of_lease(
+        &mut self,
+        access: AccessKind,
+        id: i64,
+        resume: &mut Vec<u8>,
+    ) -> Verdict<bool> {
         if !self.caller.user.is_empty() && self.is_root()?.is_ok() {
             return Ok(Ok(true));
         }
@@ -240,14 +249,18 @@ impl<V: View> Court<'_, V> {
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
-        Ok(match permissions.and_then(|it| it.reach(right, key)) {
-            None => Err(AuthRefusal::Denied),
-            Some(Reach::Everything) => Ok(true),
-            Some(Reach::UpTo(end)) => {
-                lease_key(id, end, resume);
-                Ok(false)
-            }
-        })
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
+        Ok(
+            match permissions.and_then(|granted| granted.reach(access, key)) {
+                None => Err(AuthRefusal::Denied),
+                Some(Reach::Everything) => Ok(true),
+                Some(Reach::UpTo(end)) => {
+                    lease_key(id, end, resume);
+                    Ok(false)
+                }
+            },
+        )
     }
 }

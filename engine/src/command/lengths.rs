@@ -7,11 +7,11 @@ use super::MAX_TXN_DEPTH;
 use super::schema::{command, delete_range, operation, put, txn};
 
 /// An operation takes at least its place in a vector and the beginning of its table.
-const LEAST_OPERATION: usize = 8;
+const MIN_OPERATION_BYTES: usize = 8;
 
 /// A table of a buffer that nobody has verified: every place is looked up with its bounds.
 #[derive(Clone, Copy)]
-struct Glance<'a> {
+struct UnverifiedTable<'a> {
     buffer: &'a [u8],
     table: usize,
 }
@@ -25,34 +25,34 @@ fn offset(buffer: &[u8], at: usize) -> Option<usize> {
     at.checked_add(offset as usize)
 }
 
-impl<'a> Glance<'a> {
+impl<'a> UnverifiedTable<'a> {
     /// Where a field stands; `None` if it is absent.
-    fn place(self, slot: u16) -> Option<usize> {
+    fn field_position(self, slot: u16) -> Option<usize> {
         let back = i32::from_le_bytes(number(self.buffer, self.table)?);
         let fields = self.table.checked_add_signed(-(back as isize))?;
         let length = u16::from_le_bytes(number(self.buffer, fields)?);
         if slot >= length {
             return None;
         }
-        let place = u16::from_le_bytes(number(self.buffer, fields + usize::from(slot))?);
-        (place != 0).then_some(self.table + usize::from(place))
+        let field_position = u16::from_le_bytes(number(self.buffer, fields + usize::from(slot))?);
+        (field_position != 0).then_some(self.table + usize::from(field_position))
     }
 
     fn byte(self, slot: u16) -> u8 {
-        let place = self.place(slot);
-        place
-            .and_then(|place| self.buffer.get(place))
+        let field_position = self.field_position(slot);
+        field_position
+            .and_then(|field_position| self.buffer.get(field_position))
             .map_or(0, |byte| *byte)
     }
 
     /// What a field refers to.
     fn target(self, slot: u16) -> Option<usize> {
-        offset(self.buffer, self.place(slot)?)
+        offset(self.buffer, self.field_position(slot)?)
     }
 
     fn table(self, slot: u16) -> Option<Self> {
         let table = self.target(slot)?;
-        Some(Glance { table, ..self })
+        Some(UnverifiedTable { table, ..self })
     }
 
     /// How many elements a vector has, and where they begin.
@@ -68,16 +68,16 @@ impl<'a> Glance<'a> {
 /// Tells `note` the lengths of all keys and values that a command puts, and of keys that it deletes by name; of what does something
 /// else, its own length. `None` if it may take more room in the store than follows from these, because it deletes keys that it does
 /// not name, or repeats a value that is there; and if it cannot be read.
-pub(crate) fn note_lengths(buffer: &[u8], note: &mut impl FnMut(usize, usize)) -> Option<()> {
+pub(crate) fn visit_lengths(buffer: &[u8], note: &mut impl FnMut(usize, usize)) -> Option<()> {
     let table = offset(buffer, 0)?;
-    let root = Glance { buffer, table };
+    let root = UnverifiedTable { buffer, table };
     let body = root.table(command::BODY)?;
     match root.byte(command::BODY_TYPE) {
         command::PUT => note_put(body, note),
         command::DELETE_RANGE => note_deletion(body, note),
         command::TXN => {
             // No more operations than there is room for: what is damaged may lead in circles.
-            let mut left = buffer.len() / LEAST_OPERATION;
+            let mut left = buffer.len() / MIN_OPERATION_BYTES;
             note_txn(body, MAX_TXN_DEPTH, &mut left, note)
         }
         command::LEASE_REVOKE => None,
@@ -88,7 +88,7 @@ pub(crate) fn note_lengths(buffer: &[u8], note: &mut impl FnMut(usize, usize)) -
     }
 }
 
-fn note_put(body: Glance<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
+fn note_put(body: UnverifiedTable<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
     if body.byte(put::FLAGS) & put::IGNORE_VALUE != 0 {
         return None;
     }
@@ -96,7 +96,7 @@ fn note_put(body: Glance<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()>
     Some(())
 }
 
-fn note_deletion(body: Glance<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
+fn note_deletion(body: UnverifiedTable<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
     if body.vector(delete_range::RANGE_END).0 != 0 {
         return None;
     }
@@ -105,7 +105,7 @@ fn note_deletion(body: Glance<'_>, note: &mut impl FnMut(usize, usize)) -> Optio
 }
 
 fn note_txn(
-    body: Glance<'_>,
+    body: UnverifiedTable<'_>,
     depth: usize,
     left: &mut usize,
     note: &mut impl FnMut(usize, usize),
@@ -116,7 +116,7 @@ fn note_txn(
         for index in 0..count {
             *left = left.checked_sub(1)?;
             let table = offset(body.buffer, start.checked_add(index.checked_mul(4)?)?)?;
-            let element = Glance { table, ..body };
+            let element = UnverifiedTable { table, ..body };
             let Some(inner) = element.table(operation::BODY) else {
                 continue;
             };
@@ -140,11 +140,11 @@ mod tests {
 
     fn lengths(command: &[u8]) -> Option<Vec<(usize, usize)>> {
         let mut noted = Vec::new();
-        note_lengths(command, &mut |key, value| noted.push((key, value)))?;
+        visit_lengths(command, &mut |key, value| noted.push((key, value)))?;
         Some(noted)
     }
 
-    fn judge(body: &Body<'_>) -> Option<Vec<(usize, usize)>> {
+    fn lengths_of(body: &Body<'_>) -> Option<Vec<(usize, usize)>> {
         let command = Encoder::new().encode(&Header::default(), body).unwrap();
         // Nothing that is cut off or changed leads astray.
         for length in 0..command.len() {
@@ -182,26 +182,26 @@ mod tests {
             revision: 1,
             physical: true,
         };
-        assert_eq!(judge(&Body::Put(put)), Some(vec![(3, 5)]));
-        assert_eq!(judge(&Body::DeleteRange(one)), Some(vec![(3, 0)]));
-        assert!(judge(&Body::Compact(compact)).is_some_and(|it| it.len() == 1));
-        assert_eq!(judge(&Body::Put(repeat)), None);
-        assert_eq!(judge(&Body::DeleteRange(many)), None);
+        assert_eq!(lengths_of(&Body::Put(put)), Some(vec![(3, 5)]));
+        assert_eq!(lengths_of(&Body::DeleteRange(one)), Some(vec![(3, 0)]));
+        assert!(lengths_of(&Body::Compact(compact)).is_some_and(|found| found.len() == 1));
+        assert_eq!(lengths_of(&Body::Put(repeat)), None);
+        assert_eq!(lengths_of(&Body::DeleteRange(many)), None);
         let revoke = LeaseRevoke {
             id: 1,
             expired_in_term: 0,
         };
-        assert_eq!(judge(&Body::LeaseRevoke(revoke)), None);
+        assert_eq!(lengths_of(&Body::LeaseRevoke(revoke)), None);
         let txn = |operation: Operation<'static>| Txn {
             success: vec![Operation::Unset, Operation::Put(put)],
             failure: vec![Operation::DeleteRange(one), operation],
             ..Txn::default()
         };
         let both = vec![(3, 5), (3, 0)];
-        assert_eq!(judge(&Body::Txn(txn(Operation::Unset))), Some(both));
+        assert_eq!(lengths_of(&Body::Txn(txn(Operation::Unset))), Some(both));
         for long in [Operation::Put(repeat), Operation::DeleteRange(many)] {
-            assert_eq!(judge(&Body::Txn(txn(long.clone()))), None);
-            assert_eq!(judge(&Body::Txn(txn(Operation::Txn(txn(long))))), None);
+            assert_eq!(lengths_of(&Body::Txn(txn(long.clone()))), None);
+            assert_eq!(lengths_of(&Body::Txn(txn(Operation::Txn(txn(long))))), None);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::rows::Writer;
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
-pub fn take_over_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -> Outcome<()> {
+pub fn import_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -> Outcome<()> {
     let (key, row) = (row_key(USER, name), user.to_bytes());
     store.insert(TreeId::Auth, &key, &[], Some(&row), true)
 }
@@ -19,7 +19,7 @@ pub fn take_over_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
-pub fn take_over_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> Outcome<()> {
+pub fn import_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> Outcome<()> {
     let (key, row) = (row_key(ROLE, name), role.to_bytes());
     store.insert(TreeId::Auth, &key, &[], Some(&row), true)
 }
@@ -28,6 +28,6 @@ pub fn take_over_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
-pub fn take_over_state(store: &mut impl Writer, state: AuthState) -> Outcome<()> {
+pub fn import_state(store: &mut impl Writer, state: AuthState) -> Outcome<()> {
     state.save(store)
 }

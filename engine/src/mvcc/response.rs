@@ -16,13 +16,13 @@ pub enum Answer {
 /// The room for an answer. What a command changes and whether it is refused never depend on it,
 /// because other members have none.
 #[derive(Debug)]
-pub(crate) struct AnswerRoom {
+pub(crate) struct ResponseBudget {
     answer: Answer,
     /// `None` once the answer is larger than an answer may be.
     left: Option<u64>,
 }
 
-impl AnswerRoom {
+impl ResponseBudget {
     pub(crate) fn new(answer: Answer) -> Self {
         Self {
             answer,

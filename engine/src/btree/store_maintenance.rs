@@ -73,7 +73,7 @@ impl Store {
     /// Takes back up to `images` of the page images that a [`Finished`](crate::pages::Progress::Finished) job has written. True
     /// when all are taken back; then [`Store::finish_write_out`] has little to do. There may be tens of thousands of them, and
     /// clients wait meanwhile.
-    pub fn take_back(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
+    pub fn release_written(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
         self.workspace.clean_some(job, images)
     }
 

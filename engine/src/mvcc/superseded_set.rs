@@ -22,7 +22,7 @@ const SUBS: i64 = 1 << 20;
 
 /// All slices must be given views of one root.
 #[derive(Debug, Default)]
-pub(super) struct Overtaken {
+pub(super) struct SupersededSet {
     /// Where the walk goes on; `None` before it has begun.
     next: Option<Revision>,
     is_whole: bool,
@@ -32,7 +32,7 @@ pub(super) struct Overtaken {
     others: BTreeSet<Revision>,
 }
 
-impl Overtaken {
+impl SupersededSet {
     /// Walks over the changes up to main revision `up_to`; false if the budget was spent before.
     pub(super) fn gather<V: View>(
         &mut self,
@@ -110,10 +110,10 @@ mod tests {
             .flat_map(|main| subs.map(|sub| Revision::new(main, sub)))
             .collect();
         for &one in &all {
-            let mut overtaken = Overtaken::default();
-            overtaken.insert(one);
+            let mut superseded = SupersededSet::default();
+            superseded.insert(one);
             for &other in &all {
-                assert_eq!(overtaken.contains(other), one == other);
+                assert_eq!(superseded.contains(other), one == other);
             }
         }
     }

@@ -16,7 +16,7 @@ use super::VALUE_INLINE_LIMIT;
 use super::history::stored_key_row;
 use crate::btree::{KEY_INLINE_LIMIT, STEM_LIMIT, Store, TreeId, View, blob_pages};
 use crate::command::{
-    AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, note_lengths,
+    AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, visit_lengths,
 };
 use crate::lease::lease_row_key;
 use crate::pages::{Outcome, PAGE_BYTES, Stop};
@@ -28,54 +28,57 @@ const REVISION_KEY_BYTES: usize = 16;
 const PUT_BYTES: u64 = 256;
 
 /// By so much the row of a deletion may be longer than that of its key was.
-const LONGER: u64 = 32;
+const TOMBSTONE_EXTRA_BYTES: u64 = 32;
 
 /// Values from here on are taken for ones that have pages of their own.
-const LARGE: usize = PAGE_BYTES / 4;
+const LARGE_VALUE_BYTES: usize = PAGE_BYTES / 4;
 
 /// A long key lies in `keys`, with its lease and in its revision, and may separate pages.
-const PLACES_OF_LONG_KEYS: u32 = 4;
+const LONG_KEY_COPIES: u32 = 4;
 
 /// The end of so few keys counts as that many small commands do: what they copy comes back with checkpoints.
-const FEW: u64 = 8;
+const FEW_KEYS: u64 = 8;
 
 /// A change copies so many pages at most, about: the leaves with its key and its leases, and what lies above them.
-const COPIES: u64 = 8;
+const COPIES_PER_CHANGE: u64 = 8;
 
 /// So many any command copies besides, in the other trees.
-const COPIES_OF_ANY: u64 = 64;
+const COPIES_PER_COMMAND: u64 = 64;
 
 /// The copies of a command that changes no more keys one by one find room in what is always left free: both branches of a transaction
 /// as long as they usually may be.
-const SCATTERED: u64 = 256;
+const MAX_SCATTERED_KEYS: u64 = 256;
 
 /// Leaves that are counted; a deletion that concerns more takes gigabytes.
-const LEAVES: u64 = 1 << 17;
+const MAX_COUNTED_LEAVES: u64 = 1 << 17;
 
 /// Keys in no more leaves are few, whoever deletes them.
 const FEW_LEAVES: u64 = 64;
 
 /// Bytes that a key and a value of these lengths take in pages that they share with others, and pages of the value's own.
 fn stored(key: usize, value: usize) -> (u64, u32) {
-    let is_large = value >= LARGE;
-    let in_rows = match is_large {
-        true => VALUE_INLINE_LIMIT,
+    let is_large = value >= LARGE_VALUE_BYTES;
+    let in_rows = if is_large {
+        VALUE_INLINE_LIMIT
+    } else {
         // Pages that were split are half full.
-        false => 2 * value,
+        2 * value
     };
     let beside = if key > KEY_INLINE_LIMIT { key } else { 0 };
-    let pages = match is_large {
-        true => blob_pages(REVISION_KEY_BYTES, beside + value),
-        false => 0,
+    let pages = if is_large {
+        blob_pages(REVISION_KEY_BYTES, beside + value)
+    } else {
+        0
     };
     ((2 * key + in_rows) as u64 + PUT_BYTES, pages)
 }
 
 /// Pages that a key takes in each of its places, if it is long.
 fn key_pages(key: usize) -> u32 {
-    match key > KEY_INLINE_LIMIT {
-        true => blob_pages(REVISION_KEY_BYTES, key),
-        false => 0,
+    if key > KEY_INLINE_LIMIT {
+        blob_pages(REVISION_KEY_BYTES, key)
+    } else {
+        0
     }
 }
 
@@ -93,9 +96,9 @@ pub struct Demand {
 impl Demand {
     /// What a command takes at most, if the lengths of its keys and values tell. To find that out costs next to nothing.
     #[must_use]
-    pub fn at_a_glance(command: &[u8]) -> Option<Demand> {
+    pub fn from_lengths(command: &[u8]) -> Option<Demand> {
         let mut demand = Demand::default();
-        note_lengths(command, &mut |key, value| demand.add_put(key, value))?;
+        visit_lengths(command, &mut |key, value| demand.add_put(key, value))?;
         Some(demand)
     }
 
@@ -105,16 +108,17 @@ impl Demand {
         self.bytes += bytes;
         self.changed += 1;
         self.add_runs(1, pages);
-        self.add_runs(PLACES_OF_LONG_KEYS, key_pages(key));
+        self.add_runs(LONG_KEY_COPIES, key_pages(key));
     }
 
     /// Pages that have to be free besides for what one command copies: nothing, unless it changes very many keys that may lie apart.
     /// Each page in use is copied at most once.
     #[must_use]
     pub fn copies(&self, store: &Store) -> u64 {
-        match self.changed > SCATTERED {
-            true => (2 * self.changed + COPIES_OF_ANY).min(store.used_bytes() / PAGE_BYTES as u64),
-            false => 0,
+        if self.changed > MAX_SCATTERED_KEYS {
+            (2 * self.changed + COPIES_PER_COMMAND).min(store.used_bytes() / PAGE_BYTES as u64)
+        } else {
+            0
         }
     }
 
@@ -127,19 +131,19 @@ impl Demand {
     }
 }
 
-impl From<&Room> for Demand {
-    fn from(room: &Room) -> Demand {
+impl From<&SpaceEstimate> for Demand {
+    fn from(estimate: &SpaceEstimate) -> Demand {
         Demand {
-            bytes: room.pages * PAGE_BYTES as u64,
-            adjacent: room.runs.iter().copied().map(u64::from).sum(),
-            changed: room.changed,
+            bytes: estimate.pages * PAGE_BYTES as u64,
+            adjacent: estimate.runs.iter().copied().map(u64::from).sum(),
+            changed: estimate.changed,
         }
     }
 }
 
 /// What a command takes room for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RoomFor {
+pub enum SpacePurpose {
     /// Neither of the others, as compaction: little, and often what gives room back.
     #[default]
     Upkeep,
@@ -151,9 +155,9 @@ pub enum RoomFor {
 
 /// Room that a command may take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct SpaceEstimate {
     /// What for.
-    pub purpose: RoomFor,
+    pub purpose: SpacePurpose,
     /// Pages, those in `runs` included.
     pub pages: u64,
     /// Lengths of runs of adjacent pages.
@@ -166,20 +170,20 @@ pub struct Room {
     changed: u64,
 }
 
-impl Room {
+impl SpaceEstimate {
     /// Pages that should be free when a committed command begins: until it has ended, no checkpoint brings any back. As many as are
     /// always left free, if further pages are needed to tell.
     #[must_use]
     pub fn free_before(store: &Store, command: &[u8]) -> u64 {
         let reserve = store.reserve_pages();
-        let demand = match Demand::at_a_glance(command) {
+        let demand = match Demand::from_lengths(command) {
             Some(demand) => demand,
-            None => match Room::of(store, [command]) {
-                Ok(room) => Demand::from(&room),
+            None => match SpaceEstimate::of(store, [command]) {
+                Ok(estimate) => Demand::from(&estimate),
                 Err(_) => return reserve,
             },
         };
-        let copies = (COPIES_OF_ANY + COPIES * demand.changed).min(reserve);
+        let copies = (COPIES_PER_COMMAND + COPIES_PER_CHANGE * demand.changed).min(reserve);
         demand.bytes.div_ceil(PAGE_BYTES as u64) + copies.max(demand.copies(store))
     }
 
@@ -187,15 +191,18 @@ impl Room {
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
-    pub fn of<'a>(view: &impl View, commands: impl IntoIterator<Item = &'a [u8]>) -> Outcome<Room> {
-        let mut room = Room::default();
+    pub fn of<'a>(
+        view: &impl View,
+        commands: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Outcome<SpaceEstimate> {
+        let mut estimate = SpaceEstimate::default();
         for command in commands {
-            let most = std::mem::take(&mut room.changed);
-            room.add_command(view, command)?;
-            room.changed = room.changed.max(most);
+            let most = std::mem::take(&mut estimate.changed);
+            estimate.add_command(view, command)?;
+            estimate.changed = estimate.changed.max(most);
         }
-        room.pages += std::mem::take(&mut room.bytes).div_ceil(PAGE_BYTES as u64);
-        Ok(room)
+        estimate.pages += std::mem::take(&mut estimate.bytes).div_ceil(PAGE_BYTES as u64);
+        Ok(estimate)
     }
 
     /// Whether commands may delete so much that it has to be known before the disk is full. Looks at inner pages alone, and
@@ -212,7 +219,7 @@ impl Room {
             Body::LeaseRevoke(revoke) => {
                 let (from, to) = keys_of_lease(revoke.id);
                 let to = to.as_ref().map(|to| &to[..]);
-                is_much(view.count_leaves(TreeId::LeaseKeys, &from, to, FEW_LEAVES + 1))
+                is_many_leaves(view.count_leaves(TreeId::LeaseKeys, &from, to, FEW_LEAVES + 1))
             }
             _ => false,
         })
@@ -223,12 +230,12 @@ impl Room {
         match Command::parse(command).map(|command| command.body) {
             Ok(Body::Put(put)) => self.add_put(view, &put)?,
             Ok(Body::DeleteRange(delete)) => self.add_delete(view, &delete)?,
-            Ok(Body::Txn(txn)) => self.add(Room::of_txn(view, &txn)?),
+            Ok(Body::Txn(txn)) => self.add(SpaceEstimate::of_txn(view, &txn)?),
             Ok(Body::LeaseGrant(_)) => self.store(PUT_BYTES),
             Ok(Body::LeaseRevoke(revoke)) => self.add_revoke(view, revoke.id)?,
             Ok(Body::Auth(change)) => {
                 if stores_something(&change) {
-                    self.note(RoomFor::Deletion);
+                    self.set_purpose(SpacePurpose::Deletion);
                 }
                 self.bytes += command.len() as u64;
             }
@@ -237,30 +244,31 @@ impl Room {
         Ok(())
     }
 
-    fn of_txn(view: &impl View, txn: &Txn<'_>) -> Outcome<Room> {
-        let mut branches = [Room::default(), Room::default()];
-        for (room, operations) in branches.iter_mut().zip([&txn.success, &txn.failure]) {
+    fn of_txn(view: &impl View, txn: &Txn<'_>) -> Outcome<SpaceEstimate> {
+        let mut branches = [SpaceEstimate::default(), SpaceEstimate::default()];
+        for (estimate, operations) in branches.iter_mut().zip([&txn.success, &txn.failure]) {
             for operation in operations {
                 match operation {
-                    Operation::Put(put) => room.add_put(view, put)?,
-                    Operation::DeleteRange(delete) => room.add_delete(view, delete)?,
-                    Operation::Txn(txn) => room.add(Room::of_txn(view, txn)?),
+                    Operation::Put(put) => estimate.add_put(view, put)?,
+                    Operation::DeleteRange(delete) => estimate.add_delete(view, delete)?,
+                    Operation::Txn(txn) => estimate.add(SpaceEstimate::of_txn(view, txn)?),
                     Operation::Range(_) | Operation::Unset => {}
                 }
             }
         }
         let [success, failure] = branches;
         let changed = success.changed.max(failure.changed);
-        let size = |room: &Room| room.pages * PAGE_BYTES as u64 + room.bytes;
-        let larger = match size(&success) >= size(&failure) {
-            true => success,
-            false => failure,
+        let size = |estimate: &SpaceEstimate| estimate.pages * PAGE_BYTES as u64 + estimate.bytes;
+        let larger = if size(&success) >= size(&failure) {
+            success
+        } else {
+            failure
         };
-        Ok(Room { changed, ..larger })
+        Ok(SpaceEstimate { changed, ..larger })
     }
 
-    fn add(&mut self, other: Room) {
-        self.note(other.purpose);
+    fn add(&mut self, other: SpaceEstimate) {
+        self.set_purpose(other.purpose);
         self.pages += other.pages;
         self.runs.extend(other.runs);
         self.deleted += other.deleted;
@@ -268,14 +276,14 @@ impl Room {
         self.changed += other.changed;
     }
 
-    fn note(&mut self, purpose: RoomFor) {
-        if self.purpose != RoomFor::Growth && purpose != RoomFor::Upkeep {
+    fn set_purpose(&mut self, purpose: SpacePurpose) {
+        if self.purpose != SpacePurpose::Growth && purpose != SpacePurpose::Upkeep {
             self.purpose = purpose;
         }
     }
 
     fn store(&mut self, bytes: u64) {
-        self.note(RoomFor::Growth);
+        self.set_purpose(SpacePurpose::Growth);
         self.bytes += bytes;
     }
 
@@ -287,9 +295,10 @@ impl Room {
     }
 
     fn add_put(&mut self, view: &impl View, put: &Put<'_>) -> Outcome<()> {
-        let kept = match put.ignore_value {
-            true => stored_key_row(view, put.key)?.map_or(0, |row| row.value_length),
-            false => 0,
+        let kept = if put.ignore_value {
+            stored_key_row(view, put.key)?.map_or(0, |row| row.value_length)
+        } else {
+            0
         };
         let (bytes, pages) = stored(put.key.len(), put.value.len() + kept as usize);
         self.store(bytes);
@@ -300,13 +309,13 @@ impl Room {
     }
 
     fn add_long_key(&mut self, key: &[u8]) {
-        for _ in 0..PLACES_OF_LONG_KEYS {
+        for _ in 0..LONG_KEY_COPIES {
             self.add_run(key_pages(key.len()));
         }
     }
 
     fn add_delete(&mut self, view: &impl View, delete: &DeleteRange<'_>) -> Outcome<()> {
-        self.note(RoomFor::Deletion);
+        self.set_purpose(SpacePurpose::Deletion);
         let (from, to) = match Interval::new(delete.key, delete.range_end) {
             Interval::Key(key) => {
                 self.bytes += 2 * key.len() as u64 + PUT_BYTES;
@@ -319,14 +328,15 @@ impl Room {
             Interval::From(from) => (from, None),
         };
         let keys = view.count_live(TreeId::Keys, from, to)?;
-        if keys <= FEW {
+        if keys <= FEW_KEYS {
             self.add_few(keys);
         } else {
-            let leaves = view.count_leaves(TreeId::Keys, from, to, LEAVES)?;
-            let attached = view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(LEAVES))?;
+            let leaves = view.count_leaves(TreeId::Keys, from, to, MAX_COUNTED_LEAVES)?;
+            let attached =
+                view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
             if view.has_stems() {
-                self.bytes += keys * (STEM_LIMIT as u64 + LONGER);
+                self.bytes += keys * (STEM_LIMIT as u64 + TOMBSTONE_EXTRA_BYTES);
             }
         }
         Ok(())
@@ -334,19 +344,20 @@ impl Room {
 
     /// The keys of a lease may lie anywhere.
     fn add_revoke(&mut self, view: &impl View, lease: i64) -> Outcome<()> {
-        self.note(RoomFor::Deletion);
+        self.set_purpose(SpacePurpose::Deletion);
         let (from, to) = keys_of_lease(lease);
         let to = to.as_ref().map(|to| &to[..]);
         let keys = view.count_live(TreeId::LeaseKeys, &from, to)?;
-        if keys <= FEW {
+        if keys <= FEW_KEYS {
             self.add_few(keys);
         } else {
-            let attached = view.count_leaves(TreeId::LeaseKeys, &from, to, LEAVES)?;
-            let leaves = view.count_leaves(TreeId::Keys, &[], None, keys.min(LEAVES))?;
+            let attached = view.count_leaves(TreeId::LeaseKeys, &from, to, MAX_COUNTED_LEAVES)?;
+            let leaves =
+                view.count_leaves(TreeId::Keys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
             if view.has_stems() {
                 // Rows are short there, and may become several times as long. `lease_keys` has the whole keys.
-                self.bytes += keys * LONGER;
+                self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
             }
         }
         Ok(())
@@ -364,7 +375,7 @@ impl Room {
         let copies = 2 * leaves + attached;
         // The pages above them are copied, too.
         self.pages += copies + full + copies / 32 + 8;
-        self.bytes += keys * LONGER;
+        self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
         self.deleted += keys;
     }
 }
@@ -387,7 +398,7 @@ fn stores_something(change: &AuthCommand<'_>) -> bool {
     )
 }
 
-fn is_much(leaves: Outcome<u64>) -> bool {
+fn is_many_leaves(leaves: Outcome<u64>) -> bool {
     match leaves {
         Ok(leaves) => leaves > FEW_LEAVES,
         Err(stop) => matches!(stop, Stop::NeedPages(_)),
@@ -401,7 +412,7 @@ fn deletes_much(view: &impl View, delete: &DeleteRange<'_>) -> bool {
         Interval::From(from) => (from, None),
     };
     let is_empty = to.is_some_and(|to| to <= from);
-    !is_empty && is_much(view.count_leaves(TreeId::Keys, from, to, FEW_LEAVES + 1))
+    !is_empty && is_many_leaves(view.count_leaves(TreeId::Keys, from, to, FEW_LEAVES + 1))
 }
 
 fn txn_deletes_much(view: &impl View, txn: &Txn<'_>) -> bool {
@@ -419,7 +430,7 @@ mod tests {
     use crate::apply::{Applier, ApplyTask};
     use crate::btree::{Store, StoreOptions};
     use crate::command::{Encoder, Header, LeaseGrant, LeaseRevoke};
-    use crate::mvcc::{Answer, Budget, Events, SeparateTask, Step};
+    use crate::mvcc::{Answer, Budget, Events, LayoutMigrationTask, Step};
 
     struct Member {
         store: Store,
@@ -439,11 +450,11 @@ mod tests {
         }
 
         /// Carries a command out. Answers the pages that it should take at most, and those that it has taken.
-        fn apply(&mut self, body: &Body<'_>) -> (Room, u64) {
+        fn apply(&mut self, body: &Body<'_>) -> (SpaceEstimate, u64) {
             let command = Encoder::new().encode(&Header::default(), body).unwrap();
-            let room = Room::of(&self.store, [&command[..]]).unwrap();
-            if let Some(seen) = Demand::at_a_glance(&command) {
-                let exact = Demand::from(&room);
+            let estimate = SpaceEstimate::of(&self.store, [&command[..]]).unwrap();
+            if let Some(seen) = Demand::from_lengths(&command) {
+                let exact = Demand::from(&estimate);
                 assert!(seen.bytes + PAGE_BYTES as u64 > exact.bytes);
                 assert!(seen.adjacent >= exact.adjacent);
             }
@@ -460,7 +471,7 @@ mod tests {
             let taken = free - self.store.free_pages();
             self.applier.save(&mut self.store).unwrap();
             self.store.publish();
-            (room, taken)
+            (estimate, taken)
         }
 
         fn put(&mut self, key: &[u8], value: &[u8], lease: i64) {
@@ -479,9 +490,9 @@ mod tests {
         prev_kv: false,
     };
 
-    fn check(what: &str, (room, taken): &(Room, u64), slack: u64) {
-        assert_eq!(room.purpose, RoomFor::Deletion, "{what}");
-        let pages = room.pages;
+    fn check(what: &str, (estimate, taken): &(SpaceEstimate, u64), slack: u64) {
+        assert_eq!(estimate.purpose, SpacePurpose::Deletion, "{what}");
+        let pages = estimate.pages;
         assert!(*taken <= pages, "{what}: {taken} pages taken, not {pages}");
         // Who is told too much is refused without need.
         assert!(pages <= 3 * taken + slack, "{what}: {pages}, not {taken}");
@@ -491,11 +502,13 @@ mod tests {
     fn a_deletion_takes_no_more_than_was_said() {
         for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5)] {
             // Keys mostly come in no order; in order they fill their pages, and share more.
-            for (is_apart, step) in [(false, 0x9e37_79b9), (true, 0x9e37_79b9), (true, 1)] {
+            for (is_large_store, step) in [(false, 0x9e37_79b9), (true, 0x9e37_79b9), (true, 1)] {
                 let mut member = Member::new();
                 member.apply(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 100 }));
                 let scattered = (0..3000_u32).map(|index| index.wrapping_mul(step));
-                let keys: Vec<_> = scattered.map(|it| format!("{it:0length$x}")).collect();
+                let keys: Vec<_> = scattered
+                    .map(|number| format!("{number:0length$x}"))
+                    .collect();
                 let value = vec![b'v'; value];
                 for keys in keys.chunks(300) {
                     let puts = keys.iter().enumerate().map(|(index, key)| {
@@ -511,13 +524,13 @@ mod tests {
                         ..Txn::default()
                     }));
                 }
-                if is_apart {
-                    let mut task = SeparateTask::new();
+                if is_large_store {
+                    let mut task = LayoutMigrationTask::new();
                     let done = task.step(&mut member.store, &mut Budget::unlimited());
                     assert!(matches!(done, Ok(Step::Done(()))));
                     member.store.publish();
                 }
-                let what = format!("{length} {} {is_apart} {step}", value.len());
+                let what = format!("{length} {} {is_large_store} {step}", value.len());
                 let revoke = LeaseRevoke {
                     id: 7,
                     expired_in_term: 0,
@@ -551,9 +564,13 @@ mod tests {
             Encoder::new().encode(&Header::default(), &body).unwrap()
         });
         let revokes: Vec<_> = revokes.collect();
-        let room = Room::of(&member.store, revokes.iter().map(|it| &it[..])).unwrap();
-        assert_eq!((room.purpose, room.deleted), (RoomFor::Deletion, 20));
-        assert!(room.pages <= 4, "{}", room.pages);
+        let estimate =
+            SpaceEstimate::of(&member.store, revokes.iter().map(|command| &command[..])).unwrap();
+        assert_eq!(
+            (estimate.purpose, estimate.deleted),
+            (SpacePurpose::Deletion, 20)
+        );
+        assert!(estimate.pages <= 4, "{}", estimate.pages);
     }
 
     #[test]
@@ -570,11 +587,17 @@ mod tests {
             // A copy of the way to each row is no room that stays.
             let copies = 8;
             let mut check = |body: &Body<'_>| {
-                let (room, taken) = member.apply(body);
-                assert_eq!(room.purpose, RoomFor::Growth);
-                assert!(taken <= room.pages + copies, "{length}: {room:?}, {taken}");
-                assert!(room.pages <= taken + 1, "{length}: {room:?}, {taken}");
-                room.runs
+                let (estimate, taken) = member.apply(body);
+                assert_eq!(estimate.purpose, SpacePurpose::Growth);
+                assert!(
+                    taken <= estimate.pages + copies,
+                    "{length}: {estimate:?}, {taken}"
+                );
+                assert!(
+                    estimate.pages <= taken + 1,
+                    "{length}: {estimate:?}, {taken}"
+                );
+                estimate.runs
             };
             let runs = check(&Body::Put(put));
             let pages = blob_pages(REVISION_KEY_BYTES, length);
@@ -594,9 +617,12 @@ mod tests {
                 ..Txn::default()
             };
             let command = Encoder::new().encode(&Header::default(), &Body::Txn(txn));
-            let room = Room::of(&member.store, [&command.unwrap()[..]]).unwrap();
+            let estimate = SpaceEstimate::of(&member.store, [&command.unwrap()[..]]).unwrap();
             if length >= 100_000 {
-                assert_eq!((room.purpose, room.runs), (RoomFor::Growth, runs));
+                assert_eq!(
+                    (estimate.purpose, estimate.runs),
+                    (SpacePurpose::Growth, runs)
+                );
             }
         }
     }

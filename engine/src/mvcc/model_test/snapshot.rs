@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::member::Member;
-use super::paged::{bring_in, patiently};
+use super::paged::{blocking_read, bring_in};
 use crate::btree::{Store, StoreOptions};
 use crate::disk::{Disk, SimulatedMedium};
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, Thoroughness};
@@ -15,12 +15,12 @@ use crate::snapshot::{BuilderOptions, Building, SnapshotBuilder, SnapshotReader}
 fn hashes(store: &Store) -> (u32, u32) {
     let (mut all, mut history) = (HashTask::new(), HashKvTask::new(0));
     let budget = &mut Budget::unlimited();
-    let done = patiently(store.space(), || all.step(store, budget));
+    let done = blocking_read(store.space(), || all.step(store, budget));
     let Step::Done((hash, _)) = done else {
         panic!("{done:?}");
     };
     let budget = &mut Budget::unlimited();
-    let done = patiently(store.space(), || history.step(store, budget));
+    let done = blocking_read(store.space(), || history.step(store, budget));
     let Step::Done(kv) = done else {
         panic!("{done:?}");
     };
@@ -29,16 +29,16 @@ fn hashes(store: &Store) -> (u32, u32) {
 
 impl Member {
     /// Sends the store to another member, compares, and has the space of compacted history given back there.
-    pub(super) fn travel(&mut self) {
+    pub(super) fn transfer_snapshot(&mut self) {
         let state = self.state();
         let expected = hashes(&self.store);
-        self.store.rest();
+        self.store.unpin();
         let mut copy = self.copied(state);
         assert_eq!(hashes(&copy), expected);
-        let is_due = patiently(self.store.space(), || CompactTask::is_due(&self.store));
-        let is_due_there = patiently(copy.space(), || CompactTask::is_due(&copy));
+        let is_due = blocking_read(self.store.space(), || CompactTask::is_due(&self.store));
+        let is_due_there = blocking_read(copy.space(), || CompactTask::is_due(&copy));
         assert_eq!(is_due_there, is_due, "what is done is done again");
-        self.store.rest();
+        self.store.unpin();
         copy.rest();
         let mut compaction = CompactTask::new();
         loop {

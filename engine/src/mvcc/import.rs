@@ -35,7 +35,7 @@ pub fn save_bump(store: &mut impl Writer, revision: Revision) -> Outcome<()> {
 
 /// Where the other store stood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TakenOverState {
+pub struct ImportedState {
     /// Its current revision.
     pub revision: i64,
     /// The oldest revision that can be read from now on: that of its last compaction, or a later one.
@@ -46,13 +46,13 @@ pub struct TakenOverState {
 
 /// Takes over changes in the order of their revisions, into a store that has none.
 #[derive(Debug)]
-pub struct TakeOver {
+pub struct HistoryImport {
     scratch: Scratch,
     packer: Packer,
     compacted: i64,
 }
 
-impl TakeOver {
+impl HistoryImport {
     /// Of a store in which nothing is left of what a compaction at this revision gives up; [`NEVER_COMPACTED`] if there was
     /// none.
     #[must_use]
@@ -89,7 +89,7 @@ impl TakeOver {
         let packed =
             (value.len() >= MIN_PACKED_BYTES).then(|| self.packer.pack(value, &mut allowance));
         let packed = packed.and_then(StoredValue::from_packed);
-        change.take_over(record, packed.unwrap_or(StoredValue::Plain(value)))
+        change.import(record, packed.unwrap_or(StoredValue::Plain(value)))
     }
 
     /// Writes down how far the other store has come since: its current revision, with all its changes, and its last compaction.
@@ -122,7 +122,7 @@ impl TakeOver {
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop); repeat it then.
-    pub fn finish(&mut self, store: &mut impl Writer, other: &TakenOverState) -> Outcome<()> {
+    pub fn finish(&mut self, store: &mut impl Writer, other: &ImportedState) -> Outcome<()> {
         if self.compacted != NEVER_COMPACTED {
             CompactionProgress {
                 finished: self.compacted,

@@ -2,7 +2,7 @@
 //!
 //! Revision, version, lease and the places of older versions take some twenty bytes. Beside the key, in a store whose rows
 //! fill many pages, each put would write a page of its own for them. So the row of a key in a large store only names a *place*,
-//! and the facts of sixteen places lie together in one row of the tree `facts`:
+//! and the facts of sixteen places lie together in one row of the tree `metadata`:
 //!
 //! ```text
 //! key     of places with the sub revision 0: main revision / 16, of others: main revision, sub revision / 16
@@ -11,7 +11,7 @@
 //!         what stands in `keys` otherwise
 //! ```
 //!
-//! A place is named by the revision that created the key, or is given by [`SeparateTask`](super::SeparateTask). It belongs to
+//! A place is named by the revision that created the key, or is given by [`LayoutMigrationTask`](super::SeparateTask). It belongs to
 //! that key until a compaction drops its tombstone; whether it means something, the row in `keys` says.
 
 use super::history;
@@ -21,9 +21,9 @@ use crate::pages::{Outcome, PageFault};
 use crate::rows::{RowReader, Writer, bad_record_error, put_varint};
 
 /// Places whose facts lie in one row.
-const TOGETHER: i64 = 16;
+const SLOTS_PER_ROW: i64 = 16;
 
-/// The key of a row of `facts`.
+/// The key of a row of `metadata`.
 #[derive(Clone, Copy, Debug)]
 struct RowKey {
     bytes: [u8; 16],
@@ -37,11 +37,11 @@ impl RowKey {
 }
 
 /// The row of a place, and the place in it.
-fn locate(place: Revision) -> (RowKey, u8) {
-    let Revision { main, sub } = place;
+fn locate(slot: Revision) -> (RowKey, u8) {
+    let Revision { main, sub } = slot;
     let (numbers, length, rest) = match sub {
-        0 => ([main / TOGETHER, 0], 8, main % TOGETHER),
-        _ => ([main, sub / TOGETHER], 16, sub % TOGETHER),
+        0 => ([main / SLOTS_PER_ROW, 0], 8, main % SLOTS_PER_ROW),
+        _ => ([main, sub / SLOTS_PER_ROW], 16, sub % SLOTS_PER_ROW),
     };
     let mut bytes = [0; 16];
     bytes.copy_from_slice(numbers.map(i64::to_be_bytes).as_flattened());
@@ -52,7 +52,7 @@ fn locate(place: Revision) -> (RowKey, u8) {
 #[derive(Debug)]
 struct Found<'a> {
     before: &'a [u8],
-    facts: Option<&'a [u8]>,
+    metadata: Option<&'a [u8]>,
     after: &'a [u8],
 }
 
@@ -65,67 +65,67 @@ fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
         if from.is_empty() || *from.first()? > wanted {
             return Some(Found {
                 before,
-                facts: None,
+                metadata: None,
                 after: from,
             });
         }
         let here = reader.byte()?;
         let length = reader.length()?;
-        let facts = reader.take(length)?;
+        let metadata = reader.take(length)?;
         if here == wanted {
             return Some(Found {
                 before,
-                facts: Some(facts),
+                metadata: Some(metadata),
                 after: reader.rest(),
             });
         }
     }
 }
 
-fn look<'v>(view: &'v impl View, key: &RowKey, place: u8) -> Outcome<Found<'v>> {
+fn lookup<'v>(view: &'v impl View, key: &RowKey, slot: u8) -> Outcome<Found<'v>> {
     let record = view.get(TreeId::Facts, key.bytes())?;
     let row = match record {
         Some(record) => record.blob()?.unwrap_or_default(),
         None => &[],
     };
-    find(row, place)
+    find(row, slot)
         .ok_or_else(|| bad_record_error(TreeId::Facts, key.bytes(), "the row is malformed"))
 }
 
 /// Whether the store keeps facts apart.
-pub(crate) fn are_apart(view: &impl View) -> Outcome<bool> {
+pub(crate) fn is_separate(view: &impl View) -> Outcome<bool> {
     Ok(view.count_live(TreeId::Facts, &[], None)? > 0)
 }
 
 /// The facts that stand at a place.
-pub(crate) fn get(view: &impl View, place: Revision) -> Outcome<Option<&[u8]>> {
-    let (key, place) = locate(place);
-    Ok(look(view, &key, place)?.facts)
+pub(crate) fn get(view: &impl View, slot: Revision) -> Outcome<Option<&[u8]>> {
+    let (key, slot) = locate(slot);
+    Ok(lookup(view, &key, slot)?.metadata)
 }
 
 /// Writes the facts of a place. `scratch` is used for their row.
 pub(crate) fn put(
     store: &mut impl Writer,
-    place: Revision,
-    facts: &[u8],
+    slot: Revision,
+    metadata: &[u8],
     scratch: &mut Vec<u8>,
 ) -> Outcome<()> {
-    let (key, place) = locate(place);
-    let found = look(store, &key, place)?;
+    let (key, slot) = locate(slot);
+    let found = lookup(store, &key, slot)?;
     scratch.clear();
     scratch.extend_from_slice(found.before);
-    scratch.push(place);
-    put_varint(scratch, facts.len() as u64);
-    scratch.extend_from_slice(facts);
+    scratch.push(slot);
+    put_varint(scratch, metadata.len() as u64);
+    scratch.extend_from_slice(metadata);
     scratch.extend_from_slice(found.after);
     store.insert(TreeId::Facts, key.bytes(), &[], Some(scratch), true)
 }
 
 /// Empties a place, if there is something.
-pub(crate) fn remove(store: &mut impl Writer, place: Revision) -> Outcome<()> {
-    let (key, place) = locate(place);
-    let found = look(store, &key, place)?;
-    if found.facts.is_none() {
+pub(crate) fn remove(store: &mut impl Writer, slot: Revision) -> Outcome<()> {
+    let (key, slot) = locate(slot);
+    let found = lookup(store, &key, slot)?;
+    if found.metadata.is_none() {
         return Ok(());
     }
     let left = [found.before, found.after].concat();
@@ -137,39 +137,39 @@ pub(crate) fn remove(store: &mut impl Writer, place: Revision) -> Outcome<()> {
 }
 
 /// Appends the page that is missing on the way to the facts of the key with this record, if one is.
-pub(crate) fn note_missing(view: &impl View, record: Record<'_>, faults: &mut Vec<PageFault>) {
-    if let Some(place) = history::place_of(record) {
-        let (row, _) = locate(place);
-        super::prefetch::note_missing(view, TreeId::Facts, row.bytes(), faults);
+pub(crate) fn collect_faults(view: &impl View, record: Record<'_>, faults: &mut Vec<PageFault>) {
+    if let Some(slot) = history::slot_of(record) {
+        let (row, _) = locate(slot);
+        super::prefetch::collect_faults(view, TreeId::Facts, row.bytes(), faults);
     }
 }
 
 /// Sees that each place that holds facts belongs to one key, and each key with a place finds it filled.
 #[cfg(test)]
-pub(super) fn check_places(view: &impl View) -> Outcome<()> {
-    let mut places = std::collections::HashSet::new();
+pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
+    let mut slots = std::collections::HashSet::new();
     let mut cursor = view.cursor(TreeId::Keys);
     while let Some(entry) = cursor.next()? {
         let key = &*entry.key()?;
         let row = history::decode_key_row(view, key, entry.record())?;
-        if let Some(place) = row.place {
+        if let Some(slot) = row.slot {
             assert!(
-                get(view, place)?.is_some(),
-                "{key:?} has nothing at {place:?}"
+                get(view, slot)?.is_some(),
+                "{key:?} has nothing at {slot:?}"
             );
-            assert!(places.insert(place), "{place:?} is taken twice");
+            assert!(slots.insert(slot), "{slot:?} is taken twice");
         }
     }
     let mut filled = 0;
     let mut cursor = view.cursor(TreeId::Facts);
     while let Some(entry) = cursor.next()? {
         let mut row = entry.record().blob()?.unwrap_or_default();
-        while let Some(&place) = row.first() {
-            let found = find(row, place).unwrap_or_else(|| panic!("a bad row"));
+        while let Some(&slot) = row.first() {
+            let found = find(row, slot).unwrap_or_else(|| panic!("a bad row"));
             (row, filled) = (found.after, filled + 1);
         }
     }
-    assert_eq!(filled, places.len(), "places without a key");
+    assert_eq!(filled, slots.len(), "places without a key");
     Ok(())
 }
 
@@ -185,41 +185,41 @@ mod tests {
         let (mut model, scratch) = (BTreeMap::new(), &mut Vec::new());
         let mains = [0, 1, 15, 16, 17, 1 << 40];
         let subs = [0, 1, 15, 16, 31, 1 << 40];
-        let places = mains.map(|main| subs.map(|sub| Revision::new(main, sub)));
-        let places = places.as_flattened();
+        let slots = mains.map(|main| subs.map(|sub| Revision::new(main, sub)));
+        let slots = slots.as_flattened();
         for round in 0..5 {
-            for (number, &place) in places.iter().enumerate() {
+            for (number, &slot) in slots.iter().enumerate() {
                 if (number + round) % 3 == 0 {
-                    remove(&mut store, place).unwrap();
-                    model.remove(&place);
+                    remove(&mut store, slot).unwrap();
+                    model.remove(&slot);
                 } else {
-                    let facts = vec![number as u8; (number * round * 7) % 200];
-                    put(&mut store, place, &facts, scratch).unwrap();
-                    model.insert(place, facts);
+                    let metadata = vec![number as u8; (number * round * 7) % 200];
+                    put(&mut store, slot, &metadata, scratch).unwrap();
+                    model.insert(slot, metadata);
                 }
             }
-            for &place in places {
-                let expected = model.get(&place).map(Vec::as_slice);
-                assert_eq!(get(&store, place).unwrap(), expected, "{place:?}");
+            for &slot in slots {
+                let expected = model.get(&slot).map(Vec::as_slice);
+                assert_eq!(get(&store, slot).unwrap(), expected, "{slot:?}");
             }
         }
-        assert!(are_apart(&store).unwrap());
-        for &place in places {
-            remove(&mut store, place).unwrap();
+        assert!(is_separate(&store).unwrap());
+        for &slot in slots {
+            remove(&mut store, slot).unwrap();
         }
-        assert!(!are_apart(&store).unwrap());
+        assert!(!is_separate(&store).unwrap());
     }
 
     #[test]
     fn what_no_writer_writes_is_named() {
-        let place = Revision::new(3, 0);
+        let slot = Revision::new(3, 0);
         for row in [&[1][..], &[1, 5, 0], &[1, 0x80], &[1, 1, 9, 3]] {
             let mut store = Store::in_memory(StoreOptions::default());
-            let key = locate(place).0;
+            let key = locate(slot).0;
             store
                 .insert(TreeId::Facts, key.bytes(), &[], Some(row), true)
                 .unwrap();
-            let error = get(&store, place).unwrap_err();
+            let error = get(&store, slot).unwrap_err();
             assert!(error.to_string().contains("malformed"), "{error}");
         }
     }

@@ -12,9 +12,9 @@
 //! revision at which it began, the next number, 0 when all is done (8 bytes little-endian each); the key behind which it goes on
 //! ```
 
-use super::facts;
-use super::history::place_of;
-use super::key_row::{KeyRow, encode_place};
+use super::history::slot_of;
+use super::key_metadata;
+use super::key_row::{KeyRow, encode_slot};
 use super::revision::Revision;
 use super::state::State;
 use crate::btree::{TreeId, View};
@@ -33,7 +33,7 @@ struct Progress {
     /// The number of the next place; 0 when all keys have one.
     next: i64,
     /// The last key that was dealt with; empty at first.
-    behind: Vec<u8>,
+    last_key: Vec<u8>,
 }
 
 impl Progress {
@@ -46,23 +46,23 @@ impl Progress {
         let (Some(began), Some(next)) = (reader.word(), reader.word()) else {
             return bad_record(TreeId::Meta, PROGRESS_KEY, "it is cut short");
         };
-        let behind = record.blob()?.unwrap_or_default().to_vec();
+        let last_key = record.blob()?.unwrap_or_default().to_vec();
         let progress = Progress {
             began,
             next,
-            behind,
+            last_key,
         };
-        Ok(facts::are_apart(view)?.then_some(progress))
+        Ok(key_metadata::is_separate(view)?.then_some(progress))
     }
 
     fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         let words = [self.began, self.next].map(i64::to_le_bytes);
-        let behind = Some(&self.behind[..]);
+        let last_key = Some(&self.last_key[..]);
         store.insert(
             TreeId::Meta,
             PROGRESS_KEY,
             words.as_flattened(),
-            behind,
+            last_key,
             true,
         )
     }
@@ -70,7 +70,7 @@ impl Progress {
 
 /// It may be dropped at any time and a new one made.
 #[derive(Debug, Default)]
-pub struct SeparateTask {
+pub struct LayoutMigrationTask {
     progress: Option<Progress>,
     saved: Option<Progress>,
     /// Keys to be dealt with, in order.
@@ -80,7 +80,7 @@ pub struct SeparateTask {
     scratch: Vec<u8>,
 }
 
-impl SeparateTask {
+impl LayoutMigrationTask {
     /// A task that knows nothing yet.
     #[must_use]
     pub fn new() -> Self {
@@ -133,11 +133,11 @@ impl SeparateTask {
         let progress = Progress {
             began: State::load(store)?.revision,
             next: 1,
-            behind: Vec::new(),
+            last_key: Vec::new(),
         };
         progress.save(store)?;
         let first = Revision::new(progress.began, progress.next);
-        facts::put(store, first, &[], &mut self.scratch)?;
+        key_metadata::put(store, first, &[], &mut self.scratch)?;
         self.saved = Some(progress.clone());
         Ok(progress)
     }
@@ -153,39 +153,39 @@ impl SeparateTask {
                 if !budget.take() {
                     return Ok(Step::Yield);
                 }
-                let place = Revision::new(progress.began, progress.next);
-                let taken = give_place(store, key, place, (&mut self.row, &mut self.scratch))?;
-                if let Some(taken) = taken.filter(|taken| taken.main == place.main) {
+                let slot = Revision::new(progress.began, progress.next);
+                let taken = assign_slot(store, key, slot, (&mut self.row, &mut self.scratch))?;
+                if let Some(taken) = taken.filter(|taken| taken.main == slot.main) {
                     progress.next = progress.next.max(taken.sub + 1);
                 }
                 // Without their facts, and with a stem, the keys of several leaves fit into one.
                 store.pack(TreeId::Keys, key)?;
-                progress.behind.clear();
-                progress.behind.extend_from_slice(key);
+                progress.last_key.clear();
+                progress.last_key.extend_from_slice(key);
                 self.done += 1;
             }
-            if !self.gather(store, &progress.behind)? {
+            if !self.gather(store, &progress.last_key)? {
                 // Nobody has got the place that was filled first, or a key was deleted between the writing of its facts and that
                 // of its row.
-                facts::remove(store, Revision::new(progress.began, progress.next))?;
-                (progress.next, progress.behind) = (0, Vec::new());
+                key_metadata::remove(store, Revision::new(progress.began, progress.next))?;
+                (progress.next, progress.last_key) = (0, Vec::new());
             }
         }
         Ok(Step::Done(()))
     }
 
     /// Gathers the next keys, deleted ones too; false if there are none.
-    fn gather(&mut self, view: &impl View, behind: &[u8]) -> Outcome<bool> {
+    fn gather(&mut self, view: &impl View, last_key: &[u8]) -> Outcome<bool> {
         self.keys.clear();
         self.done = 0;
         let mut cursor = view.cursor(TreeId::Keys);
         let mut next = || -> Outcome<bool> {
-            let mut entry = cursor.seek(behind)?;
+            let mut entry = cursor.seek(last_key)?;
             while let Some(here) = entry
                 && self.keys.len() < BATCH
             {
                 let key = here.key()?;
-                if *key > *behind {
+                if *key > *last_key {
                     self.keys.push(key.into());
                 }
                 entry = cursor.next()?;
@@ -200,28 +200,28 @@ impl SeparateTask {
     }
 }
 
-/// Moves the facts of a key to `place`, unless they stand apart already or it does not exist any more. Gives its place.
-fn give_place(
+/// Moves the facts of a key to `slot`, unless they stand apart already or it does not exist any more. Gives its place.
+fn assign_slot(
     store: &mut impl Writer,
     key: &[u8],
-    place: Revision,
+    slot: Revision,
     (row, scratch): (&mut Vec<u8>, &mut Vec<u8>),
 ) -> Outcome<Option<Revision>> {
     let Some(record) = store.get(TreeId::Keys, key)? else {
         return Ok(None);
     };
     if !record.live() {
-        return Ok(KeyRow::decode(record.inline()).and_then(|row| row.place));
+        return Ok(KeyRow::decode(record.inline()).and_then(|row| row.slot));
     }
-    let taken = place_of(record);
+    let taken = slot_of(record);
     if taken.is_some() {
         return Ok(taken);
     }
     row.clear();
     row.extend_from_slice(record.inline());
-    facts::put(store, place, row, scratch)?;
+    key_metadata::put(store, slot, row, scratch)?;
     row.clear();
-    encode_place(place, row);
+    encode_slot(slot, row);
     store.insert(TreeId::Keys, key, row, None, true)?;
-    Ok(Some(place))
+    Ok(Some(slot))
 }

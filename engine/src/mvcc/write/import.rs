@@ -9,7 +9,7 @@ use crate::value::StoredValue;
 
 impl<W: Writer> Change<'_, W> {
     /// Imports the change, storing its value as `value`. The source may have compacted the changes before it.
-    pub(crate) fn take_over(
+    pub(crate) fn import(
         &mut self,
         record: &EtcdRecord<'_>,
         value: StoredValue<'_>,
@@ -20,7 +20,7 @@ impl<W: Writer> Change<'_, W> {
             pair,
         } = *record;
         let start = self.read(revision, pair.key, false, None)?;
-        let old_lease = start.live().map_or(0, |it| it.lease);
+        let old_lease = start.live().map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,
             kind: match pair.version {
@@ -38,13 +38,13 @@ impl<W: Writer> Change<'_, W> {
         if !is_tombstone {
             self.write_put(&change, value, &start, old_lease)?;
             // Members import on their own, possibly with other releases, so the digest must not depend on compression.
-            self.note(&change, pair.value);
+            self.add_to_digest(&change, pair.value);
             return Ok(());
         }
         self.write_revision(&change, StoredValue::Plain(&[]))?;
         self.detach(old_lease, pair.key)?;
         self.write_key(revision, pair.key, &start, None)?;
-        self.note(&change, &[]);
+        self.add_to_digest(&change, &[]);
         Ok(())
     }
 }

@@ -9,11 +9,11 @@ use crate::pages::Outcome;
 use std::collections::BTreeMap;
 
 /// So many users are remembered; with more they are worked out anew.
-const REMEMBERED: usize = 4096;
+const MAX_CACHED_USERS: usize = 4096;
 
 /// Reading, or writing and deleting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Right {
+pub(super) enum AccessKind {
     Read,
     Write,
 }
@@ -47,7 +47,7 @@ impl Permissions {
         }
         let union = |allows: fn(&Permission<Vec<u8>>) -> bool| {
             let allowed = granted.iter().filter(|permission| allows(permission));
-            Spans::union(allowed.map(|it| Interval::new(&it.key, &it.range_end)))
+            Spans::union(allowed.map(|grant| Interval::new(&grant.key, &grant.range_end)))
         };
         Ok(Some(Permissions {
             is_root: false,
@@ -63,34 +63,35 @@ impl Permissions {
     }
 
     /// Whether the user may do this with every key of the interval.
-    pub(super) fn allow(&self, right: Right, interval: &Interval<'_>) -> bool {
-        self.is_root || self.of(right).cover(interval)
+    pub(super) fn allow(&self, access: AccessKind, interval: &Interval<'_>) -> bool {
+        self.is_root || self.of(access).cover(interval)
     }
 
     /// How far the right reaches from a key on without a gap; `None` if the user lacks it for the key.
-    pub(super) fn reach(&self, right: Right, key: &[u8]) -> Option<Reach<'_>> {
-        match self.is_root {
-            true => Some(Reach::Everything),
-            false => self.of(right).reach(key),
+    pub(super) fn reach(&self, access: AccessKind, key: &[u8]) -> Option<Reach<'_>> {
+        if self.is_root {
+            Some(Reach::Everything)
+        } else {
+            self.of(access).reach(key)
         }
     }
 
-    fn of(&self, right: Right) -> &Spans {
-        match right {
-            Right::Read => &self.read,
-            Right::Write => &self.write,
+    fn of(&self, access: AccessKind) -> &Spans {
+        match access {
+            AccessKind::Read => &self.read,
+            AccessKind::Write => &self.write,
         }
     }
 }
 
 /// Remembers the rights of users as of one revision.
 #[derive(Debug, Default)]
-pub struct Permits {
+pub struct PermissionCache {
     revision: u64,
     users: BTreeMap<Vec<u8>, Permissions>,
 }
 
-impl Permits {
+impl PermissionCache {
     /// The rights of a user, in a view whose state is this; `None` if there is no such user.
     ///
     /// # Errors
@@ -101,7 +102,7 @@ impl Permits {
         state: &AuthState,
         user: &[u8],
     ) -> Outcome<Option<&Permissions>> {
-        if self.revision != state.revision || self.users.len() > REMEMBERED {
+        if self.revision != state.revision || self.users.len() > MAX_CACHED_USERS {
             self.users.clear();
             self.revision = state.revision;
         }
