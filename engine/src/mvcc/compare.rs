@@ -1,4 +1,4 @@
-//! The conditions of transactions.
+//! Evaluation of a transaction's compares.
 
 use std::cmp::Ordering;
 
@@ -9,17 +9,17 @@ use crate::command::{Compare, CompareTarget, Interval};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
-/// Where the conditions of one transaction stand between slices.
+/// The progress of evaluating one transaction's compares, kept between slices.
 #[derive(Debug, Default)]
 pub(crate) struct Compares {
     next: usize,
     walk: Walk,
-    /// Whether the interval of the condition at `next` holds a key.
+    /// Whether the key range of the compare at `next` contains a key.
     found: bool,
 }
 
 impl Compares {
-    /// Whether all conditions hold. They are looked at in order, up to the first that does not.
+    /// Returns whether all compares hold. Evaluates them in order and stops at the first that fails.
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
@@ -57,8 +57,7 @@ impl Compares {
         Ok(Step::Done(true))
     }
 
-    /// The condition must hold for every key of the interval; an interval without keys counts as
-    /// one absent key.
+    /// The compare must hold for every key in the range. An empty range counts as one absent key.
     fn interval<V: View>(
         &mut self,
         view: &V,
@@ -91,8 +90,7 @@ impl Compares {
     }
 }
 
-/// Whether the condition holds for one key, or for an absent one: that reads as all zeros, but a
-/// comparison with its value never holds.
+/// Whether the compare holds for one key. For an absent key all numeric fields are 0, and a compare of the value always fails.
 fn holds<'v, V: View>(
     view: &'v V,
     compare: &Compare<'_>,

@@ -1,4 +1,4 @@
-//! How many keys an interval held at a revision.
+//! Counting the keys in a range at a given revision.
 
 use super::history::{changed_key, decode_revision_row};
 use super::revision::Revision;
@@ -9,16 +9,15 @@ use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, bad_record};
 
-/// Looking up an older version costs about as much as reading so many changes in a row.
+/// Looking up an older version costs about as much as reading this many consecutive changes.
 const CHANGES_PER_LOOKUP: u64 = 8;
 
 /// Counts keys, in slices.
 ///
-/// At the current revision the tree's counts answer. At an older one there are two ways: walk over
-/// the keys and look each up; or take the count of now and undo what has been created and deleted
-/// since then, which is found without looking at other changes. The cheaper is chosen by what the
-/// counts tell; since they do not tell of tombstones, a walk that turns out longer than the changes
-/// gives way to them.
+/// At the current revision, the tree's subtree counts give the result. For an older revision there are two strategies: walk the
+/// keys and look up each one, or take the current count and undo the creations and deletions since then, skipping updates. The
+/// subtree counts are used to pick the cheaper one. They exclude tombstones, so a walk that turns out to be more expensive is
+/// abandoned for the second strategy.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
     strategy: Strategy,
@@ -90,7 +89,7 @@ impl Count {
         }
     }
 
-    /// `None` when the walk has been given up.
+    /// Returns `None` if the walk was abandoned.
     fn walk<V: View>(
         &mut self,
         view: &V,
@@ -102,7 +101,7 @@ impl Count {
             return Ok(None);
         };
         while walk.rows <= rows_limit {
-            // A slice at a time, so that the limit is looked at again.
+            // Use small slices, so that `rows_limit` is checked regularly.
             let mut slice = Budget::new(budget.left().min(1024));
             let step = walk.step(view, spec, &mut slice, &mut |_, _, _| {
                 *found += 1;
@@ -134,7 +133,7 @@ impl Count {
         while let Some(here) = entry {
             let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
-                return bad_record(TreeId::Revisions, key, "the key is no revision");
+                return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
             if revision.main > *last {
                 break;
@@ -152,7 +151,7 @@ impl Count {
     }
 }
 
-/// What has to be added to a count to undo a change.
+/// The amount to add to a count to undo this change.
 fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
     let change = decode_revision_row(revision, record)?;
     if !spec
@@ -168,7 +167,7 @@ fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcom
     })
 }
 
-/// The keys that exist now.
+/// The number of keys in the range at the current revision.
 fn count_now<V: View>(view: &V, interval: &Interval<'_>) -> Outcome<i64> {
     let (from, to) = match *interval {
         Interval::Range(from, to) if from >= to => return Ok(0),

@@ -1,4 +1,4 @@
-//! What rows say, field by field, for people who look into a store. Values are left out, and so is what users log in with.
+//! Decodes rows into named fields for inspection tools. Values and credentials are omitted.
 
 use super::Revision;
 use super::key_row::{KeyRow, decode_slot};
@@ -10,19 +10,19 @@ use crate::rows::RowReader;
 /// The value of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// A number.
+    /// A decimal number.
     Number(i64),
-    /// An id, which people write in hexadecimal digits.
+    /// An ID, conventionally shown in hexadecimal.
     Id(i64),
-    /// A revision with its place in it.
+    /// A main and sub revision.
     Revision(Revision),
-    /// Bytes that a user has chosen.
+    /// Arbitrary bytes, such as a user key.
     Bytes(Vec<u8>),
-    /// A word.
+    /// A fixed label, such as `deleted`.
     Word(&'static str),
 }
 
-/// The fields of a row with their names; `None` if no writer can have written it. `blob_bytes` is the length of its blob.
+/// Returns the named fields of a row, or `None` if it is malformed. `blob_bytes` is the length of its blob.
 #[must_use]
 pub fn describe_row(
     tree: TreeId,
@@ -100,7 +100,7 @@ fn change_fields(key: &[u8], inline: &[u8], blob: i64) -> Option<Vec<(&'static s
     match row.key {
         Some(key) => fields.push(("key", Field::Bytes(key.to_vec()))),
         None => {
-            // It stands in front of the value.
+            // The key precedes the value in the blob.
             let length = row.key_length as i64;
             value -= length;
             fields.push(("key_bytes", Field::Number(length)));

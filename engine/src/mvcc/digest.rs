@@ -1,29 +1,29 @@
-//! A running digest of what applying the log has done.
+//! The state digest: a running hash of everything that applying the Raft log has done.
 //!
-//! Every applied entry is mixed in, with the changes that it made and what it came to. Members that have applied the same
-//! entries have the same digest, at the cost of a few nanoseconds per change; a member whose state has come to differ in
-//! anything that later changes build on has another one from then on, for ever. Pages that rot are not its business: their
-//! checksums see to that.
+//! Each applied entry is hashed together with its changes and its result, at a cost of a few nanoseconds per change. Members that
+//! have applied the same entries have the same digest. Once a member's state diverges in a way that affects a later change, its
+//! digest differs permanently. The digest does not detect bit rot; page checksums do.
 //!
-//! What is mixed in must never change between releases that form one cluster, nor depend on one member alone.
+//! The input must be the same in all releases that can form one cluster, and must not depend on member-local state.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The digest at one entry. Two of them can be compared if they begin at the same entry.
+/// The digest at one entry. Two digests are comparable if their `since` is equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
-    /// The last entry that is not part of it: 0, unless the store was made by an early release, which kept none.
+    /// Index of the last entry that the digest does not cover. It is not 0 if the store was imported, or created by an early
+    /// release without digests.
     pub since: u64,
-    /// Its value.
+    /// The hash.
     pub value: u64,
 }
 
-/// Something to be mixed into a digest, piece by piece.
+/// An incremental hasher for the digest.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mixer(u64);
 
 impl Mixer {
-    /// Goes on from a value.
+    /// Continues from an existing hash.
     pub(crate) fn new(value: u64) -> Self {
         Mixer(value)
     }
@@ -36,12 +36,12 @@ impl Mixer {
         self.bytes(numbers.map(i64::to_le_bytes).as_flattened());
     }
 
-    /// What has been mixed together.
+    /// The current hash.
     pub(crate) fn value(self) -> u64 {
         self.0
     }
 
-    /// The same, to begin anew.
+    /// Returns the current hash and resets the hasher.
     pub(crate) fn take(&mut self) -> u64 {
         std::mem::take(&mut self.0)
     }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_and_boundaries_count() {
+    fn hash_depends_on_order_and_boundaries() {
         let mixed = |pieces: &[&[u8]]| {
             let mut mixer = Mixer::new(7);
             pieces.iter().for_each(|piece| mixer.bytes(piece));
@@ -65,8 +65,8 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_for_ever() {
-        // Members of different releases compare it.
+    fn hash_is_stable_across_releases() {
+        // Members of different releases compare this value.
         let mut mixer = Mixer::new(1);
         mixer.numbers([1, -1]);
         mixer.bytes(b"key");

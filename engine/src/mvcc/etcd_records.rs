@@ -1,4 +1,4 @@
-//! History as etcd's bucket `key` holds it, for snapshots that etcd's tools can read.
+//! Exports the history as the records of etcd's `key` bucket, for snapshots that etcd's tools can read.
 
 use super::compact::DeadRowLookup;
 use super::hash::{revision_of, stays};
@@ -13,20 +13,20 @@ use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
-/// One change.
+/// One change of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct EtcdRecord<'a> {
-    /// Its name.
+    /// The revision of the change.
     pub revision: Revision,
-    /// Whether it deletes the key; there is nothing but the key then.
+    /// Whether the change deletes the key. In that case only `pair.key` is set.
     pub is_tombstone: bool,
-    /// The pair that it made. The value is left out if only lengths are asked for.
+    /// The resulting key-value. Its value is empty if only lengths were requested.
     pub pair: KeyValue<'a>,
 }
 
-/// Walks over the changes that a compaction leaves, whether or not their space was given back.
+/// Iterates over the changes that survive compaction, regardless of how much space has been reclaimed.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct EtcdRecordsTask {
     reads_values: bool,
@@ -36,7 +36,7 @@ pub struct EtcdRecordsTask {
 }
 
 impl EtcdRecordsTask {
-    /// A walk that has not begun. Without values it needs no pages but those of the rows.
+    /// Creates a task. Unless `reads_values` is set, it reads only the pages that hold the rows.
     #[must_use]
     pub fn new(reads_values: bool) -> Self {
         Self {
@@ -47,7 +47,7 @@ impl EtcdRecordsTask {
         }
     }
 
-    /// Goes on, and hands each change to `sink`, which says whether there may be another one before the next step.
+    /// Runs one slice and passes each change to `sink`, which returns false to end the slice.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).

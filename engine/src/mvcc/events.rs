@@ -1,6 +1,7 @@
-//! Watch events: the changes of one batch of commands, each encoded once for all watchers.
+//! Watch events for one batch of commands, each encoded once for all watchers.
 //!
-//! The sequencer records a compressed value as it is. The first reader of the batch decompresses all of them, on its own thread.
+//! The sequencer records compressed values without decompressing them. The first reader of the batch decompresses them all, on its
+//! own thread.
 
 use super::Version;
 use super::history::{self, version_from};
@@ -16,14 +17,13 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// Events of one revision that take more than this are not kept: watchers read them back from the
-/// store, slice by slice.
+/// The events of a revision are dropped if they exceed this size. Watchers then read them from the store, in slices.
 const REVISION_BYTES_LIMIT: usize = 16 << 20;
 
-/// The compressed values of one batch may decompress to this many bytes. Further revisions with such values are not kept.
+/// Limit on the total decompressed size of a batch's compressed values. Revisions that would exceed it are dropped.
 const DEFERRED_BYTES_LIMIT: usize = 16 << 20;
 
-/// Field `type` of `mvccpb.Event` with the number of DELETE; PUT is 0 and left out.
+/// The encoded field `type = DELETE` of `mvccpb.Event`. PUT is 0 and therefore omitted.
 const TYPE_DELETE: [u8; 2] = [1 << 3, 1];
 
 /// Tag of field `kv` of `mvccpb.Event`.
@@ -32,27 +32,26 @@ const KV: u8 = 2 << 3 | 2;
 /// Tag of field `prev_kv` of `mvccpb.Event`.
 const PREV_KV: u8 = 3 << 3 | 2;
 
-/// The most that the tag and the length of a field take.
+/// Maximum size of a field's tag and length.
 const FIELD_HEAD_BYTES: usize = 6;
 
-/// One change, as watchers need it.
+/// One change of a key, in the form that watchers need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
-    /// When it happened.
+    /// The revision of the change.
     pub revision: Revision,
-    /// What happened.
+    /// Whether the key was created, updated or deleted.
     pub kind: ChangeKind,
-    /// The change of the same key before this one, if there is one.
+    /// The revision of the key's previous change, if any.
     pub previous: Option<Revision>,
     /// The key that changed.
     pub key: &'a [u8],
-    /// The `mvccpb.Event` message without `prev_kv`. What [`append_previous`] writes may be put
-    /// right behind it.
+    /// The `mvccpb.Event` message without `prev_kv`, which [`append_previous`] can append.
     pub message: &'a [u8],
 }
 
 impl<'a> Event<'a> {
-    /// The pair that was put; of a deleted one, key and revision alone.
+    /// The key-value that was put. For a delete, only the key and the mod revision are set.
     #[must_use]
     pub fn key_value(&self) -> KeyValue<'a> {
         let message = match self.kind {
@@ -70,7 +69,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// Appends the message of an event without `prev_kv`; gives the place of the key in it.
+/// Appends an event message without `prev_kv`, and returns the position of the key in `into`.
 pub(crate) fn encode_event(
     into: &mut Vec<u8>,
     kind: ChangeKind,
@@ -81,13 +80,13 @@ pub(crate) fn encode_event(
     }
     into.push(KV);
     put_varint(into, pair.encoded_length());
-    // The key is the first field, behind its tag and its length.
+    // The key is the first field, after its tag and length.
     let key = into.len() + 1 + varint_length(pair.key.len() as u64);
     pair.encode(into);
     key..key + pair.key.len()
 }
 
-/// Appends a pair as the field `prev_kv` of an event's message.
+/// Appends a key-value as the `prev_kv` field of an event message.
 pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
     into.reserve(pair.encoded_length() as usize + FIELD_HEAD_BYTES);
     into.push(PREV_KV);
@@ -95,8 +94,8 @@ pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
     pair.encode(into);
 }
 
-/// Calls `read` with the key-value as it was at the main revision before the event. `None` for a create, if the key did not exist
-/// then, and if that revision is compacted. `view` has to contain the event.
+/// Calls `read` with the key-value as of the main revision before the event. Returns `None` if the event is a create, if the key
+/// did not exist then, or if that revision is compacted. `view` must contain the event.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop).
@@ -163,7 +162,7 @@ fn previous_version<'v, V: View>(
     if kind == ChangeKind::Create || before < state.compacted {
         return Ok(None);
     }
-    // A transaction may put and delete a key at one main revision; those changes do not count.
+    // A transaction may put and delete a key within one main revision. Skip those changes.
     let mut previous = previous;
     while let Some(same) = previous.filter(|previous| previous.main > before) {
         let change = history::revision_row(view, same)?;
@@ -175,28 +174,28 @@ fn previous_version<'v, V: View>(
     }
 }
 
-/// The events of a batch of commands, in order, in one buffer that is used again.
+/// The events of a batch of commands, in order, in one reusable buffer.
 #[derive(Debug, Default)]
 pub struct Events {
     bytes: Vec<u8>,
     locations: Vec<EventLocation>,
     oversized: Vec<i64>,
-    /// Where the events of the main revision that is being written begin.
+    /// The start of the events of the main revision being written.
     revision_start: Mark,
-    /// Nobody wants what happens now.
+    /// Whether recording is off because there are no watchers.
     is_unwanted: bool,
-    /// Something has happened that is not among the events, as nobody wanted them.
+    /// Whether an event was skipped while recording was off.
     has_gap: bool,
-    /// Bytes that the compressed values will take when they are decompressed.
+    /// Total size of the compressed events after decompression.
     deferred_bytes: usize,
     decompressed: OnceLock<Decompressed>,
 }
 
-/// The events whose values were compressed, as watchers get them.
+/// The events with compressed values, re-encoded with their values decompressed.
 #[derive(Debug, Default)]
 struct Decompressed {
     bytes: Vec<u8>,
-    /// Key and message of each in `bytes`; `None` if its value is corrupt.
+    /// Positions of each event's key and message in `bytes`, or `None` if its value is corrupt.
     messages: Vec<Option<[Range<usize>; 2]>>,
     /// The oversized revisions and those with a corrupt value.
     not_kept: Vec<i64>,
@@ -217,18 +216,18 @@ struct EventLocation {
     previous: Option<Revision>,
     key: Range<usize>,
     message: Range<usize>,
-    /// The message holds a packed value in place of the real one.
+    /// Whether the message holds the compressed form of the value.
     is_compressed: bool,
 }
 
 impl Events {
-    /// No events yet.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Forgets all events; keeps the buffer.
+    /// Removes all events but keeps the buffer.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.locations.clear();
@@ -239,44 +238,44 @@ impl Events {
         self.decompressed.take();
     }
 
-    /// Whether anybody wants what happens from now on. Otherwise it costs nothing to note it, and leaves a gap.
+    /// Turns recording on or off. While it is off, events cost nothing and leave a gap.
     pub fn want(&mut self, is_wanted: bool) {
         self.is_unwanted = !is_wanted;
     }
 
-    /// Whether something happened that nobody wanted then: the rest says nothing without it.
+    /// Whether an event was skipped while recording was off, which makes the batch incomplete.
     #[must_use]
     pub fn has_gap(&self) -> bool {
         self.has_gap
     }
 
-    /// How many events there are, those of oversized revisions not counted.
+    /// The number of events, excluding those of oversized revisions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.locations.len()
     }
 
-    /// Whether nothing happened at all.
+    /// Whether there are neither events nor oversized revisions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.locations.is_empty() && self.oversized.is_empty()
     }
 
-    /// Main revisions whose events are not all here, because they hold too much or a value does not decompress. Watchers read
-    /// them from the store, so check this before [`Events::iter`].
+    /// Main revisions whose events are incomplete here, because they are too large or a value does not decompress. Watchers must
+    /// read those from the store, so check this before [`Events::iter`].
     #[must_use]
     pub fn oversized(&self) -> &[i64] {
         self.decompressed()
             .map_or(&self.oversized, |decompressed| &decompressed.not_kept)
     }
 
-    /// Bytes that the messages take, once all values are decompressed.
+    /// Total size of the messages with all values decompressed.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         self.bytes.len() + self.deferred_bytes
     }
 
-    /// The events, in the order of their revisions.
+    /// The events in revision order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Event<'_>> {
         let mut messages = self.decompressed().into_iter().flat_map(|decompressed| {
             let messages = decompressed.messages.iter();
@@ -338,7 +337,7 @@ impl Events {
         all
     }
 
-    /// Records a change. `pair` has all but the value.
+    /// Records a change. The value in `pair` is ignored.
     pub(crate) fn put(
         &mut self,
         revision: Revision,
@@ -388,7 +387,7 @@ impl Events {
         }
     }
 
-    /// Notes that a key was deleted.
+    /// Records the deletion of a key.
     pub(crate) fn delete(&mut self, revision: Revision, key: &[u8], previous: Option<Revision>) {
         let pair = KeyValue {
             key,
@@ -416,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_wanted_leaves_a_gap() {
+    fn unrecorded_events_leave_a_gap() {
         let mut events = Events::new();
         let delete = |events: &mut Events, main| {
             events.delete(Revision::new(main, 0), b"key", None);
@@ -425,7 +424,7 @@ mod tests {
         assert_eq!(delete(&mut events, 2), (1, false));
         events.want(false);
         assert_eq!(delete(&mut events, 3), (1, true));
-        // Somebody begins to watch in the midst of a batch.
+        // A watch starts in the middle of a batch.
         events.want(true);
         assert_eq!(delete(&mut events, 4), (2, true));
         events.clear();

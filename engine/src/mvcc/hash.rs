@@ -1,12 +1,10 @@
-//! Hashes over what the store holds.
+//! Hashes of the store's contents, for the `HashKV` and `Hash` requests.
 //!
-//! [`HashKvTask`] gives the number that etcd gives for the same history: CRC-32C over the name of
-//! its bucket, `key`, and then over key and value of every record of that bucket that counts. A
-//! record's key is the main revision in 8 bytes big-endian, `_`, the sub revision likewise, and `t`
-//! if it is a tombstone; its value is the protobuf message of the pair. [`HashTask`] need only agree
-//! among members of Reeve.
+//! [`HashKvTask`] returns the same hash as etcd for the same history: CRC-32C over the bucket name `key`, followed by the key and
+//! value of each included record of that bucket. A record's key is the main revision (8 bytes big-endian), `_`, the sub revision,
+//! and `t` for a tombstone. Its value is the `mvccpb.KeyValue` message. [`HashTask`] only has to agree between Reeve members.
 //!
-//! Neither depends on how far the space of compacted history has been given back.
+//! Neither hash depends on the progress of physical compaction.
 
 use crc32c::{crc32c, crc32c_append};
 
@@ -30,9 +28,7 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::borrow::Cow;
 
-use crc32c::{crc32c, crc32c_append};
-
-/// The interval of all keys.
+/// The range of all keys.
 const EVERYTHING: Interval<'static> = Interval::From(&[0]);
 
 /// A hash over the history up to a revision.
@@ -40,9 +36,9 @@ const EVERYTHING: Interval<'static> = Interval::From(&[0]);
 pub struct KvHash {
     /// CRC-32C.
     pub hash: u32,
-    /// The compacted revision that the hash was computed with; -1 if there is none.
+    /// The compacted revision when the hash was computed, or -1 if there is none.
     pub compact_revision: i64,
-    /// The revision up to which history counts.
+    /// The last revision that the hash covers.
     pub hash_revision: i64,
     /// The current revision, for the header.
     pub revision: i64,
@@ -50,7 +46,7 @@ pub struct KvHash {
 
 /// Computes `HashKV`.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct HashKvTask {
     requested: i64,
@@ -62,7 +58,7 @@ pub struct HashKvTask {
     message: Vec<u8>,
 }
 
-/// Whether any key existed at the revision that is hashed. If none did, etcd skips nothing.
+/// Whether any key existed at the hashed revision. If none did, etcd skips no records.
 #[derive(Debug)]
 enum Live {
     Counting(Count),
@@ -70,7 +66,7 @@ enum Live {
 }
 
 impl HashKvTask {
-    /// A hash up to this revision; 0 for the current one.
+    /// Creates a task that hashes up to `revision`, or up to the current revision if it is 0.
     #[must_use]
     pub fn new(revision: i64) -> Self {
         Self {
@@ -84,7 +80,7 @@ impl HashKvTask {
         }
     }
 
-    /// Goes on.
+    /// Runs one slice.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -114,7 +110,7 @@ impl HashKvTask {
         }))
     }
 
-    /// False if the budget was spent before.
+    /// Returns false if the budget ran out first.
     fn hash_up_to<V: View>(
         &mut self,
         view: &V,
@@ -142,7 +138,7 @@ impl HashKvTask {
                 live > 0
             }
         };
-        // To etcd the bump record is a key that exists.
+        // etcd treats the bump record as an existing key.
         let bump = load_bump(view)?.filter(|bump| bump.main <= at);
         let any_live = any_live || bump.is_some();
         let newest_up_to = if any_live { at } else { state.compacted };
@@ -163,9 +159,9 @@ impl HashKvTask {
             }
             self.write_bump(bump.filter(|bump| *bump < revision));
             let change = decode_revision_row(revision, here.record())?;
-            // Of those up to the compacted revision, the ones count that are their key's newest up to `at`; or, if no key at all
-            // existed then, all that the compaction has left: those that are their key's newest up to the compacted revision.
-            // Tombstones never do: those before it are gone, and those at it are left out by rule.
+            // A change up to the compacted revision is included only if it is its key's latest as of `at`. If no key existed at
+            // `at`, the compacted revision is used instead, so everything that survived compaction is included. Tombstones are
+            // never included: compaction removes the earlier ones, and etcd skips those at the compacted revision.
             let counts = revision.main > state.compacted
                 || (change.kind != ChangeKind::Delete
                     && !self.superseded.contains(revision)
@@ -182,7 +178,7 @@ impl HashKvTask {
         Ok(true)
     }
 
-    /// Hashes the bump record, which has no value, unless the walk has passed it.
+    /// Hashes the bump record, which has no value, unless the scan is already past it.
     fn write_bump(&mut self, bump: Option<Revision>) {
         if let Some(bump) = bump.filter(|bump| self.next <= *bump) {
             self.crc = crc32c_append(self.crc, &bump.main.to_be_bytes());
@@ -192,7 +188,7 @@ impl HashKvTask {
         }
     }
 
-    /// Hashes one record, unless a page of it is missing.
+    /// Hashes one record. If a page is missing, the hash is unchanged.
     fn write<'v, V: View>(
         &mut self,
         view: &'v V,
@@ -230,14 +226,13 @@ impl HashKvTask {
 pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
     match Revision::from_key(key) {
         Some(revision) => Ok(revision),
-        None => bad_record(TreeId::Revisions, key, "the key is no revision"),
+        None => bad_record(TreeId::Revisions, key, "the key is not a revision"),
     }
 }
 
-/// Computes a hash over everything that members have in common: all trees, and of the single facts
-/// the revisions.
+/// Computes a hash of the replicated state: the replicated trees, the current revision and the compacted revision.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct HashTask {
     crc: u32,
@@ -247,7 +242,7 @@ pub struct HashTask {
     superseded: SupersededSet,
 }
 
-/// The trees that members have in common, row by row. Of `meta` only the state is.
+/// The trees that are hashed row by row. From `meta`, only the two revisions are hashed.
 const HASHED: [TreeId; 6] = [
     TreeId::Keys,
     TreeId::Revisions,
@@ -264,7 +259,7 @@ impl Default for HashTask {
 }
 
 impl HashTask {
-    /// A hash that has not begun.
+    /// Creates a task.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -276,7 +271,7 @@ impl HashTask {
         }
     }
 
-    /// Goes on; done with the hash and the current revision.
+    /// Runs one slice. When done, returns the hash and the current revision.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -304,7 +299,7 @@ impl HashTask {
         Ok(Step::Done((crc, state.revision)))
     }
 
-    /// False if the budget was spent before.
+    /// Returns false if the budget ran out first.
     fn hash_tree<V: View>(
         &mut self,
         view: &V,
@@ -373,7 +368,7 @@ fn hashed_form<'v, V: View>(
     Ok([inline, record.blob()?.unwrap_or_default().into()])
 }
 
-/// Whether a row will stay when the space of compacted history has been given back.
+/// Whether a row will still exist after physical compaction has finished.
 fn is_common<V: View>(
     view: &V,
     tree: TreeId,
@@ -396,8 +391,8 @@ fn is_common<V: View>(
     }
 }
 
-/// Whether a change stays after the compaction: it lies after it, or it is its key's newest up to
-/// it and no tombstone before it.
+/// Whether a change survives compaction. It does if it is later than the compacted revision, or if it is its key's latest change as
+/// of that revision and not an earlier tombstone.
 pub(super) fn stays(
     revision: Revision,
     change: &RevisionRow<'_>,

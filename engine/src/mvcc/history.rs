@@ -1,4 +1,4 @@
-//! Finding a key's version as of a revision.
+//! Looks up the version of a key as of a revision.
 
 use super::key_metadata;
 use super::key_row::{KeyRow, decode_slot, without_slot};
@@ -12,17 +12,16 @@ use crate::rows::{bad_record, bad_record_error};
 use crate::value::PackedValue;
 use std::borrow::Cow;
 
-/// What a read goes by: the newest and the oldest revision that it may ask for.
+/// The newest and the oldest revision that a read may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadPoint {
-    /// The current revision, as the reader sees it (a transaction sees its own changes).
+    /// The current revision as the reader sees it. A transaction sees its own changes.
     pub(crate) current: i64,
     /// The compacted revision.
     pub(crate) compacted: i64,
 }
 
-/// One version of a key: it exists. Either half of its fields may come from the key's row or from
-/// its revision's row.
+/// One version of an existing key, decoded from either the key's row or a revision's row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Version<'v> {
     pub(crate) modified: Revision,
@@ -32,7 +31,7 @@ pub(crate) struct Version<'v> {
     value: ValueLocation<'v>,
 }
 
-/// Where the value of a version is to be had.
+/// Where the value of a version is stored.
 #[derive(Clone, Copy, Debug)]
 enum ValueLocation<'v> {
     Here(&'v [u8]),
@@ -72,7 +71,7 @@ impl<'v> Blob<'v> {
     }
 }
 
-/// A value as it was read from the trees.
+/// A value in its stored form, which may be packed.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredBytes<'v> {
     pub(crate) bytes: Cow<'v, [u8]>,
@@ -91,7 +90,7 @@ impl<'v> StoredBytes<'v> {
 }
 
 impl<'v> Version<'v> {
-    /// Bytes of the value. Never needs a page.
+    /// The length of the value. Never needs a page.
     pub(crate) fn value_length(&self) -> u64 {
         match self.value {
             ValueLocation::Here(value) => value.len() as u64,
@@ -140,7 +139,7 @@ impl<'v> Version<'v> {
         blob.read(view, self.modified)
     }
 
-    /// The pair without its value, but with the value's length.
+    /// The key-value with `value_length` set but an empty `value`.
     pub(crate) fn pair<'a>(&self, key: &'a [u8]) -> KeyValue<'a> {
         KeyValue {
             key,
@@ -154,9 +153,8 @@ impl<'v> Version<'v> {
     }
 }
 
-/// Reads the row of a key, if it has one. A tombstone that lies before the compacted revision
-/// counts as none: whether its row is still there is a matter of how far the space has been given
-/// back, which differs between members.
+/// Reads the row of a key. A tombstone before the compacted revision is treated as absent, because whether its row still exists
+/// depends on the progress of physical compaction, which differs between members.
 pub(crate) fn key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -166,12 +164,12 @@ pub(crate) fn key_row<'v, V: View>(
     Ok(row.filter(|row| is_visible(row, compacted)))
 }
 
-/// Whether a row counts when this revision is compacted.
+/// Whether a row is visible, given the compacted revision.
 pub(crate) fn is_visible(row: &KeyRow<'_>, compacted: i64) -> bool {
     row.live || row.modified.main >= compacted
 }
 
-/// Reads the row of a key if it is there, whether or not it counts.
+/// Reads the row of a key, even if it is a compacted tombstone.
 pub(crate) fn stored_key_row<'v, V: View>(view: &'v V, key: &[u8]) -> Outcome<Option<KeyRow<'v>>> {
     match view.get(TreeId::Keys, key)? {
         None => Ok(None),
@@ -179,7 +177,7 @@ pub(crate) fn stored_key_row<'v, V: View>(view: &'v V, key: &[u8]) -> Outcome<Op
     }
 }
 
-/// What a record of `keys` says, be it there or in `metadata`.
+/// Decodes a record of `keys`, following its slot into `facts` if it has one.
 pub(crate) fn decode_key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -200,17 +198,17 @@ pub(crate) fn decode_key_row<'v, V: View>(
     }
 }
 
-/// Where the facts of an existing key stand, if not in its row.
+/// The metadata slot of an existing key, or `None` if the metadata is in its row.
 pub(crate) fn slot_of(record: Record<'_>) -> Option<Revision> {
     decode_slot(record.inline())
 }
 
 fn metadata_at<'v, V: View>(view: &'v V, key: &[u8], slot: Revision) -> Outcome<&'v [u8]> {
     let metadata = key_metadata::get(view, slot)?;
-    metadata.ok_or_else(|| bad_record_error(TreeId::Keys, key, "its facts are missing"))
+    metadata.ok_or_else(|| bad_record_error(TreeId::Keys, key, "its metadata is missing"))
 }
 
-/// The inline part of a record of `keys` as all members have it, whether or not they keep facts apart.
+/// The inline part of a record of `keys` in its canonical form, which does not depend on the large-store layout.
 pub(crate) fn common_key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -222,7 +220,7 @@ pub(crate) fn common_key_row<'v, V: View>(
     }
 }
 
-/// The version of the key that its row describes.
+/// The key's current version, or `None` if it is deleted.
 pub(crate) fn current_version<'v>(row: &KeyRow<'v>) -> Option<Version<'v>> {
     row.live.then_some(Version {
         modified: row.modified,
@@ -238,8 +236,8 @@ pub(crate) fn current_version<'v>(row: &KeyRow<'v>) -> Option<Version<'v>> {
     })
 }
 
-/// The key's version as of main revision `at`; `None` if the key did not exist then. `at` must not
-/// lie before the compacted revision.
+/// The key's version as of main revision `at`, or `None` if the key did not exist then. `at` must not be less than the compacted
+/// revision.
 pub(crate) fn version_at<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -257,8 +255,8 @@ pub(crate) fn version_at<'v, V: View>(
     }
 }
 
-/// The newest change up to main revision `at` of a key whose current version is later, if its row knows of one. The change may
-/// have been compacted.
+/// Finds a key's latest change as of main revision `at`, given that its current version is later. The returned change may have been
+/// compacted.
 fn newest_before<V: View>(
     view: &V,
     key: &[u8],
@@ -269,9 +267,9 @@ fn newest_before<V: View>(
     loop {
         let (_, change) = needed_revision(view, later)?;
         if change.key.is_some_and(|own| own != key) {
-            return bad_record(TreeId::Revisions, &later.key(), "it is of another key");
+            return bad_record(TreeId::Revisions, &later.key(), "it belongs to another key");
         }
-        // What these pointers lead to stands in this very row, so no hop is made in vain.
+        // The pointers are revisions, so they can be compared with `at` without reading their targets.
         let jump = change.jump.filter(|jump| jump.main > at);
         match (jump, change.previous) {
             (Some(jump), _) => later = jump,
@@ -281,21 +279,21 @@ fn newest_before<V: View>(
     }
 }
 
-/// The oldest root of a tree of versions that is still later than `at`.
+/// The oldest revision on the key's spine that is later than `at`.
 fn latest_start(key: &[u8], row: &KeyRow<'_>, at: i64) -> Outcome<Revision> {
     let mut start = row.modified;
     let mut older = row.older_trees();
     while let Some(tree) = older.next().filter(|tree| tree.root.main > at) {
         start = tree.root;
     }
-    if older.is_damaged() {
+    if older.is_malformed() {
         return bad_record(TreeId::Keys, key, "its older versions are malformed");
     }
     Ok(start)
 }
 
-/// The version that a change made; none if it deleted the key. If the change is not there, it lies
-/// before the compacted revision, or there is damage.
+/// The version that a change created, or `None` if it deleted the key. A missing change is treated as a deletion if it may have
+/// been compacted, and as corruption otherwise.
 pub(crate) fn version_from<V: View>(
     view: &V,
     revision: Revision,
@@ -310,7 +308,7 @@ pub(crate) fn version_from<V: View>(
     Ok(made_version(revision, record, &change))
 }
 
-/// The version that the change in this record made; none if it deleted the key.
+/// The version that the change in this record created, or `None` if it deleted the key.
 pub(crate) fn made_version<'v>(
     revision: Revision,
     record: Record<'v>,
@@ -325,7 +323,7 @@ pub(crate) fn made_version<'v>(
     })
 }
 
-/// Reads the row of a revision, if it is there.
+/// Reads the row of a revision, if it exists.
 pub(crate) fn revision_row<V: View>(
     view: &V,
     revision: Revision,
@@ -352,7 +350,7 @@ fn needed_revision<V: View>(
     row.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "it is missing"))
 }
 
-/// The user key of a change. Only a long one may need pages.
+/// The user key of a change. Only a long key may need further pages.
 pub(crate) fn changed_key<'v>(
     revision: Revision,
     record: Record<'v>,

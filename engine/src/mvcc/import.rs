@@ -1,4 +1,4 @@
-//! Taking over the history of another store, as a restore from etcd's files does.
+//! Imports the history of another store, for example when restoring from etcd's files.
 
 use super::digest::Mixer;
 use super::etcd_records::EtcdRecord;
@@ -28,23 +28,23 @@ pub fn load_bump(view: &impl View) -> Outcome<Option<Revision>> {
 /// Saves the revision that [`load_bump`] returns.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop); repeat it then.
+/// [`Stop`](crate::pages::Stop). The call can be retried.
 pub fn save_bump(store: &mut impl Writer, revision: Revision) -> Outcome<()> {
     store.insert(TreeId::Meta, BUMP_KEY, &revision.key(), None, true)
 }
 
-/// Where the other store stood.
+/// The state of the source store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportedState {
     /// Its current revision.
     pub revision: i64,
-    /// The oldest revision that can be read from now on: that of its last compaction, or a later one.
+    /// The oldest revision that stays readable: that of the source's last compaction, or a later one.
     pub compacted: i64,
-    /// Index and term of the entry at which the log of the new store goes on.
+    /// Index and term of the entry after which the new store's Raft log continues.
     pub applied: (u64, u64),
 }
 
-/// Takes over changes in the order of their revisions, into a store that has none.
+/// Imports changes, in revision order, into a store without history.
 #[derive(Debug)]
 pub struct HistoryImport {
     scratch: Scratch,
@@ -53,8 +53,7 @@ pub struct HistoryImport {
 }
 
 impl HistoryImport {
-    /// Of a store in which nothing is left of what a compaction at this revision gives up; [`NEVER_COMPACTED`] if there was
-    /// none.
+    /// Starts an import. `compacted` is the revision up to which the source is physically compacted, or [`NEVER_COMPACTED`].
     #[must_use]
     pub fn new(compacted: i64) -> Self {
         Self {
@@ -64,7 +63,7 @@ impl HistoryImport {
         }
     }
 
-    /// Goes on with a store that was taken over up to `state`, while the other one goes on, too.
+    /// Resumes an import that has reached `state`, from a source that is still being written to.
     #[must_use]
     pub fn from_state(state: &State) -> Self {
         let mut history = Self::new(state.compacted);
@@ -72,10 +71,11 @@ impl HistoryImport {
         history
     }
 
-    /// Takes over one change.
+    /// Imports one change.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); repeat it then. A bad record if the change is out of order.
+    /// [`Stop`](crate::pages::Stop), after which the call can be retried. A change that is out of order is reported as a bad
+    /// record.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
         let mut events = Events::new();
         events.want(false);
@@ -92,11 +92,11 @@ impl HistoryImport {
         change.import(record, packed.unwrap_or(StoredValue::Plain(value)))
     }
 
-    /// Writes down how far the other store has come since: its current revision, with all its changes, and its last compaction.
-    /// [`CompactTask`](super::CompactTask) gives back the space.
+    /// Records the source's new current revision, whose changes must all have been added, and its compacted revision.
+    /// [`CompactTask`](super::CompactTask) reclaims the space.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); repeat it then.
+    /// [`Stop`](crate::pages::Stop). The call can be retried.
     pub fn advance(
         &mut self,
         store: &mut impl Writer,
@@ -118,10 +118,10 @@ impl HistoryImport {
         Ok(())
     }
 
-    /// Writes down where the store stands. Its digest tells members apart that were made of different files.
+    /// Writes the final state. Members that imported different data end up with different digests.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); repeat it then.
+    /// [`Stop`](crate::pages::Stop). The call can be retried.
     pub fn finish(&mut self, store: &mut impl Writer, other: &ImportedState) -> Outcome<()> {
         if self.compacted != NEVER_COMPACTED {
             CompactionProgress {

@@ -1,18 +1,19 @@
-//! What a put changes of its key, apart from the key.
+//! Key metadata stored separately from the keys, in the `facts` tree of a large store.
 //!
-//! Revision, version, lease and the places of older versions take some twenty bytes. Beside the key, in a store whose rows
-//! fill many pages, each put would write a page of its own for them. So the row of a key in a large store only names a *place*,
-//! and the facts of sixteen places lie together in one row of the tree `metadata`:
+//! A key's revisions, version, lease and spine take about 20 bytes. If they were stored next to the key, nearly every put in a
+//! large store would dirty a different page. So there the row in `keys` only refers to a *slot*, and 16 slots share one row of
+//! `facts`:
 //!
 //! ```text
-//! key     of places with the sub revision 0: main revision / 16, of others: main revision, sub revision / 16
+//! key     if the slot's sub revision is 0: main revision / 16; otherwise: main revision, sub revision / 16
 //!         (8 bytes big-endian each)
-//! blob    for each place, in ascending order: the rest of that division (1 byte), bytes of the facts (varint), the facts:
-//!         what stands in `keys` otherwise
+//! blob    for each slot in ascending order: the remainder of that division (1 byte), length of the metadata (varint),
+//!         and the metadata, which has the format of a row of `keys`
 //! ```
 //!
-//! A place is named by the revision that created the key, or is given by [`LayoutMigrationTask`](super::SeparateTask). It belongs to
-//! that key until a compaction drops its tombstone; whether it means something, the row in `keys` says.
+//! A slot is identified by the revision that created the key, or is assigned by
+//! [`LayoutMigrationTask`](super::LayoutMigrationTask). It belongs to that key until a compaction drops the key's tombstone. The
+//! row in `keys` determines whether the slot's contents are current.
 
 use super::history;
 use super::revision::Revision;
@@ -20,7 +21,7 @@ use crate::btree::{Record, TreeId, View};
 use crate::pages::{Outcome, PageFault};
 use crate::rows::{RowReader, Writer, bad_record_error, put_varint};
 
-/// Places whose facts lie in one row.
+/// Slots in one row of `facts`.
 const SLOTS_PER_ROW: i64 = 16;
 
 /// The key of a row of `metadata`.
@@ -36,7 +37,7 @@ impl RowKey {
     }
 }
 
-/// The row of a place, and the place in it.
+/// Returns the key of a slot's row, and the slot's index in that row.
 fn locate(slot: Revision) -> (RowKey, u8) {
     let Revision { main, sub } = slot;
     let (numbers, length, rest) = match sub {
@@ -48,7 +49,7 @@ fn locate(slot: Revision) -> (RowKey, u8) {
     (RowKey { bytes, length }, rest as u8)
 }
 
-/// What a row says of one of its places.
+/// A row split around one slot.
 #[derive(Debug)]
 struct Found<'a> {
     before: &'a [u8],
@@ -56,7 +57,7 @@ struct Found<'a> {
     after: &'a [u8],
 }
 
-/// `None` if no writer can have written the row.
+/// Returns `None` if the row is malformed.
 fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
     let mut reader = RowReader::new(row);
     loop {
@@ -92,18 +93,18 @@ fn lookup<'v>(view: &'v impl View, key: &RowKey, slot: u8) -> Outcome<Found<'v>>
         .ok_or_else(|| bad_record_error(TreeId::Facts, key.bytes(), "the row is malformed"))
 }
 
-/// Whether the store keeps facts apart.
+/// Whether the store keeps key metadata separately.
 pub(crate) fn is_separate(view: &impl View) -> Outcome<bool> {
     Ok(view.count_live(TreeId::Facts, &[], None)? > 0)
 }
 
-/// The facts that stand at a place.
+/// Reads the metadata in a slot.
 pub(crate) fn get(view: &impl View, slot: Revision) -> Outcome<Option<&[u8]>> {
     let (key, slot) = locate(slot);
     Ok(lookup(view, &key, slot)?.metadata)
 }
 
-/// Writes the facts of a place. `scratch` is used for their row.
+/// Writes the metadata in a slot, using `scratch` to build the row.
 pub(crate) fn put(
     store: &mut impl Writer,
     slot: Revision,
@@ -121,7 +122,7 @@ pub(crate) fn put(
     store.insert(TreeId::Facts, key.bytes(), &[], Some(scratch), true)
 }
 
-/// Empties a place, if there is something.
+/// Clears a slot, if it is occupied.
 pub(crate) fn remove(store: &mut impl Writer, slot: Revision) -> Outcome<()> {
     let (key, slot) = locate(slot);
     let found = lookup(store, &key, slot)?;
@@ -136,7 +137,7 @@ pub(crate) fn remove(store: &mut impl Writer, slot: Revision) -> Outcome<()> {
     store.insert(TreeId::Facts, key.bytes(), &[], Some(&left), true)
 }
 
-/// Appends the page that is missing on the way to the facts of the key with this record, if one is.
+/// Appends the missing page, if any, on the path to the metadata of the key with this record.
 pub(crate) fn collect_faults(view: &impl View, record: Record<'_>, faults: &mut Vec<PageFault>) {
     if let Some(slot) = history::slot_of(record) {
         let (row, _) = locate(slot);
@@ -144,7 +145,7 @@ pub(crate) fn collect_faults(view: &impl View, record: Record<'_>, faults: &mut 
     }
 }
 
-/// Sees that each place that holds facts belongs to one key, and each key with a place finds it filled.
+/// Asserts that occupied slots and keys with a slot correspond one to one.
 #[cfg(test)]
 pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
     let mut slots = std::collections::HashSet::new();
@@ -169,7 +170,7 @@ pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
             (row, filled) = (found.after, filled + 1);
         }
     }
-    assert_eq!(filled, slots.len(), "places without a key");
+    assert_eq!(filled, slots.len(), "slots without a key");
     Ok(())
 }
 
@@ -180,7 +181,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn each_place_has_its_own_facts() {
+    fn each_slot_has_its_own_metadata() {
         let mut store = Store::in_memory(StoreOptions::default());
         let (mut model, scratch) = (BTreeMap::new(), &mut Vec::new());
         let mains = [0, 1, 15, 16, 17, 1 << 40];
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_writer_writes_is_named() {
+    fn malformed_rows_are_reported() {
         let slot = Revision::new(3, 0);
         for row in [&[1][..], &[1, 5, 0], &[1, 0x80], &[1, 1, 9, 3]] {
             let mut store = Store::in_memory(StoreOptions::default());

@@ -1,27 +1,26 @@
-//! The rows of the `keys` tree: the current state of one user key.
+//! The row format of the `keys` tree, which holds the current state of each user key.
 //!
-//! The row's key is the user key, the row is live in the tree's counts unless the key is deleted,
-//! it has no blob, and its inline part is:
+//! The row's key is the user key. The row counts as live unless the key is deleted. It has no blob, and its inline part is:
 //!
 //! ```text
 //! offset  field
-//! 0       flags: 1 deleted (a tombstone), 2 the value lies in this row, 4 attached to a lease,
+//! 0       flags: 1 deleted (a tombstone), 2 the value is in this row, 4 attached to a lease,
 //!         8 the sub revision is not 0, 16 there are older trees or the rank is above 1,
-//!         32 the key has a place in `facts`
-//! ..      main and sub revision that name the place (varints)   only with flag 32
+//!         32 the key has a slot in `facts`
+//! ..      main and sub revision of the slot (varints)           only with flag 32
 //! ..      main revision of the last change (varint)
 //! ..      its sub revision (varint)                             only with flag 8
-//! ..      main revision less create revision (varint)           only if not deleted
+//! ..      main revision minus create revision (varint)          only if not deleted
 //! ..      version (varint)                                      only if not deleted
 //! ..      lease (8 bytes little-endian)                         only with flag 4
-//! ..      rank of the newest tree of versions (1 byte)          only with flag 16
+//! ..      rank of the newest version tree (1 byte)              only with flag 16
 //! ..      length of the older trees (varint), older trees       only with flag 16
 //! ..      length of the value (varint)                          only if not deleted
 //! ..      the value, up to the end of the row                   only with flag 2
 //! ```
 //!
-//! If a key with a place exists, its row ends behind the place, and the rest stands there with flags of its own. See
-//! [`super::key_metadata`] for places, and [`super::spine`] for the trees of versions.
+//! The row of an existing key with a slot ends after the slot. The remaining fields are stored in that slot, with their own flags
+//! byte. See [`super::key_metadata`] for slots and [`super::spine`] for version trees.
 
 use super::VALUE_INLINE_LIMIT;
 use super::revision::Revision;
@@ -46,17 +45,17 @@ pub(crate) struct KeyRow<'a> {
     pub(crate) create: i64,
     pub(crate) version: i64,
     pub(crate) lease: i64,
-    /// Rank of the tree whose root is `modified`.
+    /// Rank of the version tree whose root is `modified`.
     pub(crate) rank: u8,
     older: &'a [u8],
     pub(crate) value_length: u64,
-    /// The value, unless it lies in the revision's row alone.
+    /// The value, unless it is stored only in the revision's row.
     pub(crate) value: Option<&'a [u8]>,
-    /// The place that the key has in `facts`, if it has one.
+    /// The key's slot in `facts`, if it has one.
     pub(crate) slot: Option<Revision>,
 }
 
-/// The place that a row names, if that is all it says: the key exists, and the rest stands there.
+/// Decodes a row that holds only a slot, which means that the key exists and its metadata is in that slot.
 pub(crate) fn decode_slot(row: &[u8]) -> Option<Revision> {
     let mut reader = RowReader::new(row);
     if reader.byte()? != HAS_SLOT {
@@ -66,14 +65,14 @@ pub(crate) fn decode_slot(row: &[u8]) -> Option<Revision> {
     reader.is_empty().then_some(slot)
 }
 
-/// Appends the row of a key that exists and whose facts stand at `slot`.
+/// Appends the row of an existing key whose metadata is in `slot`.
 pub(crate) fn encode_slot(slot: Revision, into: &mut Vec<u8>) {
     into.push(HAS_SLOT);
     put_varint(into, slot.main.unsigned_abs());
     put_varint(into, slot.sub.unsigned_abs());
 }
 
-/// The row without the place that a tombstone names. What cannot be read stays as it is.
+/// Strips the slot from a tombstone's row. A malformed row is returned unchanged.
 pub(crate) fn without_slot(row: &[u8]) -> Cow<'_, [u8]> {
     let mut reader = RowReader::new(row);
     match (reader.byte(), reader.number(), reader.number()) {
@@ -85,7 +84,7 @@ pub(crate) fn without_slot(row: &[u8]) -> Cow<'_, [u8]> {
 }
 
 impl<'a> KeyRow<'a> {
-    /// Reads a row; `None` if no writer can have written it.
+    /// Decodes a row. Returns `None` if it is malformed.
     pub(crate) fn decode(row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
@@ -95,7 +94,7 @@ impl<'a> KeyRow<'a> {
         let live = flags & DELETED == 0;
         let slot = match flags & HAS_SLOT {
             0 => None,
-            // Of a key that exists, the rest does not stand here.
+            // An existing key with a slot has no further fields in its row.
             _ if live => return None,
             _ => Some(Revision::new(reader.number()?, reader.number()?)),
         };
@@ -141,7 +140,7 @@ impl<'a> KeyRow<'a> {
         })
     }
 
-    /// The tree of versions that the current one is the root of.
+    /// The version tree whose root is the current version.
     pub(crate) fn newest_tree(&self) -> VersionTree {
         VersionTree {
             rank: self.rank,
@@ -149,13 +148,13 @@ impl<'a> KeyRow<'a> {
         }
     }
 
-    /// The trees of older versions.
+    /// The older version trees, newest first.
     pub(crate) fn older_trees(&self) -> OlderTrees<'a> {
         OlderTrees::new(self.older, self.modified.main)
     }
 }
 
-/// What is written as a key's row.
+/// A key's row, ready to be encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewKeyRow<'a> {
     pub(crate) modified: Revision,
@@ -163,11 +162,11 @@ pub(crate) struct NewKeyRow<'a> {
     pub(crate) older: &'a [u8],
     /// `None` for a deleted key.
     pub(crate) pair: Option<NewPair<'a>>,
-    /// The place of a deleted key, if it has one.
+    /// The slot of a deleted key, if it has one.
     pub(crate) slot: Option<Revision>,
 }
 
-/// What is written of a key that exists.
+/// The fields that only an existing key has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewPair<'a> {
     pub(crate) create: i64,

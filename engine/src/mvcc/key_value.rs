@@ -1,28 +1,28 @@
-//! Key-value pairs, and their protobuf form.
+//! Key-values and their protobuf encoding.
 //!
-//! The encoding is that of `mvccpb.KeyValue`: key = 1, create_revision = 2, mod_revision = 3,
-//! version = 4, value = 5, lease = 6, each left out when 0 or empty. It is written by hand because
-//! it is part of what HashKV hashes and of what answers and events are made of, byte for byte.
+//! The encoding is that of `mvccpb.KeyValue`: key = 1, create_revision = 2, mod_revision = 3, version = 4, value = 5, lease = 6.
+//! Fields that are 0 or empty are omitted. The encoder is handwritten because HashKV, responses and events all depend on its exact
+//! bytes.
 
 use crate::rows::{RowReader, put_varint, varint_length};
 
-/// A key-value pair as clients see it, borrowed.
+/// A borrowed key-value, as clients see it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue<'a> {
     /// The key.
     pub key: &'a [u8],
-    /// Main revision of the creation.
+    /// The main revision at which the key was created.
     pub create_revision: i64,
     /// Main revision of the last put.
     pub mod_revision: i64,
-    /// Puts since the creation, that one included.
+    /// The number of puts since the key was created, starting at 1.
     pub version: i64,
     /// The lease that the key is attached to; 0 for none.
     pub lease: i64,
-    /// The value. Empty when a range leaves values out, and while it is being measured.
+    /// The value. Empty in a keys-only range, and when a range is only being measured.
     pub value: &'a [u8],
-    /// Bytes that the value has in the answer. It differs from the length of `value` only while a
-    /// range is being measured (see [`super::Values::Measured`]).
+    /// The length of the value in the response. It differs from `value.len()` only when a range is being measured (see
+    /// [`super::Values::Measured`]).
     pub value_length: u64,
 }
 
@@ -34,7 +34,7 @@ const VALUE: u8 = 5 << 3 | 2;
 const LEASE: u8 = 6 << 3;
 
 impl KeyValue<'_> {
-    /// Bytes of the protobuf message, with a value of `value_length`.
+    /// The length of the protobuf message, assuming a value of `value_length` bytes.
     #[must_use]
     pub fn encoded_length(&self) -> u64 {
         let bytes = |length: u64| match length {
@@ -63,7 +63,7 @@ impl KeyValue<'_> {
         put_number(into, LEASE, self.lease);
     }
 
-    /// Reads back what [`KeyValue::encode`] wrote; `None` for anything else.
+    /// Decodes the output of [`KeyValue::encode`]. Returns `None` for any other input.
     #[must_use]
     pub fn decode(message: &[u8]) -> Option<KeyValue<'_>> {
         let mut pair = KeyValue::default();
@@ -104,8 +104,8 @@ fn put_number(into: &mut Vec<u8>, tag: u8, number: i64) {
     }
 }
 
-/// Pairs that outlive the view they were read in: their protobuf messages, each behind its length,
-/// in one buffer. An answer can take the messages over as they are.
+/// An owned list of key-values, stored as length-prefixed protobuf messages in one buffer. A response can copy the messages without
+/// re-encoding them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValues {
     bytes: Vec<u8>,
@@ -113,37 +113,37 @@ pub struct KeyValues {
 }
 
 impl KeyValues {
-    /// Appends a pair.
+    /// Appends a key-value.
     pub fn push(&mut self, pair: &KeyValue<'_>) {
         put_varint(&mut self.bytes, pair.encoded_length());
         pair.encode(&mut self.bytes);
         self.count += 1;
     }
 
-    /// Where the list ends now, for [`KeyValues::roll_back`].
+    /// The current end of the list, for [`KeyValues::roll_back`].
     pub(crate) fn mark(&self) -> (usize, usize) {
         (self.bytes.len(), self.count)
     }
 
-    /// Drops what was pushed since the mark.
+    /// Removes everything pushed after the mark.
     pub(crate) fn roll_back(&mut self, mark: (usize, usize)) {
         self.bytes.truncate(mark.0);
         self.count = mark.1;
     }
 
-    /// Bytes that the pairs take.
+    /// The size of the encoded list.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// How many pairs there are.
+    /// The number of key-values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -155,7 +155,7 @@ impl KeyValues {
         std::iter::from_fn(move || take_bytes(&mut reader))
     }
 
-    /// The pairs, in order.
+    /// The key-values, in order.
     pub fn iter(&self) -> impl Iterator<Item = KeyValue<'_>> {
         self.messages().map(|message| {
             let Some(pair) = KeyValue::decode(message) else {

@@ -1,15 +1,16 @@
-//! Giving the keys of a store that has become large their places in `facts`.
+//! Migration to the large-store layout: assigns each existing key a metadata slot in `facts`.
 //!
-//! It happens once, in the order of keys, so that the facts of neighbours lie together. From its beginning on, keys that are
-//! created get theirs at once. The places are named by the revision at which it began, and numbers from 1 on as sub revisions: no
-//! key was given a place at that revision before, since there were none.
+//! The migration runs once, in key order, so that neighbouring keys get neighbouring slots. Keys created after it starts get a slot
+//! immediately. The assigned slots have the revision at which the migration started as their main revision, and sub revisions from
+//! 1. They cannot collide with other slots, because none existed at that revision.
 //!
-//! How far it has come is noted in the store before the first place is given, and after each slice. The note may lag behind, as
-//! where a disk is full: whoever goes on from there meets all keys that were given a place since, and none without one before the
-//! last of them. Deleted ones count too, as they keep their places. The note:
+//! Progress is saved before the first slot is assigned and after each slice. The saved progress may lag, for example if the disk is
+//! full. That is safe: a resumed migration first meets all keys that got a slot since, including deleted ones, which keep their
+//! slots. Only then does it meet a key without one. The progress row is:
 //!
 //! ```text
-//! revision at which it began, the next number, 0 when all is done (8 bytes little-endian each); the key behind which it goes on
+//! inline  start revision, next slot number or 0 when finished (8 bytes little-endian each)
+//! blob    the last key processed
 //! ```
 
 use super::history::slot_of;
@@ -23,21 +24,21 @@ use crate::rows::{Budget, RowReader, Step, Writer, bad_record};
 
 const PROGRESS_KEY: &[u8] = b"facts";
 
-/// Keys gathered at once; nothing can be changed while a cursor stands in the tree.
+/// Keys read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
 const BATCH: usize = 64;
 
-/// How far it has come.
+/// The progress of the migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Progress {
     began: i64,
-    /// The number of the next place; 0 when all keys have one.
+    /// The number of the next slot, or 0 once all keys have one.
     next: i64,
-    /// The last key that was dealt with; empty at first.
+    /// The last key processed. Initially empty.
     last_key: Vec<u8>,
 }
 
 impl Progress {
-    /// `None` if it has never begun, or all that it did is gone again.
+    /// Returns `None` if the migration never started, or if all slots have since been removed.
     fn load(view: &impl View) -> Outcome<Option<Self>> {
         let Some(record) = view.get(TreeId::Meta, PROGRESS_KEY)? else {
             return Ok(None);
@@ -68,12 +69,12 @@ impl Progress {
     }
 }
 
-/// It may be dropped at any time and a new one made.
+/// Migrates a store to the large-store layout, in slices. The task can be dropped at any time, and a new one resumes the work.
 #[derive(Debug, Default)]
 pub struct LayoutMigrationTask {
     progress: Option<Progress>,
     saved: Option<Progress>,
-    /// Keys to be dealt with, in order.
+    /// The current batch of keys, in order.
     keys: Vec<Box<[u8]>>,
     done: usize,
     row: Vec<u8>,
@@ -81,13 +82,13 @@ pub struct LayoutMigrationTask {
 }
 
 impl LayoutMigrationTask {
-    /// A task that knows nothing yet.
+    /// Creates a task. It loads its progress in the first step.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether there are keys that were never looked at, in a store that has so many or once had.
+    /// Whether a migration is unfinished, or should start because the store has at least `least` keys.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -98,12 +99,12 @@ impl LayoutMigrationTask {
         }
     }
 
-    /// Whether this row of `meta` tells how far it has come, which is of no use to others.
+    /// Whether this is the key of the progress row in `meta`, which is local to this member.
     pub(crate) fn is_progress(key: &[u8]) -> bool {
         key == PROGRESS_KEY
     }
 
-    /// Goes on; done when each key has its place. What it did is part of the next published root.
+    /// Runs one slice. The task is done when every key has a slot. Its changes become part of the next published root.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -120,7 +121,7 @@ impl LayoutMigrationTask {
         };
         let outcome = self.work(store, &mut progress, budget);
         let progress = self.progress.insert(progress);
-        // If this fails it lags behind, which does no harm: see the module.
+        // If this fails, the saved progress lags. The module comment explains why that is safe.
         if self.saved.as_ref() != Some(progress) {
             progress.save(store)?;
             self.saved = Some(progress.clone());
@@ -128,7 +129,7 @@ impl LayoutMigrationTask {
         outcome
     }
 
-    /// Notes the beginning, and fills the first place for whoever will get it: from now on each new key has a place.
+    /// Records the start and puts a placeholder in the first slot. That makes `facts` non-empty, so every new key now gets a slot.
     fn begin<W: Writer>(&mut self, store: &mut W) -> Outcome<Progress> {
         let progress = Progress {
             began: State::load(store)?.revision,
@@ -158,15 +159,15 @@ impl LayoutMigrationTask {
                 if let Some(taken) = taken.filter(|taken| taken.main == slot.main) {
                     progress.next = progress.next.max(taken.sub + 1);
                 }
-                // Without their facts, and with a stem, the keys of several leaves fit into one.
+                // Without their metadata and with prefix compression, the keys of several leaves fit into one.
                 store.pack(TreeId::Keys, key)?;
                 progress.last_key.clear();
                 progress.last_key.extend_from_slice(key);
                 self.done += 1;
             }
             if !self.gather(store, &progress.last_key)? {
-                // Nobody has got the place that was filled first, or a key was deleted between the writing of its facts and that
-                // of its row.
+                // The next slot is occupied but unowned if it still holds the placeholder, or if a key was deleted between the
+                // write of its metadata and that of its row.
                 key_metadata::remove(store, Revision::new(progress.began, progress.next))?;
                 (progress.next, progress.last_key) = (0, Vec::new());
             }
@@ -174,7 +175,7 @@ impl LayoutMigrationTask {
         Ok(Step::Done(()))
     }
 
-    /// Gathers the next keys, deleted ones too; false if there are none.
+    /// Reads the next batch of keys, including deleted ones. Returns false if none are left.
     fn gather(&mut self, view: &impl View, last_key: &[u8]) -> Outcome<bool> {
         self.keys.clear();
         self.done = 0;
@@ -193,14 +194,14 @@ impl LayoutMigrationTask {
             Ok(!self.keys.is_empty())
         };
         match next() {
-            // What was gathered before a page was missing is a batch too.
+            // If a page is missing, use the partial batch.
             Err(_) if !self.keys.is_empty() => Ok(true),
             gathered => gathered,
         }
     }
 }
 
-/// Moves the facts of a key to `slot`, unless they stand apart already or it does not exist any more. Gives its place.
+/// Moves a key's metadata to `slot`, unless the key already has a slot or has been deleted. Returns the key's slot, if any.
 fn assign_slot(
     store: &mut impl Writer,
     key: &[u8],

@@ -1,14 +1,14 @@
-//! Revisions: every write makes a new one, and all of them stay readable until they are compacted.
+//! The multi-version key-value store. Every write creates a revision, which stays readable until it is compacted.
 //!
-//! Two trees hold them. `keys` holds the current state of each user key ([`key_row`]), so that reads
-//! of the present need no history; `revisions` holds every change that is retained, in the order in
-//! which they happened ([`revision_row`]), with a skip chain ([`spine`]) from each change of a key
-//! to older ones. In a large store, what puts change of the keys stands apart ([`facts`]). Small trees hold leases, and the single facts that go with it all ([`state`]).
+//! Two trees hold the data. `keys` has the current state of each user key ([`key_row`]), so reads at the current revision need no
+//! history. `revisions` has every retained change in order ([`revision_row`]), with a skip chain ([`spine`]) from each change of a
+//! key to its older ones. A large store keeps key metadata in a third tree ([`key_metadata`]). Small trees hold the leases and the
+//! store-wide [`state`].
 //!
-//! Writing is the business of [`apply`](crate::apply), one command at a time, on the store's working root.
-//! Reading needs nothing but a [`View`](crate::btree::View): [`RangeTask`], [`ReadTxnTask`], [`WatchScan`],
-//! [`HashKvTask`], [`HashTask`]. All of them are tasks that are stepped: a step ends when the work is
-//! done, when its [`Budget`] is spent, or when pages are missing, and it may then be stepped again.
+//! [`apply`](crate::apply) performs writes, one command at a time, on the store's working root. Reads need only a
+//! [`View`](crate::btree::View): see [`RangeTask`], [`ReadTxnTask`], [`WatchScan`], [`HashKvTask`] and [`HashTask`]. These tasks
+//! run in slices. A call of `step` returns when the task is done, its [`Budget`] is spent or pages are missing, and the next call
+//! resumes the work.
 
 mod compact;
 mod compare;
@@ -80,11 +80,11 @@ pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{Flat, TxnProgress};
 pub(crate) use write::{Change, NewValue, Scratch, refuse_put};
 
-/// Values up to this many bytes also lie in the key's row, so that reading them takes one lookup.
-/// To be measured; 64 is where the copy costs about what the second lookup's cache misses do.
+/// Values up to this size are also stored in the key's row, so that reading them takes one lookup. The limit is an estimate of
+/// where the copy costs as much as the cache misses of a second lookup.
 pub const VALUE_INLINE_LIMIT: usize = 64;
 
-/// Keys longer than this lie in the blob of a revision's row instead of its inline part.
+/// Keys longer than this are stored in the blob of a revision's row instead of its inline part.
 const KEY_INLINE_LIMIT: usize = 1024;
 
 const _: () = assert!(

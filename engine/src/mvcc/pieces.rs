@@ -1,11 +1,11 @@
-//! Storing a packed value in pieces, so that it takes as many bytes as it has and not whole pages.
+//! Stores a packed value in pieces, so that its size is not rounded up to whole pages.
 //!
-//! The blob of the change's row in `revisions` is the first piece. Each further piece is the blob of a row right behind it, whose
-//! key is the revision's key plus one byte, counting from 1. Changes are only ever appended, so the pieces are cut to fill the last
-//! leaf exactly; whole pages' worth of a long value go to overflow pages. The row of a long user key is never cut.
+//! The first piece is the blob of the change's row in `revisions`. Each further piece is the blob of a following row, whose key is
+//! the revision's key plus one byte that counts from 1. Changes are only ever appended, so pieces can be sized to fill the last
+//! leaf exactly. The whole pages of a long value go to overflow pages. The row of a long user key is never split.
 //!
-//! Where the cuts are depends on the member's own pages, so hashes and snapshots see whole values only. A change is removed before
-//! its pieces: a reader finds a whole value or no change at all, and walks skip pieces.
+//! The piece boundaries depend on the member's page layout, so hashes and snapshots use only whole values. A change is removed
+//! before its pieces, so a reader finds either a whole value or no change. Scans skip pieces.
 
 use super::revision::Revision;
 use super::revision_row::RevisionRow;
@@ -22,12 +22,12 @@ fn piece_key(revision: Revision, number: u8) -> [u8; PIECE_KEY_BYTES] {
     key
 }
 
-/// Whether this key of `revisions` is that of a piece and not of a change.
+/// Whether this key of `revisions` belongs to a piece rather than a change.
 pub(crate) fn is_piece(key: &[u8]) -> bool {
     key.len() == PIECE_KEY_BYTES
 }
 
-/// Moves the cursor to the first change from `revision` on.
+/// Moves the cursor to the first change at or after `revision`.
 pub(super) fn seek_change<'v>(
     cursor: &mut Cursor<'v>,
     revision: Revision,
@@ -48,8 +48,8 @@ pub(super) fn next_change<'v>(cursor: &mut Cursor<'v>) -> Outcome<Option<Entry<'
     }
 }
 
-/// Appends the row of a change with a packed value, which is all of `blob` unless the user key is in it. May be repeated after
-/// it stops.
+/// Appends the row of a change with a packed value. `blob` is that value, preceded by the user key if the key is long. Safe to
+/// retry after a stop.
 pub(super) fn append_packed<W: Writer>(
     store: &mut W,
     revision: Revision,
@@ -63,7 +63,7 @@ pub(super) fn append_packed<W: Writer>(
     }
     let (mut end, was_begun) = TreeEnd::of_revisions(store, &key)?;
     if was_begun {
-        // The attempt that stopped may have cut the value elsewhere.
+        // The interrupted attempt may have split the value differently.
         remove_change(store, revision)?;
         (end, _) = TreeEnd::of_revisions(store, &key)?;
     }
@@ -80,7 +80,7 @@ pub(super) fn append_packed<W: Writer>(
     Ok(())
 }
 
-/// Appends a record of `revisions` as [`whole_blob`] gave it out on another member. May be repeated after it stops.
+/// Appends a record of `revisions` whose blob came from [`whole_blob`] on another member. Safe to retry after a stop.
 pub(crate) fn append_whole<W: Writer>(
     store: &mut W,
     key: &[u8],
@@ -95,7 +95,7 @@ pub(crate) fn append_whole<W: Writer>(
     }
 }
 
-/// Removes a change and its pieces, or what is left of them. May be repeated after it stops.
+/// Removes a change and any of its pieces that remain. Safe to retry after a stop.
 pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Outcome<()> {
     let key = revision.key();
     store.remove(TreeId::Revisions, &key)?;
@@ -111,7 +111,7 @@ pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Out
     Ok(())
 }
 
-/// Joins `first` and the pieces behind it, which are `length` bytes together.
+/// Joins `first` and the pieces that follow it, which total `length` bytes.
 pub(super) fn join<'v, V: View>(
     view: &'v V,
     revision: Revision,
@@ -121,7 +121,7 @@ pub(super) fn join<'v, V: View>(
     if first.len() == length {
         return Ok(Cow::Borrowed(first));
     }
-    // The pieces hold less than a page, so a corrupt length cannot make this allocate much.
+    // The remaining pieces hold less than a page. The cap prevents a large allocation if the length is corrupt.
     let mut whole = Vec::with_capacity(length.min(first.len() + crate::pages::PAGE_BYTES));
     whole.extend_from_slice(first);
     for number in 1..=u8::MAX {

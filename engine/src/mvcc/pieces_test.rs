@@ -1,4 +1,4 @@
-//! What packed values cost in pages, and what corrupt ones do. Their semantics are covered by the model test.
+//! Tests of the space that packed values use and of how corrupt ones are handled. The model test covers their semantics.
 
 use super::*;
 use crate::apply::{Applier, ApplyTask};

@@ -1,4 +1,4 @@
-//! Which rows a command will read, and which pages of them are missing.
+//! Page prefetching: predicts the rows that an operation will read, and finds their missing pages.
 
 use super::key_metadata;
 use crate::btree::{Cursor, Entry, TreeId, View};
@@ -6,14 +6,14 @@ use crate::command::{Body, Command, CommandError, LeaseGrant, LeaseRevoke, Opera
 use crate::lease;
 use crate::pages::{Outcome, PageFault, Stop};
 
-/// So many rows are looked at for missing pages when a walk comes to one.
+/// After a page fault, a scan checks this many of the following rows for further missing pages.
 pub(crate) const ROWS_AHEAD: u32 = 64;
 
-/// Hands out the rows that a command will read first, so that they can be brought in while its
-/// entry is being flushed. Rows that only turn out later (old values) are not among them.
+/// Reports the rows that a command will read first, so that their pages can be loaded during the WAL fsync. Rows that are
+/// discovered only later, such as old values, are not included.
 ///
 /// # Errors
-/// As [`Command::parse`].
+/// As for [`Command::parse`].
 pub fn prefetch_keys(
     command: &[u8],
     row: &mut dyn FnMut(TreeId, &[u8]),
@@ -28,7 +28,7 @@ pub fn prefetch_keys(
             row(TreeId::Leases, &lease::lease_row_key(id));
             row(TreeId::LeaseKeys, &lease::lease_row_key(id));
         }
-        // Rare, and the few rows are in memory.
+        // These commands are rare, and their few rows are normally in memory.
         Body::MemberAttributes(_)
         | Body::ClusterVersion(_)
         | Body::Alarm(_)
@@ -38,16 +38,16 @@ pub fn prefetch_keys(
     Ok(())
 }
 
-/// Appends the pages that are missing for the rows that a command will read first.
+/// Appends the missing pages of the rows that a command will read first.
 pub fn missing_pages(view: &impl View, command: &[u8], faults: &mut Vec<PageFault>) {
-    // One that cannot be read is reported when it is applied.
+    // A malformed command is reported when it is applied.
     let _ = prefetch_keys(command, &mut |tree, key| match tree {
         TreeId::Keys => missing_pages_of_key(view, key, faults),
         _ => collect_faults(view, tree, key, faults),
     });
 }
 
-/// Appends the page that is missing on the way to what is known of a key, if one is.
+/// Appends the missing page, if any, on the path to a key's row or metadata.
 pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageFault>) {
     match view.get(TreeId::Keys, key) {
         Ok(Some(record)) => key_metadata::collect_faults(view, record, faults),
@@ -55,7 +55,7 @@ pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageF
     }
 }
 
-/// Adds to the pages for which work has stopped those that it will need next: they come in together.
+/// If `stop` is a page fault, adds the pages that will be needed next, so that all are loaded together.
 pub(crate) fn also_missing(stop: Stop, lookup: impl FnOnce(&mut Vec<PageFault>)) -> Stop {
     match stop {
         Stop::NeedPages(mut faults) => {
@@ -66,7 +66,7 @@ pub(crate) fn also_missing(stop: Stop, lookup: impl FnOnce(&mut Vec<PageFault>))
     }
 }
 
-/// Appends the page that is missing on the way to a row, if one is.
+/// Appends the missing page, if any, on the path to a row.
 pub(crate) fn collect_faults(
     view: &impl View,
     tree: TreeId,
@@ -76,7 +76,7 @@ pub(crate) fn collect_faults(
     collect_faults_of(view.get(tree, key), faults);
 }
 
-/// Appends the pages that a look has missed. Damage is reported by whoever needs what lies there.
+/// Appends the pages that a lookup was missing. Corruption is ignored here and reported by the read that needs the page.
 pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFault>) {
     let Err(Stop::NeedPages(missing)) = lookup else {
         return;
@@ -88,7 +88,7 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
     }
 }
 
-/// Names also the pages with the blobs of the next records that are wanted.
+/// Adds the missing overflow pages of the next wanted records to `stop`.
 pub(crate) fn with_blobs_ahead<'v>(
     mut cursor: Cursor<'v>,
     stop: Stop,
@@ -109,7 +109,7 @@ pub(crate) fn with_blobs_ahead<'v>(
     })
 }
 
-/// Whether it is time to have pages brought in, and not to look for more.
+/// Whether enough missing pages have been collected to start loading them.
 pub(crate) fn has_enough_faults(faults: &[PageFault]) -> bool {
     const PAGES: u32 = 256;
     faults.iter().map(|fault| fault.count).sum::<u32>() >= PAGES

@@ -1,4 +1,4 @@
-//! Reading a key or an interval, at the current revision or an older one, in slices.
+//! Range requests: reading a key or a key range at the current or an older revision, in slices.
 
 use super::count::Count;
 use super::history::{ReadPoint, Version, version_from};
@@ -12,34 +12,33 @@ use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
 use crate::pages::{Outcome, Stop};
 use crate::rows::{Budget, Refusal, Step, bad_record};
 
-/// What a range answers besides its pairs.
+/// The fields of a range response other than its key-values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeSummary {
-    /// The current revision when the range began: the header's revision.
+    /// The current revision when the range started, for the response header.
     pub revision: i64,
-    /// All keys that the interval held, limit and filters not regarded. Without a total asked for,
-    /// it is right only if `more` is false.
+    /// The number of keys in the range, ignoring limit and filters. With [`RangeTask::without_total`], it is exact only if `more`
+    /// is false.
     pub count: i64,
-    /// Whether the limit cut pairs off.
+    /// Whether the limit excluded key-values.
     pub more: bool,
 }
 
 /// Whether values are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Values {
-    /// Pairs come with their values.
+    /// Key-values include their values.
     #[default]
     Loaded,
-    /// Pairs come with the lengths of their values alone, and no value is touched: the first pass
-    /// of an answer that is sized before it is sent.
+    /// Key-values include only the lengths of their values, which are not read. Used to compute the size of a response before
+    /// sending it.
     Measured,
 }
 
-/// One range, read in slices.
+/// One range request, read in slices.
 ///
-/// The revision is fixed at the first slice. Later slices may be given newer views: they answer the
-/// same, unless the revision has been compacted in between, which they report. Views of one pinned
-/// root avoid that.
+/// The first slice fixes the revision. Later slices may use newer views and return the same result, unless that revision has been
+/// compacted in the meantime, in which case the range is refused. Using views of one pinned root prevents that.
 #[derive(Debug)]
 pub struct RangeTask<'r> {
     request: RangeRequest<'r>,
@@ -47,7 +46,7 @@ pub struct RangeTask<'r> {
 }
 
 impl<'r> RangeTask<'r> {
-    /// A range that answers values and the total count.
+    /// Creates a task that returns values and the total count.
     #[must_use]
     pub fn new(request: RangeRequest<'r>) -> Self {
         Self {
@@ -56,22 +55,21 @@ impl<'r> RangeTask<'r> {
         }
     }
 
-    /// A range that leaves the values alone and only tells their lengths.
+    /// Reports only the lengths of the values, without reading them.
     #[must_use]
     pub fn measuring(mut self) -> Self {
         self.progress.values = Values::Measured;
         self
     }
 
-    /// A range that does not count beyond its limit: for the chunks of a stream.
+    /// Stops counting at the limit. Used for the chunks of a streamed range.
     #[must_use]
     pub fn without_total(mut self) -> Self {
         self.progress.total = false;
         self
     }
 
-    /// Goes on, and hands the pairs to `sink` in the order of the answer. What the sink was given
-    /// is never given again.
+    /// Runs one slice and passes the key-values to `sink` in response order, each exactly once.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -90,7 +88,7 @@ impl<'r> RangeTask<'r> {
     }
 }
 
-/// Where a range stands between slices.
+/// The progress of a range, kept between slices.
 #[derive(Debug)]
 pub(crate) struct RangeProgress {
     values: Values,
@@ -99,7 +97,7 @@ pub(crate) struct RangeProgress {
     stage: Stage,
 }
 
-/// What the first slice fixes.
+/// The revisions that the first slice fixes.
 #[derive(Clone, Copy, Debug)]
 struct Pinned {
     current: i64,
@@ -108,27 +106,27 @@ struct Pinned {
 
 #[derive(Debug)]
 enum Stage {
-    /// Handing out pairs in the order of keys.
+    /// Emitting key-values in key order.
     Walk { walk: Walk, found: Found },
-    /// Collecting what has to be sorted, then handing it out.
+    /// Collecting and sorting key-values, then emitting them.
     Sort {
         walk: Walk,
         found: Found,
         sorted: Box<Sorted>,
         collected: bool,
     },
-    /// Counting what lies beyond the limit.
+    /// Counting the keys beyond the limit.
     Count { count: Count, more: bool },
 }
 
-/// What a walk has come upon.
+/// The counters of a walk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Found {
-    /// Keys that existed.
+    /// Keys that existed at the revision.
     pub(crate) visited: i64,
-    /// Those of them that passed the filters.
+    /// Keys that also passed the filters.
     pub(crate) matched: i64,
-    /// Whether the walk ended before the interval did.
+    /// Whether the walk stopped before the end of the range.
     pub(crate) cut: bool,
 }
 
@@ -145,7 +143,7 @@ impl RangeProgress {
         }
     }
 
-    /// As [`RangeTask::step`], as of the given point.
+    /// Like [`RangeTask::step`], but reads at `point`.
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
@@ -179,7 +177,7 @@ impl RangeProgress {
         })
     }
 
-    /// Fixes the revision at the first slice; later, sees that it can still be read.
+    /// Fixes the revision in the first slice, and checks in every slice that it has not been compacted.
     fn pin(&mut self, request: &RangeRequest<'_>, point: ReadPoint) -> Result<Pinned, Refusal> {
         let pinned = match self.pinned {
             Some(pinned) => pinned,
@@ -315,7 +313,7 @@ impl RangeProgress {
     }
 }
 
-/// Hands out pairs in the order of the walk, up to the limit.
+/// Emits key-values in the order of the walk, up to the limit.
 #[allow(clippy::too_many_arguments)]
 fn emit<V: View>(
     view: &V,
@@ -354,7 +352,7 @@ fn emit<V: View>(
     })
 }
 
-/// Names also the pages with the values of the next pairs: they come in together.
+/// Adds the missing pages of the next values to `stop`, so that all are loaded together.
 fn with_values_ahead<V: View>(
     view: &V,
     spec: &WalkSpec<'_>,
@@ -365,7 +363,7 @@ fn with_values_ahead<V: View>(
     also_missing(stop, |faults| {
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
         ahead.reads_values = false;
-        // Where the walk itself comes to a missing page, it ends.
+        // The lookahead ends if the walk itself hits a missing page.
         let _ = ahead.step(view, spec, &mut budget, &mut |view, _, version| {
             collect_faults_of(version.stored(view), faults);
             Ok(if has_enough_faults(faults) {
@@ -398,7 +396,7 @@ pub(crate) fn emit_key_value<'v, V: View>(
     Ok(())
 }
 
-/// The version that was found at a revision, in a later slice.
+/// Reads again the version that an earlier slice found at `revision`.
 pub(crate) fn found_version<V: View>(
     view: &V,
     revision: super::Revision,

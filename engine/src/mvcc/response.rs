@@ -1,24 +1,24 @@
-//! What a command gathers for who waits for it.
+//! Limits on the response data that a command collects while it is applied.
 
-/// Bytes of pairs in one answer. They lie in memory until the client has taken them.
+/// Maximum bytes of key-values in one response. They stay in memory until the client has received them.
 pub const ANSWER_BYTES: u64 = 256 << 20;
 
-/// Whether somebody waits for a command's answer on this member. If not, what only the answer needs
-/// is left out: old pairs, and ranges in transactions.
+/// Whether a client on this member waits for the command's response. If none does, apply skips the work that only the response
+/// needs: previous key-values, and ranges in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The answer will be given.
+    /// A client waits for the response.
     Wanted,
-    /// The command came from elsewhere.
+    /// No client waits here, for example because another member proposed the command.
     Unwanted,
 }
 
-/// The room for an answer. What a command changes and whether it is refused never depend on it,
-/// because other members have none.
+/// The remaining size allowance of a response. It never affects what a command changes or whether it is refused, because the other
+/// members build no response.
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
     answer: Answer,
-    /// `None` once the answer is larger than an answer may be.
+    /// `None` once the response has exceeded [`ANSWER_BYTES`].
     left: Option<u64>,
 }
 
@@ -30,18 +30,18 @@ impl ResponseBudget {
         }
     }
 
-    /// Whether pairs are still gathered.
+    /// Whether key-values are still being collected.
     pub(crate) fn is_wanted(&self) -> bool {
         self.answer == Answer::Wanted && self.left.is_some()
     }
 
-    /// Takes room for a pair; false if the answer has become too large.
+    /// Charges `bytes` to the allowance. Returns false if the response has become too large.
     pub(crate) fn take(&mut self, bytes: u64) -> bool {
         self.left = self.left.and_then(|left| left.checked_sub(bytes));
         self.left.is_some()
     }
 
-    /// Whether the answer was wanted and cannot be given.
+    /// Whether a client waits for a response that has become too large.
     pub(crate) fn is_exceeded(&self) -> bool {
         self.answer == Answer::Wanted && self.left.is_none()
     }

@@ -1,12 +1,12 @@
-//! Revisions: the names of changes.
+//! Revisions, which identify and order changes.
 
-/// The name of one change: the main revision, which counts the write requests that changed
-/// something, and the change's place within that request.
+/// Identifies one change by its main revision, which counts the requests that changed something, and its position within that
+/// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
-    /// The main revision; the first write of an empty store makes 2.
+    /// The main revision. The first write to an empty store gets revision 2.
     pub main: i64,
-    /// Counts the puts and deletes of one request, from 0.
+    /// The sub revision, which numbers the puts and deletes of one request from 0.
     pub sub: i64,
 }
 
@@ -14,14 +14,14 @@ pub struct Revision {
 const REVISION_KEY_BYTES: usize = 16;
 
 impl Revision {
-    /// The revision with this main and sub.
+    /// Creates a revision from its two parts.
     #[must_use]
     pub fn new(main: i64, sub: i64) -> Self {
         Self { main, sub }
     }
 
-    /// The key of its row in the `revisions` tree: main, then sub, each 8 bytes big-endian, so that
-    /// bytewise order is the order of revisions (neither is ever negative).
+    /// The key of its row in the `revisions` tree: main, then sub, each 8 bytes big-endian. Neither is ever negative, so keys sort
+    /// in revision order.
     #[must_use]
     pub fn key(self) -> [u8; REVISION_KEY_BYTES] {
         let both =
@@ -29,7 +29,7 @@ impl Revision {
         both.to_be_bytes()
     }
 
-    /// The revision that a key of the `revisions` tree names; `None` if it is none.
+    /// Decodes a key of the `revisions` tree. Returns `None` if it is not a revision.
     #[must_use]
     pub fn from_key(key: &[u8]) -> Option<Self> {
         let both = u128::from_be_bytes(key.try_into().ok()?);

@@ -1,8 +1,7 @@
-//! The rows of the `revisions` tree: one change of one user key.
+//! The row format of the `revisions` tree. Each row holds one change of one user key.
 //!
-//! The row's key is the revision ([`Revision::key`]). The tree's counts hold the changes that made or
-//! ended a key; early releases counted all, so every reader looks at the kind as well. The row's blob
-//! is the value (none if empty), and its inline part is:
+//! The row's key is the revision ([`Revision::key`]). Only creates and deletes count as live. Early releases counted updates too,
+//! so readers must also check the kind. The blob is the value, and is absent if the value is empty. The inline part is:
 //!
 //! ```text
 //! offset  field
@@ -11,20 +10,19 @@
 //!         32 the user key is at the start of the blob, 64 the value is packed
 //! 1       length of the user key (varint)
 //! ..      the user key                                          unless flag 32
-//! ..      main revision less create revision (varint)           only kind put
-//! ..      version (varint)                                      only kind put
+//! ..      main revision minus create revision (varint)          only for kind put
+//! ..      version (varint)                                      only for kind put
 //! ..      lease (8 bytes little-endian)                         only with flag 4
-//! ..      previous change: main revision less its main (varint), its sub (varint)
+//! ..      previous change: difference of the main revisions (varint), its sub revision (varint)
 //!                                                               only with flag 8
-//! ..      jump pointer, likewise                                only with flag 16
+//! ..      jump pointer, in the same encoding                    only with flag 16
 //! ..      length of the value, length of its packed form (varints)
 //!                                                               only with flag 64
 //! ```
 //!
 //! A packed value ([`crate::value`]) may continue in further rows ([`super::pieces`]).
 //!
-//! A previous change before the compacted revision that is not there means that there is none; one
-//! after it means damage.
+//! The previous change may be missing if it was compacted. A missing change after the compacted revision means corruption.
 
 use super::KEY_INLINE_LIMIT;
 use super::revision::Revision;
@@ -39,32 +37,32 @@ const KEY_IN_BLOB: u8 = 32;
 const PACKED: u8 = 64;
 const KNOWN: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB | PACKED;
 
-/// What a change did.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ChangeKind {
-    /// Put a key that did not exist.
+    /// A put of a key that did not exist.
     Create = 1,
-    /// Put a key that existed.
+    /// A put of an existing key.
     Put = 2,
-    /// Deleted a key.
+    /// A deletion.
     Delete = 3,
 }
 
 /// The lengths of a packed value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PackedLengths {
-    /// Of the value that the client sent.
+    /// Length of the value that the client sent.
     pub(crate) value: usize,
-    /// Of its packed form, all pieces together.
+    /// Total length of the packed form across all pieces.
     pub(crate) stored: usize,
 }
 
-/// One change of a key, as far as it lies in the leaf.
+/// The decoded inline part of a change's row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RevisionRow<'a> {
     pub(crate) kind: ChangeKind,
-    /// `None` if the key stands at the beginning of the blob.
+    /// `None` if the key is stored at the start of the blob.
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) key_length: usize,
     pub(crate) create: i64,
@@ -76,17 +74,17 @@ pub(crate) struct RevisionRow<'a> {
 }
 
 impl<'a> RevisionRow<'a> {
-    /// Whether the row's value is packed, by the first byte alone.
+    /// Whether the row's value is packed. Reads only the flags byte.
     pub(crate) fn is_packed(row: &[u8]) -> bool {
         row.first().is_some_and(|flags| flags & PACKED != 0)
     }
 
-    /// Whether the user key is in the row's blob, by the first byte alone.
+    /// Whether the user key is in the row's blob. Reads only the flags byte.
     pub(crate) fn has_key_in_blob(row: &[u8]) -> bool {
         row.first().is_some_and(|flags| flags & KEY_IN_BLOB != 0)
     }
 
-    /// What `row`, whose value is packed with these lengths, would be with a plain value.
+    /// Converts a row with a packed value of these lengths into the equivalent row for a plain value.
     pub(crate) fn as_plain(row: &[u8], packed: PackedLengths) -> Vec<u8> {
         let lengths = varint_length(packed.value as u64) + varint_length(packed.stored as u64);
         let mut plain = row[..row.len() - lengths].to_vec();
@@ -94,14 +92,14 @@ impl<'a> RevisionRow<'a> {
         plain
     }
 
-    /// Whether the change neither created nor deleted its key, told by the first byte alone. False
-    /// for a row that is malformed.
+    /// Whether the change updated an existing key. Reads only the flags byte, and returns false if it is missing or has no valid
+    /// kind.
     pub(crate) fn is_plain_put(row: &[u8]) -> bool {
         let kind = row.first().map(|flags| flags & KIND);
         kind == Some(ChangeKind::Put as u8)
     }
 
-    /// Reads the row of `revision`; `None` if no writer can have written it.
+    /// Decodes the row of `revision`. Returns `None` if it is malformed.
     pub(crate) fn decode(revision: Revision, row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
@@ -164,7 +162,7 @@ impl<'a> RevisionRow<'a> {
     }
 }
 
-/// What is written as a change.
+/// A change's row, ready to be encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewRevisionRow<'a> {
     pub(crate) revision: Revision,
@@ -178,7 +176,7 @@ pub(crate) struct NewRevisionRow<'a> {
 }
 
 impl NewRevisionRow<'_> {
-    /// Whether the key must stand in the blob because it is too long for the leaf.
+    /// Whether the key is too long for the inline part and must be stored in the blob.
     pub(crate) fn key_in_blob(&self) -> bool {
         self.key.len() > KEY_INLINE_LIMIT
     }

@@ -1,4 +1,4 @@
-//! Rows survive their encoding; what no writer writes is not read; the skip chain is short.
+//! Tests that rows round-trip, that malformed rows are rejected, and that the skip chain is short.
 
 use super::ChangeKind;
 use super::key_row::{KeyRow, NewKeyRow, NewPair, decode_slot, encode_slot, without_slot};
@@ -10,7 +10,7 @@ use crate::rows::{RowReader, put_varint, varint_length};
 use crate::value::StoredValue;
 
 #[test]
-fn numbers_come_back_in_as_many_bytes_as_announced() {
+fn varints_round_trip_with_the_predicted_length() {
     for bits in 0..64 {
         for number in [1 << bits, (1_u64 << bits) - 1, u64::MAX >> bits] {
             let mut bytes = Vec::new();
@@ -48,7 +48,7 @@ fn revisions_sort_as_their_keys() {
 }
 
 #[test]
-fn key_rows_come_back() {
+fn key_rows_round_trip() {
     let long = [b'x'; 65];
     let values: [&[u8]; 4] = [b"", b"value", &long[..64], &long];
     for value in values {
@@ -112,7 +112,7 @@ fn a_deleted_key_has_a_row_of_a_few_bytes() {
 }
 
 #[test]
-fn a_row_may_hold_nothing_but_a_place() {
+fn a_row_may_hold_only_a_slot() {
     let slot = Revision::new(300, 5);
     let mut bytes = Vec::new();
     encode_slot(slot, &mut bytes);
@@ -126,7 +126,7 @@ fn a_row_may_hold_nothing_but_a_place() {
 }
 
 #[test]
-fn revision_rows_come_back() {
+fn revision_rows_round_trip() {
     let long = [b'k'; 2000];
     let keys: [&[u8]; 3] = [b"k", &long[..1024], &long];
     for key in keys {
@@ -154,20 +154,20 @@ fn revision_rows_come_back() {
             for length in 0..bytes.len() {
                 assert!(RevisionRow::decode(new.revision, &bytes[..length]).is_none());
             }
-            // A pointer that does not lead back was never written.
+            // A pointer must lead to an earlier revision.
             assert!(RevisionRow::decode(Revision::new(0, 0), &bytes).is_none());
         }
     }
 }
 
-/// A key's versions, as rows would hold them.
+/// A key's versions, as the rows would store them.
 struct Versions {
     trees: Vec<VersionTree>,
     previous: Vec<Option<usize>>,
     jump: Vec<Option<usize>>,
 }
 
-/// Pushes so many versions; version `n` has main revision `n`.
+/// Pushes `count` versions. Version `n` has main revision `n`.
 fn versions(count: i64, compacted: i64) -> Versions {
     let first = VersionTree {
         rank: 1,
@@ -185,7 +185,7 @@ fn versions(count: i64, compacted: i64) -> Versions {
         let mut older = OlderTrees::new(&bytes, current.root.main);
         let mut next = Vec::new();
         let pushed = spine::push(revision, current, &mut older, compacted, &mut next);
-        assert!(!older.is_damaged());
+        assert!(!older.is_malformed());
         bytes = next;
         current = VersionTree {
             rank: pushed.rank,
@@ -202,7 +202,7 @@ fn versions(count: i64, compacted: i64) -> Versions {
     versions
 }
 
-/// Hops from the newest version to `wanted`.
+/// The number of hops from the newest version to `wanted`.
 fn hops(versions: &Versions, wanted: usize) -> usize {
     let roots = versions
         .trees
@@ -245,7 +245,7 @@ fn trees_before_the_compacted_revision_are_left_out() {
 }
 
 #[test]
-fn damaged_trees_are_noticed() {
+fn malformed_version_trees_are_detected() {
     for damaged in [&[0, 1][..], &[64, 1], &[1], &[0x81, 1], &[1, 11]] {
         let mut trees = OlderTrees::new(damaged, 10);
         while trees.next().is_some() {}
@@ -254,7 +254,7 @@ fn damaged_trees_are_noticed() {
 }
 
 #[test]
-fn pairs_are_encoded_as_protobuf_has_it() {
+fn key_values_match_the_protobuf_encoding() {
     let pair = KeyValue {
         key: b"foo",
         create_revision: 2,

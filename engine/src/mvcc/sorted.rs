@@ -1,8 +1,8 @@
-//! Ranges that are not answered in the order of keys.
+//! Ranges that are sorted by something other than the key.
 //!
-//! Key-values are collected by their sort field and merge-sorted in slices. Of a value only a prefix
-//! is kept; two values with the same prefix are read again to compare them. With a limit, about twice
-//! the limit is held. Equal key-values come in key order; etcd promises no order among them.
+//! Key-values are collected with their sort field and merge-sorted in slices. Only a prefix of each value is kept, and two values
+//! with the same prefix are read again to compare them. With a limit, about twice that many entries are held. Ties are returned in
+//! key order, although etcd guarantees no order for them.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ const PREFIX_BYTES: usize = 128;
 /// Candidates that may accumulate beyond twice the limit before the surplus is dropped.
 const SURPLUS: usize = 1024;
 
-/// What a pair is sorted by. All pairs of a range have the same kind.
+/// The sort field of a key-value. All key-values of one range use the same variant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Up(i64),
@@ -33,7 +33,7 @@ enum Rank {
 }
 
 impl Rank {
-    /// Whether it may be only the beginning of a value.
+    /// Whether this may be only a prefix of the value.
     fn is_truncated(&self) -> bool {
         match self {
             Rank::Up(_) | Rank::Down(_) => false,
@@ -54,20 +54,20 @@ struct Candidate {
 /// Candidates in sorted order.
 type Run = VecDeque<Candidate>;
 
-/// The pairs of a range that are being sorted.
+/// The state of sorting one range.
 #[derive(Debug)]
 pub(crate) struct Sorted {
-    /// The first two are merged into `merged`, which then joins the end.
+    /// The first two runs are merged into `merged`, which is then appended.
     runs: VecDeque<Run>,
     merged: Run,
     /// Candidates in `runs` and `merged`.
     held: usize,
     is_merging: bool,
     is_walk_done: bool,
-    /// How many pairs are answered at most.
+    /// The maximum number of key-values to return.
     limit: usize,
-    /// Whether only the first pairs in the order of keys take part: etcd applies the limit before
-    /// it sorts, if the request names something to sort by but no order and no filter.
+    /// Whether only the first keys in key order are sorted. etcd applies the limit before sorting if the request has a sort target
+    /// but neither a sort order nor a filter.
     first_only: bool,
     matched: usize,
 }
@@ -90,12 +90,12 @@ impl Sorted {
         }
     }
 
-    /// Whether the limit cut pairs off.
+    /// Whether the limit excluded key-values.
     pub(crate) fn more(&self) -> bool {
         self.matched > self.limit
     }
 
-    /// Goes over the interval and keeps what will be answered.
+    /// Walks the key range and keeps the entries that will be returned.
     pub(crate) fn collect<V: View>(
         &mut self,
         view: &V,
@@ -122,7 +122,7 @@ impl Sorted {
         }
     }
 
-    /// Turns the next keys of the interval into runs.
+    /// Turns the next keys of the range into sorted runs.
     fn walk_slice<V: View>(
         &mut self,
         view: &V,
@@ -156,7 +156,7 @@ impl Sorted {
             found.visited += 1;
             Ok(Flow::Continue)
         });
-        // Also after a missing page: the walk does not visit these keys again.
+        // This is also needed after a page fault, because the walk does not revisit these keys.
         if !run.is_empty() {
             run.sort_unstable();
             run.truncate(self.limit);
@@ -191,7 +191,7 @@ impl Sorted {
         Ok(true)
     }
 
-    /// Hands out what was kept, in order.
+    /// Emits the collected key-values in sorted order.
     pub(crate) fn emit<V: View>(
         &mut self,
         view: &V,

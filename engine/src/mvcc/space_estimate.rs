@@ -1,16 +1,16 @@
-//! How much room a command takes in the page file while it is carried out.
+//! Estimates the space that applying a command needs in the page file.
 //!
-//! Nothing that a command changes is overwritten: readers, and the last two checkpoints, still have it. So whoever deletes
-//! takes room first:
+//! A command overwrites nothing, because readers and the last two checkpoints still use the old pages. Even a deletion therefore
+//! needs free space:
 //!
 //! ```text
-//! each leaf of `keys` with a key that goes     1 copy, and 1 more where the rows become longer and no longer fit
-//! one row of `revisions` for each key          its key, which that leaf held, and up to 32 bytes beyond what was there
+//! each leaf of `keys` with a deleted key       1 copy, and 1 more if the longer rows no longer fit
+//! one row of `revisions` per key               the key, and up to 32 bytes more than its row in `keys`
 //! each leaf of `lease_keys` with such a key    1 copy
-//! in a large store, for each key               the stem that its leaf held only once, and once more what its row grows by
+//! in a large store, per key                    the common prefix that its leaf stored once, and the row's growth again
 //! ```
 //!
-//! Keys above a kilobyte take more than this says; and of a transaction, the branch counts that takes more.
+//! The estimate is too low for keys longer than 1 KiB. For a transaction, it is that of the more expensive branch.
 
 use super::VALUE_INLINE_LIMIT;
 use super::history::stored_key_row;
@@ -21,47 +21,47 @@ use crate::command::{
 use crate::lease::lease_row_key;
 use crate::pages::{Outcome, PAGE_BYTES, Stop};
 
-/// The key of a row of `revisions`.
+/// Length of a key of `revisions`.
 const REVISION_KEY_BYTES: usize = 16;
 
-/// What a put takes at most besides its key and value: both of its rows, and what is noted of older versions.
+/// Maximum size of a put's two rows and its spine, excluding key and value.
 const PUT_BYTES: u64 = 256;
 
-/// By so much the row of a deletion may be longer than that of its key was.
+/// Maximum number of bytes by which a deletion's row exceeds the key's previous row.
 const TOMBSTONE_EXTRA_BYTES: u64 = 32;
 
-/// Values from here on are taken for ones that have pages of their own.
+/// Values of at least this size are assumed to need overflow pages.
 const LARGE_VALUE_BYTES: usize = PAGE_BYTES / 4;
 
-/// A long key lies in `keys`, with its lease and in its revision, and may separate pages.
+/// A long key is stored in `keys`, `lease_keys` and `revisions`, and may also become a separator.
 const LONG_KEY_COPIES: u32 = 4;
 
-/// The end of so few keys counts as that many small commands do: what they copy comes back with checkpoints.
+/// Deleting up to this many keys is estimated like as many small commands, whose page copies the next checkpoints reclaim.
 const FEW_KEYS: u64 = 8;
 
-/// A change copies so many pages at most, about: the leaves with its key and its leases, and what lies above them.
+/// Approximate upper bound on the pages that one change copies: the leaves with its key and leases, and their ancestors.
 const COPIES_PER_CHANGE: u64 = 8;
 
-/// So many any command copies besides, in the other trees.
+/// Pages that any command also copies in the other trees.
 const COPIES_PER_COMMAND: u64 = 64;
 
-/// The copies of a command that changes no more keys one by one find room in what is always left free: both branches of a transaction
-/// as long as they usually may be.
+/// If a command changes at most this many individual keys, its page copies fit in the reserve. This covers both branches of a
+/// transaction at the default operation limit.
 const MAX_SCATTERED_KEYS: u64 = 256;
 
-/// Leaves that are counted; a deletion that concerns more takes gigabytes.
+/// Maximum number of leaves to count. A deletion that touches more needs gigabytes.
 const MAX_COUNTED_LEAVES: u64 = 1 << 17;
 
-/// Keys in no more leaves are few, whoever deletes them.
+/// A deletion that touches at most this many leaves is considered small.
 const FEW_LEAVES: u64 = 64;
 
-/// Bytes that a key and a value of these lengths take in pages that they share with others, and pages of the value's own.
+/// For a key and a value of these lengths, returns the bytes needed in shared pages and the number of overflow pages.
 fn stored(key: usize, value: usize) -> (u64, u32) {
     let is_large = value >= LARGE_VALUE_BYTES;
     let in_rows = if is_large {
         VALUE_INLINE_LIMIT
     } else {
-        // Pages that were split are half full.
+        // Pages are half full after a split.
         2 * value
     };
     let beside = if key > KEY_INLINE_LIMIT { key } else { 0 };
@@ -73,7 +73,7 @@ fn stored(key: usize, value: usize) -> (u64, u32) {
     ((2 * key + in_rows) as u64 + PUT_BYTES, pages)
 }
 
-/// Pages that a key takes in each of its places, if it is long.
+/// Overflow pages for each copy of a key, or 0 if the key is short.
 fn key_pages(key: usize) -> u32 {
     if key > KEY_INLINE_LIMIT {
         blob_pages(REVISION_KEY_BYTES, key)
@@ -82,19 +82,19 @@ fn key_pages(key: usize) -> u32 {
     }
 }
 
-/// Room that commands may take, in short.
+/// A summary of the space that commands may need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// Bytes.
+    /// Total size in bytes.
     pub bytes: u64,
-    /// Pages among them that have to lie side by side.
+    /// How many of those pages must be contiguous.
     pub adjacent: u64,
-    /// Keys that are changed one by one.
+    /// The number of keys that are changed individually.
     pub changed: u64,
 }
 
 impl Demand {
-    /// What a command takes at most, if the lengths of its keys and values tell. To find that out costs next to nothing.
+    /// Returns an upper bound for a command if one follows from the lengths of its keys and values alone. This is very cheap.
     #[must_use]
     pub fn from_lengths(command: &[u8]) -> Option<Demand> {
         let mut demand = Demand::default();
@@ -102,7 +102,7 @@ impl Demand {
         Some(demand)
     }
 
-    /// Adds what a key takes, and its value.
+    /// Adds the space for a key and value of these lengths.
     fn add_put(&mut self, key: usize, value: usize) {
         let (bytes, pages) = stored(key, value);
         self.bytes += bytes;
@@ -111,8 +111,8 @@ impl Demand {
         self.add_runs(LONG_KEY_COPIES, key_pages(key));
     }
 
-    /// Pages that have to be free besides for what one command copies: nothing, unless it changes very many keys that may lie apart.
-    /// Each page in use is copied at most once.
+    /// Additional free pages needed for the page copies of one command. This is 0 unless it changes very many keys that may be
+    /// scattered. Each page in use is copied at most once.
     #[must_use]
     pub fn copies(&self, store: &Store) -> u64 {
         if self.changed > MAX_SCATTERED_KEYS {
@@ -141,38 +141,39 @@ impl From<&SpaceEstimate> for Demand {
     }
 }
 
-/// What a command takes room for.
+/// What a command needs space for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SpacePurpose {
-    /// Neither of the others, as compaction: little, and often what gives room back.
+    /// Anything else, such as a compaction. These commands need little space and often free some.
     #[default]
     Upkeep,
-    /// It deletes keys, and stores nothing; or it changes who may do what, which is little and should not wait.
+    /// The command only deletes keys, or it changes users and roles, which needs little space and should not be delayed.
     Deletion,
-    /// It stores something.
+    /// The command stores data.
     Growth,
 }
 
-/// Room that a command may take.
+/// The space that applying commands may need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceEstimate {
-    /// What for.
+    /// What the space is needed for.
     pub purpose: SpacePurpose,
-    /// Pages, those in `runs` included.
+    /// The number of pages, including those in `runs`.
     pub pages: u64,
-    /// Lengths of runs of adjacent pages.
+    /// Lengths of the required runs of contiguous pages.
     pub runs: Vec<u32>,
-    /// Keys that it deletes, if these are many.
+    /// The number of keys that range deletes and lease revocations remove.
     pub deleted: u64,
-    /// Bytes in pages that it shares with others.
+    /// Bytes needed in shared pages.
     bytes: u64,
-    /// Keys that one command changes one by one, at most. Their copies are not counted: these come back with checkpoints.
+    /// The most keys that any one command changes individually. Their page copies are not included in `pages`, because checkpoints
+    /// reclaim them.
     changed: u64,
 }
 
 impl SpaceEstimate {
-    /// Pages that should be free when a committed command begins: until it has ended, no checkpoint brings any back. As many as are
-    /// always left free, if further pages are needed to tell.
+    /// The number of pages that should be free before a committed command starts, because no checkpoint can reclaim any until it
+    /// ends. Returns the size of the reserve if the estimate needs pages that are not in memory.
     #[must_use]
     pub fn free_before(store: &Store, command: &[u8]) -> u64 {
         let reserve = store.reserve_pages();
@@ -187,7 +188,7 @@ impl SpaceEstimate {
         demand.bytes.div_ceil(PAGE_BYTES as u64) + copies.max(demand.copies(store))
     }
 
-    /// What carrying out these commands takes, given the state that the first one will find.
+    /// Estimates the space for applying these commands, given the state before the first one.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -205,8 +206,8 @@ impl SpaceEstimate {
         Ok(estimate)
     }
 
-    /// Whether commands may delete so much that it has to be known before the disk is full. Looks at inner pages alone, and
-    /// counts those that are not in memory for many leaves.
+    /// Whether the commands may delete so much that they need a full estimate even before the disk is full. Reads only inner pages,
+    /// and returns true if one of them is not in memory.
     #[must_use]
     pub fn may_be_large<'a>(
         view: &impl View,
@@ -226,7 +227,7 @@ impl SpaceEstimate {
     }
 
     fn add_command(&mut self, view: &impl View, command: &[u8]) -> Outcome<()> {
-        // One that cannot be read is reported when it is applied.
+        // A malformed command is reported when it is applied.
         match Command::parse(command).map(|command| command.body) {
             Ok(Body::Put(put)) => self.add_put(view, &put)?,
             Ok(Body::DeleteRange(delete)) => self.add_delete(view, &delete)?,
@@ -342,7 +343,7 @@ impl SpaceEstimate {
         Ok(())
     }
 
-    /// The keys of a lease may lie anywhere.
+    /// A lease's keys may be scattered across the whole tree.
     fn add_revoke(&mut self, view: &impl View, lease: i64) -> Outcome<()> {
         self.set_purpose(SpacePurpose::Deletion);
         let (from, to) = keys_of_lease(lease);
@@ -356,7 +357,8 @@ impl SpaceEstimate {
                 view.count_leaves(TreeId::Keys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
             if view.has_stems() {
-                // Rows are short there, and may become several times as long. `lease_keys` has the whole keys.
+                // With prefix compression, rows are short and a tombstone may be several times longer. `lease_keys` stores whole
+                // keys.
                 self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
             }
         }
@@ -369,24 +371,24 @@ impl SpaceEstimate {
         self.deleted += keys;
     }
 
-    /// Adds what it takes to delete so many keys: they lie in `leaves` of `keys`, have the bytes of `full` pages, and are
-    /// attached to leases in `attached` pages.
+    /// Adds the space for deleting `keys` keys. They are spread over `leaves` leaves of the `keys` tree, amount to `full` full
+    /// pages, and occupy `attached` pages of `lease_keys`.
     fn add_deleted(&mut self, keys: u64, leaves: u64, full: u64, attached: u64) {
         let copies = 2 * leaves + attached;
-        // The pages above them are copied, too.
+        // The ancestors of those leaves are copied too.
         self.pages += copies + full + copies / 32 + 8;
         self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
         self.deleted += keys;
     }
 }
 
-/// Where the keys of a lease begin and end.
+/// The range of a lease's rows in `lease_keys`.
 fn keys_of_lease(lease: i64) -> ([u8; 8], Option<[u8; 8]>) {
     let next = lease.cast_unsigned().checked_add(1);
     (lease_row_key(lease), next.map(u64::to_be_bytes))
 }
 
-/// Whether a command about authorization makes the store grow.
+/// Whether an auth command makes the store grow.
 fn stores_something(change: &AuthCommand<'_>) -> bool {
     matches!(
         change,
@@ -449,7 +451,7 @@ mod tests {
             }
         }
 
-        /// Carries a command out. Answers the pages that it should take at most, and those that it has taken.
+        /// Applies a command. Returns the estimate and the number of pages actually used.
         fn apply(&mut self, body: &Body<'_>) -> (SpaceEstimate, u64) {
             let command = Encoder::new().encode(&Header::default(), body).unwrap();
             let estimate = SpaceEstimate::of(&self.store, [&command[..]]).unwrap();
@@ -494,14 +496,14 @@ mod tests {
         assert_eq!(estimate.purpose, SpacePurpose::Deletion, "{what}");
         let pages = estimate.pages;
         assert!(*taken <= pages, "{what}: {taken} pages taken, not {pages}");
-        // Who is told too much is refused without need.
+        // An estimate that is too high would reject requests unnecessarily.
         assert!(pages <= 3 * taken + slack, "{what}: {pages}, not {taken}");
     }
 
     #[test]
-    fn a_deletion_takes_no_more_than_was_said() {
+    fn deletions_stay_within_the_estimate() {
         for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5)] {
-            // Keys mostly come in no order; in order they fill their pages, and share more.
+            // Keys usually arrive in random order. Sorted keys fill their pages and share longer prefixes.
             for (is_large_store, step) in [(false, 0x9e37_79b9), (true, 0x9e37_79b9), (true, 1)] {
                 let mut member = Member::new();
                 member.apply(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 100 }));
@@ -548,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_lease_with_one_key_takes_no_page_of_its_own() {
+    fn revoking_a_lease_with_one_key_needs_less_than_a_page() {
         let mut member = Member::new();
         for id in 1..=20 {
             member.apply(&Body::LeaseGrant(LeaseGrant { id, ttl: 100 }));
@@ -574,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_takes_no_more_than_was_said() {
+    fn puts_stay_within_the_estimate() {
         let mut member = Member::new();
         member.put(b"first", b"", 0);
         for length in [100, 3000, 5000, 9000, 100_000, 1 << 20] {
@@ -584,7 +586,7 @@ mod tests {
                 value: &value,
                 ..Put::default()
             };
-            // A copy of the way to each row is no room that stays.
+            // Allow for the temporary copy of the path to each row.
             let copies = 8;
             let mut check = |body: &Body<'_>| {
                 let (estimate, taken) = member.apply(body);

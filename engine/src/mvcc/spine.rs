@@ -1,45 +1,42 @@
-//! The skip chain that leads from the newest version of a key to any older one in O(log n) hops.
+//! The skip chain that leads from a key's newest version to any older one in O(log n) hops.
 //!
-//! Each version of a key points to its predecessor, and most of the time also further back. Where
-//! to is decided by counting in skew-binary numbers: the versions of a key are kept as a list of
-//! complete trees whose sizes are 2^rank - 1, newest first, and a new version either joins the two
-//! newest trees under itself (if they are of one rank) or becomes a tree of its own. Its jump
-//! pointer leads past its tree. (E. W. Myers, "An applicative random-access stack", Information
-//! Processing Letters 17, 1983; the list of trees is Okasaki's view of it.)
+//! Each version points to its predecessor, and may also have a jump pointer to an older version. The jump targets follow the
+//! skew-binary number system. A key's versions form a list of complete trees of size 2^rank - 1, newest first. If the two newest
+//! trees have the same rank, a new version becomes their common root; otherwise it forms a tree by itself. Its jump pointer skips
+//! its whole tree. See E. W. Myers, "An applicative random-access stack", Information Processing Letters 17, 1983; the formulation
+//! as a list of trees is Okasaki's.
 //!
-//! The roots of these trees are the *spine*. Keeping it in the key's row, a few bytes for each of
-//! at most log2(n) trees, makes a put independent of the older versions: it never has to read one,
-//! and they may well be on pages that are not in memory.
+//! The roots of these trees form the *spine*, which is stored in the key's row and takes a few bytes for each of at most log2(n)
+//! trees. A put therefore never reads an older version, whose page may not be in memory.
 
 use super::revision::Revision;
 use crate::rows::{RowReader, put_varint};
 
-/// Ranks above this would mean more versions than revisions can exist.
+/// A higher rank would imply more versions than there can be revisions.
 const MAX_RANK: u8 = 63;
 
-/// Set on a rank when the sub revision follows.
+/// Set in the rank byte if a sub revision follows.
 const HAS_SUB: u8 = 0x80;
 
 /// One complete tree of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct VersionTree {
-    /// It holds 2^rank - 1 versions.
+    /// The tree holds 2^rank - 1 versions.
     pub(crate) rank: u8,
-    /// The newest of them.
+    /// The newest version in the tree.
     pub(crate) root: Revision,
 }
 
-/// The older trees of a key, as its row holds them; the newest tree's root is the key's current
-/// revision and stands elsewhere in the row.
+/// An iterator over the older trees in a key's row. The newest tree is stored separately, since its root is the key's current
+/// revision.
 ///
-/// Layout: for each tree, newest first: one byte rank, with [`HAS_SUB`] if the sub revision is not
-/// 0; the distance of its root's main revision from that of the tree before it (varint); the sub
-/// revision (varint) if announced.
+/// Each tree is encoded as follows, newest first: the rank (1 byte, with [`HAS_SUB`] if the sub revision is not 0), the difference
+/// between the previous root's main revision and its own (varint), and the sub revision (varint) if flagged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OlderTrees<'a> {
     reader: RowReader<'a>,
     main: i64,
-    damaged: bool,
+    malformed: bool,
 }
 
 impl<'a> OlderTrees<'a> {
@@ -48,13 +45,13 @@ impl<'a> OlderTrees<'a> {
         Self {
             reader: RowReader::new(bytes),
             main: newest,
-            damaged: false,
+            malformed: false,
         }
     }
 
-    /// Whether reading came upon something that no writer writes.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.damaged
+    /// Whether the iterator has hit malformed data.
+    pub(crate) fn is_malformed(&self) -> bool {
+        self.malformed
     }
 
     fn read(&mut self) -> Option<VersionTree> {
@@ -80,28 +77,27 @@ impl Iterator for OlderTrees<'_> {
     type Item = VersionTree;
 
     fn next(&mut self) -> Option<VersionTree> {
-        if self.damaged || self.reader.is_empty() {
+        if self.malformed || self.reader.is_empty() {
             return None;
         }
         let tree = self.read();
-        self.damaged = tree.is_none();
+        self.malformed = tree.is_none();
         tree
     }
 }
 
-/// Where the new version's tree stands, once it has been pushed.
+/// The result of pushing a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pushed {
-    /// The rank of the tree whose root the new version is.
+    /// The rank of the tree whose root is the new version.
     pub(crate) rank: u8,
-    /// Where the new version's jump pointer leads; `None` if past the oldest version, or to the
-    /// predecessor, to which there is a pointer anyway.
+    /// The target of the new version's jump pointer. `None` if it would be past the oldest version, or would equal the predecessor
+    /// pointer.
     pub(crate) jump: Option<Revision>,
 }
 
-/// Pushes the version `new` before the versions of `current` and `older`, and appends the older
-/// trees of the result to `spine`. Trees whose root lies before `compacted` are left out: no read
-/// ever goes there.
+/// Pushes version `new` in front of the trees `current` and `older`, and appends the resulting older trees to `spine`. Trees whose
+/// root is before `compacted` are dropped, because no read can reach them.
 pub(crate) fn push(
     new: Revision,
     current: VersionTree,
@@ -150,7 +146,7 @@ impl SpineWriter<'_> {
         }
         assert!(
             root.main <= self.main,
-            "trees of versions stand in descending order"
+            "version trees must be in descending order"
         );
         let sub_flag = if root.sub == 0 { 0 } else { HAS_SUB };
         self.spine.push(rank | sub_flag);

@@ -1,14 +1,14 @@
-//! The single facts that the trees go with: rows of the `meta` tree.
+//! Store-wide state, kept in the rows of the `meta` tree.
 //!
 //! ```text
-//! row key       row (inline, numbers 8 bytes little-endian)              who has the same
-//! "state"       current revision, compacted revision, applied index,     all members
-//!               applied term; digest of the history, where it
-//!               begins (rows of early releases lack both)
-//! "alarm/"...   an alarm, see [`alarms`](crate::alarms)                  all members
-//! "bump"        revision of etcd's bump record (16 bytes big-endian)     all members
-//! "compaction"  finished revision, target revision, next main, next sub  this store and copies of it
-//! "facts"       how far keys have places, see [`separate`](super::separate)  this store
+//! row key       inline part (numbers are 8 bytes little-endian)            shared by
+//! "state"       current revision, compacted revision, applied index,       all members
+//!               applied term, digest, index at which the digest starts
+//!               (early releases did not write the last two)
+//! "alarm/"...   an alarm, see `crate::alarms`                              all members
+//! "bump"        revision of etcd's bump record (16 bytes big-endian)       all members
+//! "compaction"  finished revision, target revision, next main, next sub    this store and its snapshots
+//! "facts"       progress of the layout migration, see `layout_migration`   this store only
 //! ```
 
 use super::digest::Digest;
@@ -20,22 +20,22 @@ use crate::rows::{RowReader, Writer, bad_record};
 const STATE_KEY: &[u8] = b"state";
 const COMPACTION_KEY: &[u8] = b"compaction";
 
-/// What "nothing was ever compacted" is written as, here and towards clients.
+/// The compacted revision of a store that was never compacted, both on disk and in responses.
 pub const NEVER_COMPACTED: i64 = -1;
 
-/// Where a root stands in the common history.
+/// A root's position in the replicated history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
     /// The current revision; 1 for an empty store.
     pub revision: i64,
-    /// The oldest revision that can be read; [`NEVER_COMPACTED`] at first. History before it is
-    /// gone, though its rows may still be there for a while.
+    /// The oldest readable revision, initially [`NEVER_COMPACTED`]. Earlier history cannot be read, although its rows may remain
+    /// for a while.
     pub compacted: i64,
     /// Index of the last entry that was applied.
     pub applied_index: u64,
     /// Term of that entry.
     pub applied_term: u64,
-    /// What applying the entries has done.
+    /// The digest of all applied entries.
     pub digest: Digest,
 }
 
@@ -52,7 +52,7 @@ impl Default for State {
 }
 
 impl State {
-    /// Reads the state of a view; that of an empty store if none was ever written.
+    /// Reads the state from a view. If none was ever written, returns the state of an empty store.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -105,14 +105,14 @@ impl State {
     }
 }
 
-/// How far this member has given back the space of compacted history.
+/// The progress of physical compaction on this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CompactionProgress {
-    /// All is given back that a compaction at this revision gives up.
+    /// The revision of the last compaction whose scan has finished.
     pub(crate) finished: i64,
-    /// The compaction that is being worked on; equal to `finished` if none is.
+    /// The revision of the compaction in progress. Equal to `finished` if there is none.
     pub(crate) target: i64,
-    /// The next revision to look at.
+    /// The next revision to scan.
     pub(crate) next: Revision,
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use crate::btree::{Store, StoreOptions};
 
     #[test]
-    fn a_state_is_read_as_it_was_written() {
+    fn state_round_trips() {
         let mut store = Store::in_memory(StoreOptions::default());
         assert_eq!(State::load(&store).unwrap(), State::default());
         let state = State {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_of_a_store_that_kept_none_begins_where_it_stands() {
+    fn a_missing_digest_starts_at_the_applied_index() {
         let mut store = Store::in_memory(StoreOptions::default());
         let row = [7_i64, -1, 40, 3].map(i64::to_le_bytes);
         let row = row.as_flattened();

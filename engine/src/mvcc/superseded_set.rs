@@ -1,8 +1,8 @@
-//! Which changes up to the compacted revision were overtaken by later ones of their keys.
+//! The set of changes up to the compacted revision that a later change of the same key has superseded.
 //!
-//! Compactions have let go of all but the newest change of each key, up to the revision where the last one has ended. So what
-//! was overtaken since is told by the changes after that one: each knows its predecessor. They lie one after another, while
-//! asking every change for its key would read the whole tree of keys in no order.
+//! Up to the revision of the last finished compaction, only each key's latest change remains. Every later change points to its
+//! predecessor, so one sequential scan of those changes finds everything that has been superseded since. Looking up the key of each
+//! change instead would read the whole `keys` tree in random order.
 
 use super::hash::revision_of;
 use super::history::decode_revision_row;
@@ -16,24 +16,24 @@ use crate::rows::Budget;
 use roaring::RoaringTreemap;
 use std::collections::BTreeSet;
 
-/// Revisions below this one, and subs below the other, are kept as bits.
+/// Revisions whose main and sub parts are below these limits fit in the bitmap.
 const MAINS: i64 = 1 << 44;
 const SUBS: i64 = 1 << 20;
 
-/// All slices must be given views of one root.
+/// All slices must use views of the same root.
 #[derive(Debug, Default)]
 pub(super) struct SupersededSet {
-    /// Where the walk goes on; `None` before it has begun.
+    /// Where the scan resumes, or `None` before it starts.
     next: Option<Revision>,
     is_whole: bool,
-    /// Those with one sub revision stand side by side: neighbours in history are neighbours here.
+    /// Ordered by sub revision first, so that consecutive main revisions map to adjacent bits.
     marks: RoaringTreemap,
-    /// The few that do not fit there.
+    /// The few revisions that do not fit in the bitmap.
     others: BTreeSet<Revision>,
 }
 
 impl SupersededSet {
-    /// Walks over the changes up to main revision `up_to`; false if the budget was spent before.
+    /// Scans the changes up to main revision `up_to`. Returns false if the budget ran out first.
     pub(super) fn gather<V: View>(
         &mut self,
         view: &V,
@@ -61,7 +61,8 @@ impl SupersededSet {
             }
             let change = decode_revision_row(revision, here.record())?;
             if let Some(previous) = change.previous {
-                // What was created anew follows a tombstone. Those are asked for only at the compacted revision itself.
+                // The predecessor of a create is a tombstone, and callers ask about tombstones only at the compacted revision
+                // itself.
                 let counts = change.kind != ChangeKind::Create || previous.main == state.compacted;
                 if counts && previous.main <= state.compacted {
                     self.insert(previous);
@@ -74,7 +75,7 @@ impl SupersededSet {
         Ok(true)
     }
 
-    /// Whether a later change of the same key was met.
+    /// Whether the scan found a later change of the same key.
     pub(super) fn contains(&self, revision: Revision) -> bool {
         match mark(revision) {
             Some(mark) => self.marks.contains(mark),
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_revision_has_its_own_place() {
+    fn distinct_revisions_do_not_collide() {
         let mains = [1, 2, 65_536, MAINS - 1, MAINS, i64::MAX];
         let subs = [0, 1, SUBS - 1, SUBS, i64::MAX];
         let all: Vec<Revision> = mains

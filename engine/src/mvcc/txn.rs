@@ -1,9 +1,9 @@
-//! Transactions: what their compares choose, and those that only read. [`apply`](crate::apply) carries out the others.
+//! Transactions: branch selection for all of them, and execution of the read-only ones. [`apply`](crate::apply) executes those that
+//! write.
 //!
-//! A transaction goes through three stages, each of which may take several slices: first all
-//! compares are decided, those of nested transactions along the chosen branches included; then the
-//! operations of those branches are checked; then they are carried out in order. The first two
-//! stages see the state before the transaction, whatever it is going to write (etcd's rule).
+//! A transaction has three stages, each of which may take several slices. First all compares are evaluated, including those of
+//! nested transactions in the chosen branches. Then the operations of those branches are validated, and finally they are executed
+//! in order. As in etcd, the first two stages see the state before the transaction.
 
 use super::compare::Compares;
 use super::history::ReadPoint;
@@ -17,55 +17,55 @@ use crate::command::{DeleteRange, Operation, Put, RangeRequest, Txn};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step};
 
-/// What a transaction came to.
+/// The result of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnResult {
     /// Whether the compares held.
     pub succeeded: bool,
-    /// One for each operation of the branch that ran.
+    /// One result for each operation of the executed branch.
     pub results: Vec<OperationResult>,
 }
 
-/// What one operation of a transaction came to. The revisions are those of the operations' headers.
+/// The result of one operation in a transaction. Each `revision` goes into that operation's response header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationResult {
-    /// A range.
+    /// The result of a range.
     Range {
-        /// The revision current at that point of the transaction.
+        /// The current revision at that point in the transaction.
         revision: i64,
-        /// All keys that the interval held.
+        /// The number of keys in the range.
         count: i64,
-        /// Whether the limit cut pairs off.
+        /// Whether the limit excluded key-values.
         more: bool,
-        /// The pairs.
+        /// The key-values.
         pairs: KeyValues,
     },
-    /// A put.
+    /// The result of a put.
     Put {
         /// The transaction's revision.
         revision: i64,
-        /// The pair that was there before; only if asked for.
+        /// The previous key-value, if `prev_kv` was set.
         previous: Option<KeyValues>,
     },
-    /// A delete.
+    /// The result of a delete.
     DeleteRange {
-        /// The transaction's revision, or the one before if nothing has been changed so far.
+        /// The transaction's revision, or the preceding one if the transaction has changed nothing so far.
         revision: i64,
         /// How many keys were deleted.
         deleted: i64,
-        /// The pairs that were deleted; only if asked for.
+        /// The deleted key-values, if `prev_kv` was set.
         previous: KeyValues,
     },
     /// A nested transaction; its header has no revision.
     Txn(TxnResult),
 }
 
-/// One operation of the branches that were chosen, in the order in which they are carried out.
+/// One element of the chosen branches, flattened into execution order.
 pub(crate) enum Flat<'a> {
     Range(&'a RangeRequest<'a>),
     Put(&'a Put<'a>),
     DeleteRange(&'a DeleteRange<'a>),
-    /// A nested transaction begins; its operations follow.
+    /// The start of a nested transaction. Its operations follow.
     Txn {
         succeeded: bool,
         operations: usize,
@@ -73,10 +73,10 @@ pub(crate) enum Flat<'a> {
     Unset,
 }
 
-/// What a transaction has decided, and the work that is under way.
+/// The progress of a transaction, kept between slices.
 #[derive(Debug, Default)]
 pub(crate) struct TxnProgress {
-    /// Which branch, for each transaction that was reached, in the order in which they begin.
+    /// Whether the compares held, for each transaction reached, in pre-order.
     decisions: Vec<bool>,
     compares: Compares,
     decided: bool,
@@ -88,7 +88,7 @@ pub(crate) struct TxnProgress {
 }
 
 impl TxnProgress {
-    /// The first two stages.
+    /// Runs the first two stages: evaluates the compares and validates the chosen operations.
     pub(crate) fn decide_and_check<V: View>(
         &mut self,
         view: &V,
@@ -115,8 +115,8 @@ impl TxnProgress {
         Ok(Step::Done(()))
     }
 
-    /// Decides the transaction and those in its chosen branch. `reached` counts transactions; what
-    /// was decided in an earlier slice is not decided again.
+    /// Chooses the branch of `txn` and of the transactions nested in that branch. `reached` counts the transactions visited, so
+    /// that decisions from earlier slices are reused.
     fn decide<V: View>(
         &mut self,
         view: &V,
@@ -149,8 +149,7 @@ impl TxnProgress {
         Ok(Step::Done(()))
     }
 
-    /// The operations of the chosen branches in order; that of the outermost transaction itself is
-    /// not among them.
+    /// The operations of the chosen branches in execution order, without an entry for the outermost transaction.
     pub(crate) fn flatten<'a>(&self, txn: &'a Txn<'a>) -> Vec<Flat<'a>> {
         let mut flat = Vec::with_capacity(txn.success.len().max(txn.failure.len()));
         let mut decisions = self.decisions.iter().copied();
@@ -191,7 +190,7 @@ impl TxnProgress {
         }))
     }
 
-    /// Puts the results of nested transactions into theirs.
+    /// Turns the flat list of results into a nested one.
     pub(crate) fn take_result(&mut self, flat: &[Flat<'_>]) -> TxnResult {
         let mut results = std::mem::take(&mut self.results).into_iter().zip(flat);
         let succeeded = self.decisions.first().copied().unwrap_or(false);
@@ -202,7 +201,7 @@ impl TxnProgress {
     }
 }
 
-/// Takes so many results, each with those below it.
+/// Takes `count` results, each with its nested results.
 fn nest<'f, 'a: 'f>(
     results: &mut impl Iterator<Item = (OperationResult, &'f Flat<'a>)>,
     count: usize,
@@ -252,12 +251,12 @@ fn flatten_branch<'a>(
     }
 }
 
-/// What speaks against an operation, in the state before the transaction.
+/// Validates an operation against the state before the transaction, and returns the reason to refuse it, if any.
 fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome<Option<Refusal>> {
     let ReadPoint { current, compacted } = before;
     Ok(match operation {
         Flat::Put(put) => return refuse_put(view, put, compacted),
-        // A negative revision is not "current" here, as it is for a range on its own.
+        // Unlike in a standalone range, a negative revision does not mean the current one here.
         Flat::Range(range) if range.revision == 0 => None,
         Flat::Range(range) if range.revision > current => Some(Refusal::FutureRevision { current }),
         Flat::Range(range) if range.revision < compacted => Some(Refusal::Compacted { compacted }),
@@ -268,9 +267,9 @@ fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome
     })
 }
 
-/// A transaction that only reads; it does not pass through Raft.
+/// A read-only transaction, which does not go through the Raft log.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct ReadTxnTask<'r> {
     txn: &'r Txn<'r>,
@@ -279,10 +278,10 @@ pub struct ReadTxnTask<'r> {
 }
 
 impl<'r> ReadTxnTask<'r> {
-    /// The transaction must be [read-only](Txn::is_read_only).
+    /// Creates a task for `txn`.
     ///
     /// # Panics
-    /// If it is not.
+    /// If the transaction is not [read-only](Txn::is_read_only).
     #[must_use]
     pub fn new(txn: &'r Txn<'r>) -> Self {
         assert!(txn.is_read_only(), "the transaction writes");
@@ -315,7 +314,7 @@ impl<'r> ReadTxnTask<'r> {
         )
     }
 
-    /// Goes on. The revision beside the result is the header's.
+    /// Runs one slice. When done, returns the header's revision and the result.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).

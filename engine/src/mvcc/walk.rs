@@ -1,4 +1,4 @@
-//! Walking over the keys of an interval as of a revision, in slices.
+//! Iterates over the keys of a range as of a revision, in slices.
 
 use super::history::{ReadPoint, Version, current_version, decode_key_row, key_row, version_at};
 use crate::btree::{Cursor, Entry, TreeId, View};
@@ -7,21 +7,21 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 use std::borrow::Cow;
 
-/// What a visit says about the rest of the walk.
+/// Whether a walk continues after a visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
     Continue,
     Stop,
 }
 
-/// Is shown a key and its version.
+/// The callback that receives each key and its version.
 pub(crate) type Visit<'a, 'v, V> = dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow> + 'a;
 
-/// What a walk goes over, and as of when.
+/// The key range, direction and revision of a walk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WalkSpec<'r> {
     pub(crate) interval: Interval<'r>,
-    /// From the greatest key to the smallest.
+    /// Whether to walk in descending key order.
     pub(crate) backward: bool,
     /// The main revision to read at.
     pub(crate) at: i64,
@@ -29,26 +29,26 @@ pub(crate) struct WalkSpec<'r> {
 }
 
 impl WalkSpec<'_> {
-    /// Whether the walk reads the present: then deleted keys are skipped by the tree's counts.
+    /// Whether the walk reads the current revision, in which case subtree counts let it skip deleted keys.
     pub(crate) fn is_present(&self) -> bool {
         self.at == self.point.current
     }
 }
 
-/// Where a walk stands between slices: behind the last key that was dealt with.
+/// The position of a walk between slices: after the last key processed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Walk {
     resume: Vec<u8>,
     started: bool,
-    /// Rows looked at so far, those of keys that did not exist included.
+    /// Rows examined so far, including those of keys that did not exist at the revision.
     pub(crate) rows: u64,
-    /// The visits read values, so their size counts against the budget.
+    /// Whether the visits read values, whose size then counts against the budget.
     pub(crate) reads_values: bool,
 }
 
 impl Walk {
-    /// Visits the keys that existed, in order. A visit that fails is made again when the walk goes
-    /// on. Done when the interval is exhausted or a visit says stop.
+    /// Visits the keys that existed at the revision, in order. A failed visit is retried in the next step. The walk is done at the
+    /// end of the range, or when a visit returns [`Flow::Stop`].
     pub(crate) fn step<'v, V: View>(
         &mut self,
         view: &'v V,
@@ -106,7 +106,7 @@ impl Walk {
         Ok(Step::Done(Flow::Continue))
     }
 
-    /// The first entry to look at.
+    /// Positions the cursor on the first entry of this slice.
     fn begin<'v>(
         &self,
         cursor: &mut Cursor<'v>,
@@ -121,7 +121,7 @@ impl Walk {
             (false, true, Interval::From(_)) if spec.is_present() => cursor.previous_live()?,
             (false, true, Interval::From(_)) => cursor.last()?,
             (false, true, Interval::Range(_, to)) => {
-                // The end does not belong to the interval.
+                // The range end is exclusive.
                 return match at_or_before(cursor, spec, to)? {
                     Some(entry) if entry.key()? == to => advance(cursor, spec),
                     entry => Ok(entry),
@@ -130,7 +130,7 @@ impl Walk {
             (false, true, Interval::Key(key)) => at_or_before(cursor, spec, key)?,
         };
         match first {
-            // The last key of the slice before has been dealt with.
+            // The previous slice has already processed this key.
             Some(entry) if self.started && entry.key()? == self.resume => advance(cursor, spec),
             first => Ok(first),
         }
@@ -158,7 +158,7 @@ fn at_or_before<'v>(
     }
 }
 
-/// Whether the key lies beyond the interval, in the direction of the walk.
+/// Whether the key is past the end of the range, in the direction of the walk.
 fn is_past(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
     if spec.backward {
         key < spec.interval.start()

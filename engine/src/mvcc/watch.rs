@@ -1,4 +1,4 @@
-//! Reading past events back, for watchers that start in the past or have fallen behind.
+//! Reads past events from the store, for watchers that start at an old revision or have fallen behind.
 
 use super::events::{Event, encode_event};
 use super::history::{changed_key, decode_revision_row, made_version};
@@ -14,10 +14,9 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::ops::ControlFlow;
 
-/// Reads the events of an interval of keys, from one main revision to another, in order.
+/// Reads the events of a key range between two main revisions, in order.
 ///
-/// Several watchers can share one scan over an interval that holds all of theirs. Views may get
-/// newer from slice to slice.
+/// Several watchers can share one scan whose range covers all of theirs. Later slices may use newer views.
 #[derive(Debug)]
 pub struct WatchScan<'r> {
     interval: Interval<'r>,
@@ -29,15 +28,15 @@ pub struct WatchScan<'r> {
     message: Vec<u8>,
 }
 
-/// Who reads a scan.
+/// The consumer of a scan's events.
 pub trait Observer {
-    /// Whether a change of this key is of interest. The value of one that is not is not read.
+    /// Whether changes of this key are wanted. The values of unwanted changes are not read.
     fn wants(&mut self, key: &[u8]) -> bool;
 
-    /// Takes an event; with `Break` the scan ends before the next main revision.
+    /// Receives an event. Returning `Break` ends the scan before the next main revision.
     ///
     /// # Errors
-    /// If something is missing the scan stops before this event, and brings it again when it goes on.
+    /// On an error, such as a missing page, the scan stops and delivers the same event again when it resumes.
     fn take(&mut self, event: &Event<'_>) -> Outcome<ControlFlow<()>>;
 
     /// Whether the scan should yield before the next change, even within a revision.
@@ -46,7 +45,7 @@ pub trait Observer {
     }
 }
 
-/// An observer of everything.
+/// An observer that wants every event.
 struct Everything<'s>(&'s mut dyn FnMut(&Event<'_>));
 
 impl Observer for Everything<'_> {
@@ -60,18 +59,18 @@ impl Observer for Everything<'_> {
     }
 }
 
-/// How far a scan has come.
+/// The result of a finished scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanSummary {
-    /// The first main revision that was not looked at: where the next scan begins.
+    /// The first main revision that was not scanned, where the next scan starts.
     pub next: i64,
-    /// How many main revisions had events in the interval.
+    /// The number of main revisions that had events in the key range.
     pub revisions: usize,
 }
 
 impl<'r> WatchScan<'r> {
-    /// A scan from main revision `first` to `last` (both included) that ends early when
-    /// `revisions_limit` main revisions have had events in the interval. A revision is never split.
+    /// Creates a scan of the main revisions `first..=last`. It ends early once `revisions_limit` main revisions have had events in
+    /// the key range, but never in the middle of a revision.
     #[must_use]
     pub fn new(interval: Interval<'r>, first: i64, last: i64, revisions_limit: usize) -> Self {
         Self {
@@ -92,8 +91,8 @@ impl<'r> WatchScan<'r> {
         self
     }
 
-    /// Goes on, and hands events to `sink` in order, each once. It is refused if the next revision
-    /// lies before the compacted one. For `prev_kv` call [`super::with_previous_pair`].
+    /// Runs one slice and passes the events to `sink` in order, each exactly once. The scan is refused if its next revision has
+    /// been compacted. For `prev_kv`, call [`super::with_previous_pair`].
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -106,10 +105,10 @@ impl<'r> WatchScan<'r> {
         self.step_for(view, budget, &mut Everything(sink))
     }
 
-    /// As [`step`](Self::step), for an observer that may pass over changes and may have enough.
+    /// Like [`step`](Self::step), but for an observer that can skip changes and end the scan early.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), be it the observer's. The scan can go on where it stopped.
+    /// [`Stop`](crate::pages::Stop), from the store or the observer. The scan can then be resumed.
     pub fn step_for<V: View>(
         &mut self,
         view: &V,
@@ -128,7 +127,7 @@ impl<'r> WatchScan<'r> {
         while let Some(here) = entry {
             let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
-                return bad_record(TreeId::Revisions, key, "the key is no revision");
+                return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
             if revision.main > last {
                 break;
@@ -150,7 +149,7 @@ impl<'r> WatchScan<'r> {
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = next_change(&mut cursor)?;
         }
-        // Never backwards: a start in the future stays there.
+        // A start revision in the future must not move backwards.
         let next = last.saturating_add(1).max(self.next.main);
         Ok(self.summary(next))
     }
@@ -162,7 +161,8 @@ impl<'r> WatchScan<'r> {
         })
     }
 
-    /// Whether the value of a change will be read. One with a long key, which lies beside its value, is not looked at.
+    /// Whether the value of a change will be read. Returns false for a long key, which is stored in the blob and may not be in
+    /// memory.
     fn wants(&self, change: &Entry<'_>, observer: &mut dyn Observer) -> bool {
         let revision = change.key().ok().and_then(|key| Revision::from_key(&key));
         let change =

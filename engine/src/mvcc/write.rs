@@ -1,9 +1,9 @@
-//! Changing one key.
+//! Puts and deletes of a single key.
 //!
-//! A change touches up to five rows: the revision's, the key's or its facts if these stand apart, rarely both, and the
-//! attachments to the old and the new lease. The row that tells the key's state is written last, and everything before it is an
-//! insert or a remove that may be repeated: if any of them needs a page, the whole change is made again from the start, with
-//! the same outcome, because what it starts from has not changed.
+//! A change touches up to five rows: the revision's row, the key's row or its metadata slot (rarely both), and the attachments to
+//! the old and the new lease. The row with the key's state is written last, and all earlier writes are idempotent. If any write
+//! hits a missing page, the whole change is retried from the start. The retry has the same result, because the key's state has not
+//! changed.
 
 mod import;
 
@@ -24,7 +24,7 @@ use crate::pages::Outcome;
 use crate::rows::{Refusal, Writer, bad_record};
 use crate::value::{PackedValue, StoredValue};
 
-/// Buffers in which rows are put together. They are kept, so that a put allocates nothing.
+/// Reusable buffers for building rows, so that a put does not allocate.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
     row: Vec<u8>,
@@ -35,7 +35,7 @@ pub(crate) struct Scratch {
     packed: Vec<u8>,
     lease_key: Vec<u8>,
     metadata: Vec<u8>,
-    /// The changes of the present command, for the digest of the history.
+    /// A hash of the current command's changes, for the state digest.
     pub(crate) changed: Mixer,
 }
 
@@ -46,7 +46,7 @@ impl Scratch {
     }
 }
 
-/// What changes are made with.
+/// The context in which keys are changed.
 #[derive(Debug)]
 pub(crate) struct Change<'a, W> {
     pub(crate) store: &'a mut W,
@@ -55,17 +55,17 @@ pub(crate) struct Change<'a, W> {
     pub(crate) compacted: i64,
 }
 
-/// A put, once its request has been checked.
+/// A validated put.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewValue<'a> {
     pub(crate) key: &'a [u8],
-    /// `None` keeps the value that is there.
+    /// `None` keeps the current value.
     pub(crate) value: Option<StoredValue<'a>>,
-    /// `None` keeps the lease that is there.
+    /// `None` keeps the current lease.
     pub(crate) lease: Option<i64>,
 }
 
-/// What a change needs to know of the state before it.
+/// The key's state before a change.
 #[derive(Clone, Copy, Debug)]
 struct Before {
     live: bool,
@@ -87,13 +87,13 @@ impl Before {
     }
 }
 
-/// What a change starts from.
+/// Everything that a change reads before it writes.
 #[derive(Clone, Copy, Debug)]
 struct Start {
-    /// The key's state, if it ever had one that counts.
+    /// The key's previous state, unless it has no row or only a compacted tombstone.
     before: Option<Before>,
     pushed: Pushed,
-    /// The key's place in `metadata`, if it has one.
+    /// The key's slot in `facts`, if it has one.
     slot: Option<Revision>,
 }
 
@@ -104,7 +104,7 @@ impl Start {
 }
 
 impl<W: Writer> Change<'_, W> {
-    /// Puts a pair at `revision`; appends the pair that was there to `previous`, if asked for.
+    /// Puts a key at `revision`. Appends the previous key-value to `previous`, if that is given.
     pub(crate) fn put(
         &mut self,
         revision: Revision,
@@ -124,8 +124,8 @@ impl<W: Writer> Change<'_, W> {
         }
     }
 
-    /// Deletes a key at `revision`, and appends the pair that was there to `previous`, if asked
-    /// for. False, and nothing done, if the key does not exist.
+    /// Deletes a key at `revision`, and appends its key-value to `previous`, if that is given. Returns false and does nothing if
+    /// the key does not exist.
     pub(crate) fn delete(
         &mut self,
         revision: Revision,
@@ -187,7 +187,7 @@ impl<W: Writer> Change<'_, W> {
         outcome
     }
 
-    /// Writes the rows of a put and notes the event.
+    /// Writes the rows of a put and records the event.
     fn write_put(
         &mut self,
         change: &NewRevisionRow<'_>,
@@ -252,7 +252,7 @@ impl<W: Writer> Change<'_, W> {
         Ok(true)
     }
 
-    /// Mixes a finished change into what the command has changed. A deletion makes version 0.
+    /// Adds a finished change to the command's hash. A deletion is hashed with version 0.
     fn add_to_digest(&mut self, change: &NewRevisionRow<'_>, value: &[u8]) {
         let changed = &mut self.scratch.changed;
         changed.numbers([
@@ -266,8 +266,8 @@ impl<W: Writer> Change<'_, W> {
         changed.bytes(value);
     }
 
-    /// Reads what the change starts from; pushes the new version onto the trees of versions, whose
-    /// older ones are then in `scratch.spine`; keeps the old value in `scratch.value` if asked to.
+    /// Reads the key's current state and pushes the new version onto its spine, leaving the older trees in `scratch.spine`. If
+    /// `keep_value` is set, copies the old value to `scratch.value`.
     fn read(
         &mut self,
         revision: Revision,
@@ -293,7 +293,7 @@ impl<W: Writer> Change<'_, W> {
             });
         };
         if row.modified >= revision {
-            return bad_record(TreeId::Keys, key, "its revision lies in the future");
+            return bad_record(TreeId::Keys, key, "its revision is in the future");
         }
         if let Some(version) = current_version(&row)
             && (keep_value || previous.is_some())
@@ -323,7 +323,7 @@ impl<W: Writer> Change<'_, W> {
             self.compacted,
             spine,
         );
-        if older.is_damaged() {
+        if older.is_malformed() {
             return bad_record(TreeId::Keys, key, "its older versions are malformed");
         }
         Ok(Start {
@@ -370,7 +370,8 @@ impl<W: Writer> Change<'_, W> {
     ) -> Outcome<()> {
         let (lives, lived) = (pair.is_some(), start.live().is_some());
         let slot = match start.slot {
-            // A key that comes into a large store gets a place; one that was there without has to wait for its turn.
+            // In a large store, a newly created key gets a slot immediately. An existing key without one waits for the layout
+            // migration.
             None if lives && !lived && key_metadata::is_separate(self.store)? => Some(modified),
             slot => slot,
         };
@@ -415,7 +416,7 @@ impl<W: Writer> Change<'_, W> {
     }
 }
 
-/// What speaks against a put, in the state that the view holds.
+/// Validates a put against the view, and returns the reason to refuse it, if any.
 pub(crate) fn refuse_put(
     view: &impl View,
     put: &Put<'_>,

@@ -1,12 +1,10 @@
-//! The rows of the `dead` tree: which changes of a stretch of history nobody can read any more.
+//! The `dead` tree, which lists the compacted changes that are still stored. It has one row per *stretch* of 1,024 main revisions.
 //!
 //! ```text
-//! key      number of the stretch: main revision / 1024, 8 bytes big-endian
-//! inline   bytes that the stretch took when it was last measured, bytes that its dead rows take, about, and how many
-//!          these are (varints)
-//! blob     the dead rows in the order of revisions, each as one or two varints: twice the distance of its main revision from
-//!          that of the one before, of the first one from the beginning of the stretch; 1 more if the sub revision follows,
-//!          which is 0 otherwise
+//! key      stretch number: main revision / 1024, 8 bytes big-endian
+//! inline   three varints: size of the stretch when last measured, approximate size of its dead rows, number of dead rows
+//! blob     the dead rows in revision order, one or two varints each. The first is twice the difference from the previous
+//!          main revision (or from the start of the stretch), plus 1 if a sub revision follows. The default sub revision is 0.
 //! ```
 
 use crate::btree::{Entry, Record, TreeId, View};
@@ -14,32 +12,33 @@ use crate::mvcc::Revision;
 use crate::pages::{Outcome, PAGE_BYTES};
 use crate::rows::{RowReader, Writer, bad_record, bad_record_error, put_varint};
 
-/// The binary logarithm of the main revisions of a stretch. Unit tests have many stretches in a short history.
+/// Base-2 logarithm of the number of main revisions in a stretch. Unit tests use a small value to get many stretches from a short
+/// history.
 const STRETCH_BITS: u32 = if cfg!(test) { 4 } else { 10 };
 
 const STRETCH: i64 = 1 << STRETCH_BITS;
 
-/// Changes from this sub revision on are not noted: there could be millions of them.
+/// Changes with this sub revision or a higher one are not listed, because there could be millions of them.
 const MAX_LISTED_SUB: i64 = if cfg!(test) { 3 } else { 128 };
 
-/// Bits that the sub revision has in memory.
+/// Bits for the sub revision in an in-memory offset.
 const SUB_BITS: u32 = 7;
 
-/// What is in no more leaves than these is measured row by row.
+/// A stretch in at most this many leaves is measured row by row.
 const FEW_LEAVES: u64 = 3;
 
-/// More leaves than these are not counted: a stretch has so many only with huge transactions.
+/// Maximum number of leaves to count. Only huge transactions make a stretch this large.
 const MANY_LEAVES: u64 = 1 << 14;
 
-/// Bytes that a row takes in a leaf beside its inline part and its value.
+/// Bytes that a row takes in a leaf in addition to its inline part and its value.
 const ROW_BYTES: u64 = 32;
 
-/// Bytes of a row, about. A value with pages of its own counts in full.
+/// Approximate size of a row, including the value's overflow pages.
 pub(super) fn row_bytes(record: Record<'_>) -> u64 {
     ROW_BYTES + record.inline().len() as u64 + record.blob_length().unwrap_or(0)
 }
 
-/// A part of history, named by its number.
+/// A range of consecutive main revisions, identified by its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stretch(i64);
 
@@ -52,7 +51,7 @@ impl Stretch {
         Self(self.0 + 1)
     }
 
-    /// The first revision that may belong to it.
+    /// The first revision of the stretch.
     fn start(self) -> Revision {
         Revision::new(self.0 << STRETCH_BITS, 0)
     }
@@ -65,12 +64,12 @@ impl Stretch {
         let number = key.try_into().map(i64::from_be_bytes);
         match number {
             Ok(number) if (0..i64::MAX >> STRETCH_BITS).contains(&number) => Ok(Self(number)),
-            _ => bad_record(TreeId::Dead, key, "the key is no stretch of history"),
+            _ => bad_record(TreeId::Dead, key, "the key is not a stretch number"),
         }
     }
 
-    /// Bytes that its rows take, whether or not they are dead: by its leaves, or one by one if these are few and hold
-    /// rows of other stretches, too.
+    /// The size of all rows in the stretch, dead or not. It is estimated from the number of leaves, unless there are so few that
+    /// the rows of neighbouring stretches would distort the result.
     pub(super) fn measure(self, view: &impl View) -> Outcome<u64> {
         let (from, to) = (self.start().key(), self.next().start().key());
         let leaves = view.count_leaves(TreeId::Revisions, &from, Some(&to), MANY_LEAVES)?;
@@ -91,12 +90,12 @@ impl Stretch {
     }
 }
 
-/// Whether a change can be noted as dead.
+/// Whether the `dead` tree can list this change.
 pub(super) fn can_be_listed(revision: Revision) -> bool {
     revision.sub < MAX_LISTED_SUB
 }
 
-/// What a row says without its blob.
+/// The inline part of a row: the sizes and the number of dead rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StretchStats {
     pub(super) bytes: u64,
@@ -118,7 +117,7 @@ impl StretchStats {
         }
     }
 
-    /// Whether more is given back than has to be moved on.
+    /// Whether a sweep would free at least as many bytes as it has to copy.
     pub(super) fn is_mostly_dead(self) -> bool {
         self.dead_bytes.saturating_mul(2) >= self.bytes
     }
@@ -129,12 +128,12 @@ impl StretchStats {
 pub(super) struct DeadRows {
     stretch: Stretch,
     pub(super) stats: StretchStats,
-    /// In ascending order.
+    /// The result of [`offset`] for each dead row, in ascending order.
     offsets: Vec<u32>,
 }
 
 impl DeadRows {
-    /// What is noted of a stretch; if nothing is, it is measured.
+    /// Loads the list of a stretch. If there is none, measures the stretch and returns an empty list.
     pub(super) fn load(view: &impl View, stretch: Stretch) -> Outcome<Self> {
         let key = stretch.key();
         if let Some(record) = view.get(TreeId::Dead, &key)? {
@@ -201,22 +200,22 @@ impl DeadRows {
         self.stretch
     }
 
-    /// How many rows are noted.
+    /// The number of listed rows.
     pub(super) fn count(&self) -> usize {
         self.offsets.len()
     }
 
-    /// Adds changes of this stretch that can be noted, and the bytes that they take.
+    /// Adds changes whose total size is `bytes`. They must belong to this stretch and satisfy [`can_be_listed`].
     pub(super) fn add(&mut self, revisions: impl Iterator<Item = Revision>, bytes: u64) {
         let before = self.offsets.len();
         self.offsets.extend(revisions.map(offset));
-        let noted = (self.offsets.len() - before) as u64;
-        // Two runs that are in order nearly: the stable sort merges them.
+        let new_count = (self.offsets.len() - before) as u64;
+        // The vector consists of two nearly sorted runs, which the stable sort merges quickly.
         self.offsets.sort();
         self.offsets.dedup();
-        // Those that were there were counted then.
+        // Rows that were already listed have already been counted.
         let added = (self.offsets.len() - before) as u64;
-        self.stats.dead_bytes += bytes * added / noted.max(1);
+        self.stats.dead_bytes += bytes * added / new_count.max(1);
         self.stats.dead = self.offsets.len() as u64;
     }
 
@@ -224,7 +223,7 @@ impl DeadRows {
         can_be_listed(revision) && self.offsets.binary_search(&offset(revision)).is_ok()
     }
 
-    /// The dead rows in the order in which they lie in history.
+    /// The dead rows in revision order.
     pub(super) fn revisions(&self) -> Vec<Revision> {
         let start = self.stretch.start().main;
         let revision = |offset: &u32| {
@@ -235,14 +234,13 @@ impl DeadRows {
     }
 }
 
-/// Where a change lies in its stretch; in the order of revisions.
+/// The position of a change within its stretch. Offsets sort in revision order.
 fn offset(revision: Revision) -> u32 {
     let offset = (revision.main % STRETCH) << SUB_BITS | revision.sub;
-    u32::try_from(offset)
-        .unwrap_or_else(|_| unreachable!("{revision:?} is not among what is noted"))
+    u32::try_from(offset).unwrap_or_else(|_| unreachable!("{revision:?} cannot be listed as dead"))
 }
 
-/// `None` if no writer can have written it.
+/// Returns `None` if the blob is malformed.
 fn read_offsets(blob: &[u8]) -> Option<Vec<u32>> {
     let mut reader = RowReader::new(blob);
     let mut offsets: Vec<u32> = Vec::new();
@@ -268,14 +266,14 @@ fn read_offsets(blob: &[u8]) -> Option<Vec<u32>> {
     Some(offsets)
 }
 
-/// Tells for changes that are looked at in order whether they are dead. All views must be of one root.
+/// Checks whether changes are dead, caching one stretch at a time for scans in revision order. All views must be of the same root.
 #[derive(Debug, Default)]
 pub(crate) struct DeadRowLookup {
     here: Option<DeadRows>,
 }
 
 impl DeadRowLookup {
-    /// Whether the change under this key of the `revisions` tree is noted as dead.
+    /// Whether the change with this key in the `revisions` tree is listed as dead.
     pub(crate) fn contains(&mut self, view: &impl View, key: &[u8]) -> Outcome<bool> {
         let Some(revision) = Revision::from_key(key) else {
             return Ok(false);
@@ -310,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_rows_come_back_in_order_whatever_the_order_in_which_they_were_noted() {
+    fn dead_rows_are_sorted_regardless_of_insertion_order() {
         let mut store = Store::in_memory(StoreOptions::default());
         let stretch = Stretch(7);
         let revisions = some_revisions(stretch);
@@ -360,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_writer_writes_is_named() {
+    fn malformed_rows_are_reported() {
         let mut store = Store::in_memory(StoreOptions::default());
         let far = [STRETCH.unsigned_abs() as u8 * 2];
         let (key, good) = (Stretch(1).key(), &[9, 5, 2][..]);

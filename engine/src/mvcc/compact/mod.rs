@@ -1,15 +1,14 @@
-//! Giving back the space of compacted history.
+//! Physical compaction: reclaiming the space of compacted history.
 //!
-//! A compaction at revision C lets go of every change up to C that a later change up to C of the
-//! same key has superseded, and of every tombstone before C. (A tombstone at exactly C stays, as in
-//! etcd since 3.5.16.) Those are found by walking over the changes from the compaction before up to
-//! C ([`superseded`]).
+//! A compaction at revision C discards every change that another change of the same key, up to C, has superseded, and every
+//! tombstone before C. A tombstone at exactly C stays, as in etcd since 3.5.16. [`superseded`] finds these changes by scanning from
+//! the previous compaction up to C.
 //!
-//! They lie all over the history, and to remove each of them by itself would copy a page for every one. So
-//! they are noted ([`dead_rows`]), and removed together where much of a stretch of history is dead ([`sweep`]).
+//! They are scattered across the history, so removing them individually would copy one page for each. Instead they are listed as
+//! dead ([`dead_rows`]), and removed together once much of a stretch is dead ([`sweep`]).
 //!
-//! How far a member has got is its own affair. Nothing that it answers depends on it: reads look at
-//! the compacted revision, never at what happens to be still there.
+//! Each member proceeds at its own pace. No response depends on its progress, because reads check the compacted revision and ignore
+//! which rows are still stored.
 
 mod dead_rows;
 mod superseded;
@@ -25,38 +24,37 @@ use crate::rows::{Budget, Step, Writer};
 use superseded::Superseded;
 use sweep::Sweep;
 
-/// How much of what may go does go.
+/// How many of the dead rows a compaction removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Thoroughness {
-    /// What costs little: where half of a stretch of history is dead.
+    /// Only those that are cheap to remove: in stretches that are at least half dead.
     Worthwhile,
-    /// All of it, what costs little first: when there is time, or space is short.
+    /// All of them, the cheap ones first. Used when the member is idle or short of space.
     Everything,
 }
 
-/// Gives back the space of compacted history, in slices, between batches of commands.
+/// Reclaims the space of compacted history, in slices between batches of commands.
 ///
-/// Its progress lies in the store, so that it may be dropped at any time and a new one made; after a
-/// restart it goes on by itself.
+/// Its progress is saved in the store, so the task can be dropped at any time. A new task resumes from there, also after a restart.
 #[derive(Debug, Default)]
 pub struct CompactTask {
     progress: Option<CompactionProgress>,
-    /// What the store holds of the progress.
+    /// The progress as last saved in the store.
     saved: Option<CompactionProgress>,
     superseded: Superseded,
     sweep: Sweep,
-    /// Changes that were let go of since somebody has asked.
+    /// Changes discarded since the last call of `take_compacted_count`.
     compacted_count: u64,
 }
 
 impl CompactTask {
-    /// A task that knows nothing yet.
+    /// Creates a task. It loads its progress in the first step.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether there are changes that a compaction has not looked at.
+    /// Whether there are compacted revisions that have not been scanned yet.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -65,7 +63,7 @@ impl CompactTask {
         Ok(CompactionProgress::load(view)?.finished < state.compacted)
     }
 
-    /// Whether earlier compactions have left behind what only [`Thoroughness::Everything`] gives back.
+    /// Whether earlier compactions have left dead rows, which only [`Thoroughness::Everything`] removes.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -73,13 +71,13 @@ impl CompactTask {
         Ok(view.cursor(TreeId::Dead).first()?.is_some())
     }
 
-    /// Takes the number of changes that were let go of since the last time.
+    /// Returns the number of changes discarded since the last call, and resets it.
     pub fn take_compacted_count(&mut self) -> u64 {
         std::mem::take(&mut self.compacted_count)
     }
 
-    /// Goes on; done when what may go up to the compacted revision, as far as it should, has gone. Tells
-    /// whether some is left. What it did is part of the next published root.
+    /// Runs one slice. The task is done when it has reclaimed as much up to `compacted` as `thoroughness` asks for, and then
+    /// returns whether dead rows remain. Its changes become part of the next published root.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -101,8 +99,8 @@ impl CompactTask {
         };
         let outcome = self.work(store, &mut progress, compacted, thoroughness, budget);
         self.progress = Some(progress);
-        // The position is saved last. If that fails it lags behind, which does no harm: what was
-        // noted or removed may be so again.
+        // The position is saved last. If that fails, some work is repeated, which is safe: listing and removing rows are
+        // idempotent.
         if self.saved != self.progress {
             progress.save(store)?;
             self.saved = self.progress;
@@ -123,12 +121,12 @@ impl CompactTask {
                 if progress.finished >= compacted {
                     return self.sweep.step(store, thoroughness, budget);
                 }
-                // Each walk has a fixed target, and begins with the revision of the one before,
-                // whose tombstones had to stay till now.
+                // Each scan has a fixed target. It starts at the previous compaction's revision, whose tombstones had to be kept
+                // until now.
                 progress.target = compacted;
                 progress.next = Revision::new(progress.finished.max(0), 0);
                 self.superseded = Superseded::from(progress.next);
-                // What it knows of a stretch will not be all.
+                // The scan will add dead rows, which makes the sweep's cached list stale.
                 self.sweep = Sweep::default();
             }
             if !self.superseded.find(store, progress.target, budget)?

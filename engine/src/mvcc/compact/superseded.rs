@@ -1,12 +1,12 @@
-//! Which changes a compaction lets go of.
+//! Finds the changes that a compaction discards.
 //!
-//! Each change that a compaction walks over has superseded its predecessor, so that the predecessor goes; and where a
-//! tombstone before the compacted revision is met, it goes too, and with it the key's row, if the key was not put again. The
-//! cost is in proportion to the changes walked over, whatever the size of the store.
+//! Each scanned change has superseded its predecessor, which is therefore discarded. A tombstone before the compacted revision is
+//! discarded too, along with the key's row unless the key was put again. The cost is proportional to the number of scanned changes
+//! and independent of the size of the store.
 //!
-//! What goes is gathered in memory and written down in the order of revisions, before the walk's position is. So a change that
-//! is noted or gone has no predecessor that is neither, at any moment: a walk that begins again, after a crash or in a
-//! snapshot, which leaves out what is noted, lets go of all that is left.
+//! Obsolete changes are collected in memory and recorded in revision order, before the scan position is saved. This maintains an
+//! invariant: if a change is listed as dead or removed, so is its predecessor. A scan that restarts after a crash, or on a snapshot
+//! (which omits dead rows), therefore still finds every remaining obsolete change.
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
@@ -20,61 +20,61 @@ use crate::pages::{Outcome, PAGE_BYTES, Stop};
 use crate::rows::{Writer, bad_record};
 use std::collections::BTreeMap;
 
-/// Changes looked at together; nothing can be removed while a cursor stands in the tree.
+/// Changes read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
 const BATCH: usize = 128;
 
-/// Rows that are let go of together: the more, the fewer times each stretch is written.
+/// Obsolete rows to collect before recording them. The more there are, the less often each stretch is rewritten.
 const MAX_PENDING_ROWS: usize = if cfg!(test) { 40 } else { 1 << 16 };
 
-/// So many noted rows are read and written in the time that a budget has for one unit.
+/// Entries of a dead-row list that can be read and written for one budget unit.
 const DEAD_ROWS_PER_UNIT: usize = 64;
 
-/// A larger value has pages of its own, about, which are worth more than the page that a removal copies.
+/// Approximate size above which a value has overflow pages. Freeing those outweighs the page copy that a removal costs.
 const LARGE_ROW: u64 = PAGE_BYTES as u64 / 2;
 
-/// A change that lets go of something.
+/// A scanned change, which may make its predecessor or itself obsolete.
 #[derive(Debug)]
 struct Change {
     revision: Revision,
     previous: Option<Revision>,
-    /// Bytes of its row.
+    /// Size of its row.
     bytes: u64,
-    /// Whether it put a value.
+    /// Whether it is a put rather than a delete.
     is_put: bool,
-    /// The key of a tombstone that goes itself.
+    /// The user key, if the change is a tombstone that is itself discarded.
     dropped_key: Option<Box<[u8]>>,
 }
 
-/// What is known of a change that goes.
+/// A change to be discarded.
 #[derive(Clone, Copy, Debug)]
 struct Obsolete {
-    /// Bytes of its row, about.
+    /// Approximate size of its row.
     bytes: u64,
-    /// It does not wait for its stretch to be swept.
+    /// Whether to remove it immediately instead of waiting for the sweep.
     at_once: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Superseded {
-    /// The first revision that has not been dealt with.
+    /// The first revision that has not been processed.
     next: Revision,
-    /// Changes from there on.
+    /// The current batch of changes.
     changes: Vec<Change>,
     changes_done: usize,
-    /// No further change is left up to the target.
+    /// Whether the scan has reached its target revision.
     reached_target: bool,
-    /// Enough was found: it is noted now, in order.
+    /// Whether collecting has ended, so that `obsolete` can be recorded.
     is_full: bool,
-    /// What goes, and is neither noted nor removed yet.
+    /// Obsolete changes that are neither listed nor removed yet.
     obsolete: BTreeMap<Revision, Obsolete>,
-    /// What is noted, and is to be removed all the same.
+    /// Listed changes that must also be removed immediately.
     removals: Vec<Revision>,
-    /// How many changes have gone, or will.
+    /// The number of obsolete changes found.
     count: u64,
 }
 
 impl From<Revision> for Superseded {
-    /// Nothing yet, of the changes from this one on.
+    /// Starts a scan at this revision.
     fn from(next: Revision) -> Self {
         Self {
             next,
@@ -84,22 +84,22 @@ impl From<Revision> for Superseded {
 }
 
 impl Superseded {
-    /// The first revision that was not looked at.
+    /// The first revision that has not been scanned.
     pub(super) fn next(&self) -> Revision {
         self.next
     }
 
-    /// How many changes it lets go of.
+    /// The number of obsolete changes found.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Whether the walk has come to its target.
+    /// Whether the scan has reached its target revision.
     pub(super) fn reached_target(&self) -> bool {
         self.reached_target
     }
 
-    /// Walks on until there is enough to let go of, or all is found up to the target; false if the budget was spent before.
+    /// Scans until enough obsolete changes are collected or the target is reached. Returns false if the budget ran out first.
     pub(super) fn find<W: Writer>(
         &mut self,
         store: &mut W,
@@ -117,12 +117,12 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Gathers the next changes.
+    /// Reads the next batch of changes.
     fn gather(&mut self, view: &impl View, target: i64) -> Outcome<()> {
         self.changes.clear();
         self.changes_done = 0;
         match self.gather_from_next(view, target) {
-            // What was gathered before a page was missing is a batch too.
+            // If a page is missing, use the partial batch.
             Err(_) if !self.changes.is_empty() => {}
             outcome => outcome?,
         }
@@ -136,7 +136,7 @@ impl Superseded {
         while let Some(here) = entry {
             let (key, record) = (&*here.key()?, here.record());
             let Some(revision) = Revision::from_key(key) else {
-                return bad_record(TreeId::Revisions, key, "the key is no revision");
+                return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
             if revision.main > target || self.changes.len() == BATCH {
                 break;
@@ -160,7 +160,7 @@ impl Superseded {
         Ok(())
     }
 
-    /// Finds out what the gathered changes let go of; false if the budget was spent before.
+    /// Determines what the current batch makes obsolete. Returns false if the budget ran out first.
     fn classify<W: Writer>(
         &mut self,
         store: &mut W,
@@ -182,7 +182,7 @@ impl Superseded {
             if let (Some(removed), None) = (change.previous, previous)
                 && !can_be_listed(removed)
             {
-                // A crash may have interrupted its removal, and no note of it exists for a sweep to find the remaining pieces.
+                // A crash may have interrupted its removal. It is not listed as dead, so no sweep would find the remaining pieces.
                 remove_change(store, removed)?;
             }
             if let Some(key) = &change.dropped_key {
@@ -198,7 +198,7 @@ impl Superseded {
             let dropped = change.dropped_key.as_ref();
             let dropped = dropped.map(|_| (revision, change.bytes));
             for (obsolete, bytes) in previous.into_iter().chain(dropped) {
-                // A watch may begin at the very revision that is compacted, and must not see what was superseded there.
+                // A watch may start exactly at the compacted revision, and must not see changes that were superseded within it.
                 let at_once = obsolete.main == target || bytes > LARGE_ROW;
                 let known = self.obsolete.insert(obsolete, Obsolete { bytes, at_once });
                 self.count += u64::from(known.is_none());
@@ -209,7 +209,8 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Notes what was found, and removes what should go at once; false if the budget was spent before.
+    /// Lists the collected changes as dead, and removes those that cannot wait for the sweep. Returns false if the budget ran out
+    /// first.
     pub(super) fn discard<W: Writer>(
         &mut self,
         store: &mut W,
@@ -236,7 +237,7 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Notes the first changes that go, as far as they are of this stretch and there is none between that cannot be noted.
+    /// Lists the first obsolete changes as dead, up to the end of the stretch or the first change that cannot be listed.
     fn list_as_dead<W: Writer>(
         &mut self,
         store: &mut W,
@@ -265,7 +266,7 @@ impl Superseded {
         Ok(())
     }
 
-    /// Names also the pages that the rest of the batch will need.
+    /// Adds the missing pages that the rest of the batch will need to `stop`.
     fn with_pages_of_batch(&self, view: &impl View, stop: Stop) -> Stop {
         also_missing(stop, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {
@@ -280,10 +281,10 @@ impl Superseded {
     }
 }
 
-/// Bytes of the row of the change before, about; `None` if it has gone already.
+/// Approximate size of the previous change's row, or `None` if it has already been removed.
 fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcome<Option<u64>> {
     match view.get(TreeId::Revisions, &previous.key()) {
-        // To read a page for it would cost more than it is worth: the value that came after it tells, about.
+        // An exact size is not worth a disk read. Assume that the value is as large as its successor.
         Err(Stop::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
         record => Ok(record?.map(|record| change_bytes(previous, record))),
     }

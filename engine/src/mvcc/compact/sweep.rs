@@ -1,4 +1,4 @@
-//! Removing dead rows, stretch by stretch: each page of a stretch is copied once, however many of its rows go.
+//! Removes dead rows one stretch at a time, so that each page is copied only once however many of its rows are dead.
 
 use super::dead_rows::{DeadRows, Stretch, StretchStats};
 use super::{Budget, Step, Thoroughness};
@@ -9,19 +9,18 @@ use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::pages::{Outcome, Stop};
 use crate::rows::Writer;
 
-/// When a page of the history is missing, the dead rows after it are looked at, so many of them, for pages that will be
-/// missing next.
+/// After a page fault, this many of the following dead rows are checked for further missing pages.
 const ROWS_AHEAD: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// The first stretch that was not looked at.
+    /// The first stretch that has not been examined.
     next: Stretch,
-    /// The one whose dead rows are being removed.
+    /// The stretch whose dead rows are being removed.
     current: Option<Current>,
-    /// All that cost little are done; what is left goes too.
+    /// Whether this is the second pass, which also sweeps stretches that are mostly live.
     is_thorough: bool,
-    /// Some stretch keeps its dead rows.
+    /// Whether a stretch was skipped.
     has_dead_rows: bool,
 }
 
@@ -32,18 +31,18 @@ struct Current {
     done: usize,
 }
 
-/// What a look at the next stretches has come to.
+/// The result of searching for a stretch to sweep.
 enum Search {
-    /// The dead rows of one can go.
+    /// The dead rows of a stretch that qualifies.
     Found(DeadRows),
-    /// There is no further one.
+    /// No stretches are left.
     End,
-    /// The budget was spent before.
+    /// The budget ran out.
     Spent,
 }
 
 impl Sweep {
-    /// Goes on; done with whether some dead rows are left.
+    /// Runs one slice. When done, returns whether dead rows remain.
     pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
@@ -76,7 +75,7 @@ impl Sweep {
         }
     }
 
-    /// Looks for the next stretch that is mostly dead, by what was noted; for any, if all are to go.
+    /// Finds the next stretch that is mostly dead according to its recorded sizes. In the second pass, any stretch qualifies.
     fn find_stretch(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Search> {
         let mut cursor = view.cursor(TreeId::Dead);
         let mut entry = cursor.seek(&self.next.key())?;
@@ -95,7 +94,7 @@ impl Sweep {
         Ok(Search::End)
     }
 
-    /// Begins with a stretch, unless it turns out to have more that lives than was noted.
+    /// Starts sweeping a stretch, unless measuring it again shows that it is mostly live.
     fn take<W: Writer>(&mut self, store: &mut W, mut dead: DeadRows) -> Outcome<()> {
         let stretch = dead.stretch();
         if !self.is_thorough {
@@ -117,7 +116,7 @@ impl Sweep {
 }
 
 impl Current {
-    /// Removes the dead rows, then what was noted of them; false if the budget was spent before.
+    /// Removes the dead rows, then their list. Returns false if the budget ran out first.
     fn remove<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<bool> {
         while let Some(revision) = self.rows.get(self.done) {
             if !budget.take() {

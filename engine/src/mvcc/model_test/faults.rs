@@ -1,5 +1,5 @@
-//! Views whose operations stop for pages at random, so that every task has to begin again at every
-//! place where it can be interrupted.
+//! Views whose operations report missing pages at random, so that each task has to resume from every point where it can be
+//! interrupted.
 
 use std::cell::RefCell;
 
@@ -8,10 +8,10 @@ use crate::btree::{Record, Rooted, Store, TreeId, TreeRoot, View};
 use crate::pages::{Outcome, Pages, Stop};
 use crate::rows::Writer;
 
-/// When operations stop.
+/// Decides which operations get an injected page fault.
 pub(super) struct Faults {
     random: RefCell<Random>,
-    /// One operation in so many stops; 0 for none.
+    /// One in this many operations faults. 0 disables faults.
     one_in: u64,
 }
 
@@ -23,7 +23,7 @@ impl Faults {
         }
     }
 
-    fn strike(&self) -> Outcome<()> {
+    fn maybe_fault(&self) -> Outcome<()> {
         if self.one_in > 0 && self.random.borrow_mut().one_in(self.one_in) {
             Err(Stop::NeedPages(Vec::new()))
         } else {
@@ -32,7 +32,7 @@ impl Faults {
     }
 }
 
-/// A view with faults.
+/// A view with injected page faults.
 pub(super) struct FaultyView<'a, V> {
     pub(super) view: &'a V,
     pub(super) faults: &'a Faults,
@@ -62,17 +62,17 @@ impl<V: View> Rooted for FaultyView<'_, V> {
 
 impl<V: View> View for FaultyView<'_, V> {
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.view.get(tree, key)
     }
 
     fn count_live(&self, tree: TreeId, from: &[u8], to: Option<&[u8]>) -> Outcome<u64> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.view.count_live(tree, from, to)
     }
 }
 
-/// A store with faults.
+/// A store with injected page faults.
 pub(super) struct FaultyStore<'a> {
     pub(super) store: &'a mut Store,
     pub(super) faults: &'a Faults,
@@ -102,12 +102,12 @@ impl Rooted for FaultyStore<'_> {
 
 impl View for FaultyStore<'_> {
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.store.get(tree, key)
     }
 
     fn count_live(&self, tree: TreeId, from: &[u8], to: Option<&[u8]>) -> Outcome<u64> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.store.count_live(tree, from, to)
     }
 }
@@ -121,17 +121,17 @@ impl Writer for FaultyStore<'_> {
         blob: Option<&[u8]>,
         live: bool,
     ) -> Outcome<()> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.store.insert(tree, key, inline, blob, live)
     }
 
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.store.remove(tree, key)
     }
 
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
-        self.faults.strike()?;
+        self.faults.maybe_fault()?;
         self.store.pack(tree, key)
     }
 

@@ -1,4 +1,4 @@
-//! Random requests. Keys and values come from pools, so that requests meet each other.
+//! Random requests. Keys and values come from fixed pools, so that requests overlap.
 
 use super::model::Model;
 use super::random::Random;
@@ -7,10 +7,10 @@ use crate::command::{
     RangeRequest, Relation, SortOrder, SortTarget, Txn, check,
 };
 
-/// The longest key: the request limit, less what the request takes besides.
+/// The longest key: the request size limit minus the request's overhead.
 const LONGEST: usize = 1_572_864 - 64;
 
-/// Leases are drawn from so many ids, so that grants meet leases that exist.
+/// The number of distinct lease IDs. It is small, so that grants collide with existing leases.
 const LEASE_IDS: u64 = 24;
 
 pub(super) struct Generator {
@@ -24,7 +24,7 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn new(seed: u64, key_count: usize) -> Self {
         let mut random = Random::new(seed);
-        // The pools live as long as the process, which ends with the test.
+        // The pools are leaked, since the process ends with the test.
         let leak = |bytes: Vec<u8>| -> &'static [u8] { Vec::leak(bytes) };
         let keys = (0..key_count)
             .map(|_| leak(short_key(&mut random)))
@@ -39,7 +39,7 @@ impl Generator {
         let lengths = [700, 768, 1500, 3000, 4096, 8100, 8192, 10_000, 17_000];
         let mut long_values = vec![leak(long(&mut random, 200_000))];
         for length in lengths {
-            // Compressible to nothing, to half, and not at all.
+            // Fully compressible, half compressible and incompressible.
             for random_bytes in [0, length / 2, length] {
                 let mut value = long(&mut random, length);
                 value[..random_bytes].fill_with(|| random.next() as u8);
@@ -95,7 +95,7 @@ impl Generator {
         }
     }
 
-    /// Mostly one that can be read, sometimes one that cannot.
+    /// A revision that is usually readable.
     pub(super) fn revision(&mut self, model: &Model) -> i64 {
         match self.random.below(20) {
             0 => model.revision + self.random.between(0, 2),
@@ -106,7 +106,7 @@ impl Generator {
         }
     }
 
-    /// One that can be read.
+    /// A readable revision.
     pub(super) fn retained(&mut self, model: &Model) -> i64 {
         self.random.between(model.compacted.max(1), model.revision)
     }
@@ -228,7 +228,7 @@ impl Generator {
         }
     }
 
-    /// A transaction that passes the checks.
+    /// A transaction that passes validation.
     fn checked_txn(&mut self, model: &Model) -> Txn<'static> {
         loop {
             let txn = self.txn(model, 0);
@@ -246,7 +246,7 @@ impl Generator {
         txn
     }
 
-    /// A request that goes through Raft. `compactions` is how seldom history is given up.
+    /// A request that goes through Raft. The larger `compactions` is, the rarer compactions are.
     pub(super) fn body(&mut self, model: &Model, compactions: u64) -> Body<'static> {
         if self.random.one_in(compactions) {
             let revision = match self.random.below(4) {

@@ -1,4 +1,4 @@
-//! One member: a store that commands are carried out on, and read.
+//! A test member: a store with methods to apply commands and run reads.
 
 use bytes::Bytes;
 
@@ -18,28 +18,27 @@ use crate::mvcc::{
 use crate::pages::{Outcome, Stop};
 use crate::rows::{Budget, Refusal, Step};
 
-/// A store with so many keys keeps facts apart.
+/// A store with this many keys migrates to the large-store layout.
 const LARGE_STORE: u64 = 30;
 
-/// How rough a member is treated.
+/// The adverse conditions under which a member runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Conditions {
-    /// One operation in so many stops for pages; 0 for none.
+    /// One in this many operations gets an injected page fault. 0 disables faults.
     pub(super) faults_one_in: u64,
-    /// Slices have budgets up to this.
+    /// The maximum budget of a slice.
     pub(super) budget: u32,
-    /// After one command in so many, compaction gets a slice.
+    /// Compaction runs a slice after one in this many commands.
     pub(super) compaction_one_in: u64,
-    /// Where the store lies.
+    /// Where the store is kept.
     pub(super) backing: Backing,
 }
 
-/// Where a store lies.
+/// Where a store is kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Backing {
     Memory,
-    /// In a file, with memory for so many pages besides the changed ones, and a checkpoint after one command
-    /// in so many.
+    /// In a file, with a cache of the given number of clean pages and a checkpoint at the given rate.
     File {
         cache_pages: u64,
         checkpoint_one_in: u64,
@@ -93,8 +92,8 @@ impl Member {
         self.applier.state()
     }
 
-    /// Forgets everything that is not in the store; if that is in a file, also what is not in its
-    /// checkpoint, and carries it out again.
+    /// Simulates a restart by dropping all state outside the store. A file-backed store reverts to a checkpoint and replays the
+    /// log.
     pub(super) fn reopen(&mut self) {
         let index = self.index;
         let mut again = Vec::new();
@@ -116,7 +115,7 @@ impl Member {
             expected += 1;
             assert_eq!(index, expected, "the log goes on from the checkpoint");
             self.index = index;
-            // What it answers was compared the first time.
+            // The response was checked when the command was first applied.
             drop(self.apply(&command, Answer::Unwanted));
         }
         assert_eq!(
@@ -125,7 +124,7 @@ impl Member {
         );
     }
 
-    /// Steps until done, in slices of random size.
+    /// Runs a task to completion in slices of random size.
     fn finish<T>(
         random: &mut Random,
         conditions: Conditions,
@@ -142,7 +141,7 @@ impl Member {
         }
     }
 
-    /// Carries out a command and publishes it. The events are those of this command.
+    /// Applies a command and publishes the root. The recorded events are those of this command.
     pub(super) fn execute(&mut self, command: &Bytes, answer: Answer) -> Answered {
         self.index += 1;
         if let Some(file) = &mut self.file {
@@ -171,9 +170,9 @@ impl Member {
         self.store.publish();
         let seldom = self.conditions.compaction_one_in;
         if self.random.one_in(seldom) {
-            // Who comes late has more to do.
+            // The less often compaction runs, the more slices it gets.
             (0..seldom).for_each(|_| self.compact_some());
-            self.separate_some();
+            self.migrate_some();
         }
         if let Some(file) = &mut self.file {
             file.write_out(&mut self.store, self.index);
@@ -181,7 +180,7 @@ impl Member {
         applied.map(|applied| reply(&applied))
     }
 
-    /// Steps a task that writes until it is done, and does what it asks for.
+    /// Runs a writing task to completion, providing the pages and space that it needs.
     fn write<T>(
         (store, file, faults): (&mut Store, &mut Option<File>, &Faults),
         random: &mut Random,
@@ -197,7 +196,7 @@ impl Member {
         })
     }
 
-    /// One slice of compaction.
+    /// Runs one slice of compaction.
     pub(super) fn compact_some(&mut self) {
         let compacted = self.applier.state().compacted;
         let units = 1 + self.random.below(u64::from(self.conditions.budget));
@@ -223,16 +222,16 @@ impl Member {
         }
     }
 
-    fn is_separation_due(&self) -> bool {
+    fn is_migration_due(&self) -> bool {
         let store = &self.store;
         blocking_read(store.space(), || {
             LayoutMigrationTask::is_due(store, LARGE_STORE)
         })
     }
 
-    /// One slice of giving places to the keys, if there are enough of them.
-    fn separate_some(&mut self) {
-        if !self.is_separation_due() {
+    /// Runs one slice of the layout migration, if it is due.
+    fn migrate_some(&mut self) {
+        if !self.is_migration_due() {
             self.separation = LayoutMigrationTask::new();
             return;
         }
@@ -249,15 +248,15 @@ impl Member {
         }
     }
 
-    /// As after a restart.
-    pub(super) fn forget_separation(&mut self) {
+    /// Drops the migration task, as a restart would.
+    pub(super) fn restart_migration(&mut self) {
         self.separation = LayoutMigrationTask::new();
     }
 
-    /// Goes on with it until all keys have their places, and looks whether nobody else has any.
-    pub(super) fn separate_all(&mut self) {
-        while self.is_separation_due() {
-            self.separate_some();
+    /// Finishes the layout migration, and checks that no slot is left without a key.
+    pub(super) fn migrate_all(&mut self) {
+        while self.is_migration_due() {
+            self.migrate_some();
         }
         let store = &self.store;
         blocking_read(store.space(), || key_metadata::check_slots(store));
@@ -280,7 +279,7 @@ impl Member {
         self.store.publish();
     }
 
-    /// Steps a read until done; each slice has a view of its own.
+    /// Runs a read to completion, with a new view for each slice.
     fn read<T>(
         &mut self,
         mut step: impl FnMut(&View_<'_>, &mut Budget) -> Outcome<Step<T>>,
@@ -317,7 +316,7 @@ impl Member {
         })
     }
 
-    /// Sees that measuring tells the lengths of what is answered.
+    /// Checks that a measuring range reports the lengths of the actual response.
     fn measure(&mut self, request: RangeRequest<'_>, pairs: &[Pair]) {
         if !self.random.one_in(8) {
             return;
@@ -345,7 +344,7 @@ impl Member {
         );
     }
 
-    /// Compares everything as of a revision with what it should be.
+    /// Compares all key-values at a revision with the expected ones.
     pub(super) fn check_all(&mut self, revision: i64, expected: &super::model::Pairs) {
         let request = RangeRequest {
             key: b"\0",
@@ -420,7 +419,7 @@ impl Member {
         keys
     }
 
-    /// All rows of a tree.
+    /// The number of rows in a tree.
     pub(super) fn rows(&mut self, tree: TreeId) -> usize {
         let (mut cursor, space) = (self.store.cursor(tree), self.store.space());
         let mut rows = 0;
@@ -433,7 +432,7 @@ impl Member {
         rows
     }
 
-    /// The changes in `revisions`. No piece of a value may be left without its change.
+    /// The number of changes in `revisions`. Also checks that there are no orphaned pieces.
     pub(super) fn changes(&mut self) -> usize {
         let (mut cursor, space) = (self.store.cursor(TreeId::Revisions), self.store.space());
         let (mut changes, mut last) = (0, Vec::new());
@@ -451,12 +450,12 @@ impl Member {
         changes
     }
 
-    /// The checkpoints that were completed.
+    /// The number of completed checkpoints.
     pub(super) fn checkpoints(&self) -> u64 {
         self.file.as_ref().map_or(0, |file| file.checkpoints)
     }
 
-    /// The pair before an event's, as of the published root.
+    /// An event's previous key-value, read from the published root.
     pub(super) fn previous_pair(&self, event: &crate::mvcc::Event<'_>) -> Option<Pair> {
         previous_pair(&self.reader, &self.state(), event)
     }

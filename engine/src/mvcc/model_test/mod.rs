@@ -1,14 +1,12 @@
-//! Random requests against the store and against a plain model of the rules, answer by answer.
+//! Runs random requests against the store and a simple reference model, and compares every response.
 //!
-//! After every command: its answer, its events with the pairs before them, and a range with random
-//! options at a random retained revision. Now and then: watches from the past, hashes, read-only
-//! transactions, the keys of leases, and starting again from what is in the store. After every
-//! compaction, and after starting again: everything at every revision that can be read. All of it
-//! with operations that stop for missing pages at random and in slices of random size; a part of it on a
-//! file, with memory for a few dozen pages, checkpoints all the time, and a log from which a member
-//! that was killed goes on.
+//! After each command, the test checks the response, the events with their previous key-values, and a range with random options at
+//! a random retained revision. Occasionally it checks historical watches, hashes, read-only transactions, the keys of leases, and a
+//! restart. After each compaction and restart, it checks all keys at every readable revision. Operations get random page faults and
+//! run in slices of random size. Some runs use a file, with a cache of a few dozen pages, frequent checkpoints, and a log that a
+//! killed member replays.
 //!
-//! `REEVE_MVCC_OPERATIONS` and `REEVE_MVCC_SEED` set how many and which.
+//! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
 mod faults;
 mod generate;
@@ -26,7 +24,7 @@ use crate::btree::TreeId;
 use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
 use crate::mvcc::{Answer, ChangeKind, CompactTask, Event, WatchScan};
 
-/// Operations unless told otherwise: a debug build is to be done in seconds.
+/// The default number of operations, chosen so that a debug build finishes in seconds.
 const OPERATIONS: u64 = if cfg!(debug_assertions) {
     20_000
 } else {
@@ -42,7 +40,7 @@ struct Driver {
     encoder: Encoder,
     model: Model,
     member: Member,
-    /// Carries out the same, but nobody waits there, and its compaction lags behind.
+    /// Applies the same commands, but builds no responses and compacts later.
     follower: Member,
     compactions_one_in: u64,
     reopen_every: u64,
@@ -74,7 +72,7 @@ impl Driver {
             self.range();
             match operation % 16 {
                 1 => self.watch(),
-                // It goes through all of history, here and in the model.
+                // This is rare because it scans the whole history, in both the store and the model.
                 2 if operation % 64 == 2 => self.hash_kv(),
                 3 => self.read_only_txn(),
                 4 => self.lease_keys(),
@@ -87,7 +85,7 @@ impl Driver {
                 self.nothing_is_left_over();
                 assert_eq!(self.member.hash(), self.follower.hash());
                 self.follower.transfer_snapshot();
-                // If it lagged ever more, each hash of its history would take longer than the one before.
+                // If its compaction lagged without bound, each hash would take longer than the last.
                 self.follower.compact_all();
             }
         }
@@ -129,7 +127,7 @@ impl Driver {
         }
     }
 
-    /// The command's events are what happened in the model.
+    /// Checks that the command's events match the model's changes.
     fn events_since(&mut self, before: usize) {
         let happened = &self.model.history[before..];
         assert_eq!(self.member.events.len(), happened.len());
@@ -139,7 +137,7 @@ impl Driver {
         }
     }
 
-    /// A read at one retained revision, and often before it one at any other.
+    /// Reads at a retained revision, often preceded by a read at an arbitrary one.
     fn range(&mut self) {
         let mut request = self.generator.range(&self.model);
         let retained = self.model.compacted.max(1)..=self.model.revision;
@@ -155,7 +153,7 @@ impl Driver {
         assert_eq!(self.member.range(request), expected, "{request:?}");
     }
 
-    /// Everything at every revision that can be read.
+    /// Checks all keys at every readable revision.
     fn every_revision(&mut self) {
         let model = &self.model;
         let mut pairs = Pairs::new();
@@ -170,7 +168,7 @@ impl Driver {
 
     fn watch(&mut self) {
         let model = &self.model;
-        // What is left of the very revision that was compacted is not the model's to know.
+        // The model does not specify which events remain at the compacted revision itself.
         let first = self.generator.retained(model).max(model.compacted + 1);
         let last = self.generator.retained(model);
         let key = self.generator.key();
@@ -194,7 +192,7 @@ impl Driver {
         let mut expected = expected.into_iter();
         let scan = WatchScan::new(interval, first, last, limit);
         let summary = self.member.scan(scan, &mut |event, previous| {
-            let happened = expected.next().expect("an event too many");
+            let happened = expected.next().expect("unexpected extra event");
             check_event(model, event, happened, previous);
         });
         assert_eq!(expected.count(), 0, "events are missing");
@@ -230,10 +228,10 @@ impl Driver {
         }
     }
 
-    /// After compaction nothing is in the store that could not be read.
+    /// Checks that compaction leaves no unreadable rows in the store.
     fn nothing_is_left_over(&mut self) {
         self.member.compact_all();
-        self.member.separate_all();
+        self.member.migrate_all();
         let model = &self.model;
         let retained = model.base.len() + model.history.len();
         let kept = retained + model.kept_tombstones;
@@ -306,8 +304,8 @@ fn seed() -> u64 {
     from_environment("REEVE_MVCC_SEED", 20_260_801)
 }
 
-/// A part of all operations, in percent: the less, the longer each one takes. All parts take about the same time, less than a
-/// minute for a million operations.
+/// The given percentage of all operations. Tests with slower operations get a smaller share, so that all take about equally long:
+/// under a minute for a million operations in total.
 fn operations(percent: u64) -> u64 {
     from_environment("REEVE_MVCC_OPERATIONS", OPERATIONS) * percent / 100
 }
@@ -346,7 +344,7 @@ fn constant_faults_in_the_smallest_slices() {
 }
 
 #[test]
-fn pages_that_come_in_and_go_out() {
+fn pages_are_loaded_and_evicted() {
     let conditions = Conditions {
         faults_one_in: 0,
         budget: 200,
@@ -374,7 +372,7 @@ fn constant_checkpoints_in_small_slices() {
 }
 
 #[test]
-fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
+fn slots_stay_unique_when_the_layout_migration_restarts() {
     let conditions = Conditions {
         faults_one_in: 3,
         budget: 6,
@@ -386,7 +384,7 @@ fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
         for _ in 0..250 {
             driver.command();
             if driver.generator.random.one_in(6) {
-                driver.member.forget_separation();
+                driver.member.restart_migration();
             }
         }
         driver.nothing_is_left_over();
@@ -396,7 +394,7 @@ fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
 }
 
 #[test]
-fn a_copy_made_in_the_midst_of_a_compaction_leaves_nothing_over() {
+fn a_snapshot_taken_during_compaction_leaks_no_rows() {
     let conditions = Conditions {
         faults_one_in: 5,
         budget: 12,

@@ -1,5 +1,4 @@
-//! The rules of revisions, written down as plainly as possible: a list of everything that happened,
-//! and answers that are found by going through it from the start.
+//! The reference model of MVCC, kept as simple as possible: a list of all changes, which each read replays from the start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,7 +9,7 @@ use crate::command::{
 };
 use crate::rows::Refusal;
 
-/// A pair as clients see it.
+/// A key-value as clients see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pair {
     pub(super) key: Vec<u8>,
@@ -21,7 +20,7 @@ pub(super) struct Pair {
     pub(super) value: Vec<u8>,
 }
 
-/// Everything that happened to one key at one moment. `pair` is `None` for a delete.
+/// One change of one key. `pair` is `None` for a delete.
 #[derive(Clone, Debug)]
 pub(super) struct HistoryEntry {
     pub(super) main: i64,
@@ -31,7 +30,7 @@ pub(super) struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Lets it happen.
+    /// Applies the change to `pairs`.
     pub(super) fn add_to(&self, pairs: &mut Pairs) {
         match &self.pair {
             Some(pair) => pairs.insert(self.key.clone(), pair.clone()),
@@ -39,7 +38,7 @@ impl HistoryEntry {
         };
     }
 
-    /// Whether this is what made one of the pairs.
+    /// Whether this change produced one of `pairs`.
     fn is_in(&self, pairs: &Pairs) -> bool {
         let made = |own: &Rc<Pair>| {
             pairs
@@ -50,7 +49,7 @@ impl HistoryEntry {
     }
 }
 
-/// What a request is answered.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Put {
@@ -98,14 +97,14 @@ pub(super) struct Model {
     pub(super) compacted: i64,
     /// All changes since the store was empty, or since `base`.
     pub(super) history: Vec<HistoryEntry>,
-    /// Where the history begins: the changes that the last compaction kept.
+    /// The changes that survived the last compaction, which precede `history`.
     pub(super) base: Vec<HistoryEntry>,
-    /// All pairs after the last change: most requests ask for no others, and need not go through everything.
+    /// The current key-values, cached so that most requests need no replay.
     latest: Pairs,
-    /// Tombstones that the last compaction kept because they lie at its very revision.
+    /// The number of tombstones that survived because they are exactly at the compacted revision.
     pub(super) kept_tombstones: usize,
     pub(super) leases: BTreeSet<i64>,
-    /// Changes of the request that is being carried out.
+    /// The number of changes that the current request has made.
     changes: i64,
 }
 
@@ -123,13 +122,13 @@ impl Model {
         }
     }
 
-    /// Whether nothing has happened after a revision.
+    /// Whether there is no change after this revision.
     fn is_latest(&self, revision: i64) -> bool {
         let mut all = self.base.iter().chain(&self.history);
         all.next_back().is_none_or(|last| last.main <= revision)
     }
 
-    /// All pairs as of a revision.
+    /// All key-values as of a revision.
     pub(super) fn at(&self, revision: i64) -> Pairs {
         if self.is_latest(revision) {
             return self.latest.clone();
@@ -141,7 +140,7 @@ impl Model {
         pairs
     }
 
-    /// The pairs of an interval as of a revision, in the order of keys.
+    /// The key-values in a range as of a revision, in key order.
     fn within(&self, interval: &Interval<'_>, revision: i64) -> Vec<Pair> {
         if let Interval::Key(key) = interval {
             return Vec::from_iter(self.pair_at(key, revision));
@@ -153,7 +152,7 @@ impl Model {
             .collect()
     }
 
-    /// One pair as of a revision.
+    /// One key-value as of a revision.
     pub(super) fn pair_at(&self, key: &[u8], revision: i64) -> Option<Pair> {
         if self.is_latest(revision) {
             return self.latest.get(key).map(|pair| Pair::clone(pair));
@@ -187,7 +186,7 @@ impl Model {
         answered
     }
 
-    fn happens(&mut self, key: &[u8], pair: Option<Pair>) {
+    fn record_change(&mut self, key: &[u8], pair: Option<Pair>) {
         let happened = HistoryEntry {
             main: self.revision + 1,
             sub: self.changes,
@@ -230,7 +229,7 @@ impl Model {
                 put.value.to_vec()
             },
         };
-        self.happens(put.key, Some(pair));
+        self.record_change(put.key, Some(pair));
         Reply::Put {
             revision: main,
             previous: before.filter(|_| put.prev_kv),
@@ -240,7 +239,7 @@ impl Model {
     fn delete(&mut self, delete: &DeleteRange<'_>) -> Reply {
         let deleted = self.within(&delete.interval(), i64::MAX);
         for pair in &deleted {
-            self.happens(&pair.key, None);
+            self.record_change(&pair.key, None);
         }
         Reply::Delete {
             revision: self.now(),
@@ -259,7 +258,7 @@ impl Model {
             let current = self.revision;
             return Err(Refusal::FutureRevision { current });
         }
-        // Of the changes up to the revision, each key's newest stays if it is a put.
+        // Up to that revision, only each key's latest change survives, and only if it is a put.
         let kept = self.at(revision);
         let all = self.base.drain(..).chain(self.history.drain(..));
         let (before, after): (Vec<_>, Vec<_>) = all.partition(|happened| happened.main <= revision);
@@ -297,7 +296,7 @@ impl Model {
         })
     }
 
-    /// The keys attached to a lease: those whose last put named it.
+    /// The keys attached to a lease, which are those whose last put specified it.
     pub(super) fn attached(&self, id: i64) -> Vec<Vec<u8>> {
         let pairs = self.at(i64::MAX).into_values();
         let attached = pairs.filter(|pair| pair.lease == id);
@@ -310,7 +309,7 @@ impl Model {
         }
         let attached = self.attached(revoke.id);
         for key in &attached {
-            self.happens(key, None);
+            self.record_change(key, None);
         }
         Ok(Reply::Revoked {
             revision: self.now(),
@@ -331,7 +330,7 @@ impl Model {
         })
     }
 
-    /// Decides this transaction and those on the chosen path, in the state before all of it.
+    /// Chooses the branch of this transaction and of the nested ones in that branch, using the state before the transaction.
     fn decide(&self, txn: &Txn<'_>, path: &mut Vec<bool>) {
         let holds = txn.compares.iter().all(|compare| self.holds(compare));
         path.push(holds);
@@ -439,7 +438,7 @@ impl Model {
         })
     }
 
-    /// What HashKV hashes, by the rules of the fact sheet.
+    /// HashKV according to etcd's rules.
     pub(super) fn hash_kv(&self, revision: i64) -> u32 {
         let live = self.at(revision);
         let mut bytes = b"key".to_vec();
@@ -482,12 +481,12 @@ fn compare_one(compare: &Compare<'_>, pair: &Pair) -> bool {
     compare.relation.holds(ordering)
 }
 
-/// Filters, sorts and cuts.
+/// Applies the filters, the sort order and the limit.
 fn select(range: &RangeRequest<'_>, mut pairs: Vec<Pair>) -> (Vec<Pair>, bool) {
     let limit = usize::try_from(range.limit).unwrap_or(0);
     let filtered = range.has_revision_filters();
     let unordered = range.sort_order == SortOrder::None;
-    // The quirk: without an order the limit is applied first, with one pair to spare.
+    // An etcd quirk: without a sort order, the list is cut to the limit plus one before sorting.
     if limit > 0 && unordered && !filtered {
         pairs.truncate(limit + 1);
     }
@@ -572,7 +571,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, next)
 }
 
-/// What each byte does to a checksum, worked out bit by bit.
+/// The CRC lookup table, computed bit by bit so that the model does not depend on the `crc32c` crate.
 const CRC32C: [u32; 256] = {
     let mut table = [0; 256];
     let mut byte = 0;
@@ -589,7 +588,7 @@ const CRC32C: [u32; 256] = {
     table
 };
 
-/// Whether a key lies in an interval, without the interval's own say.
+/// Whether a key is in a range, implemented independently of `Interval::contains`.
 pub(super) fn lies_in(key: &[u8], interval: &Interval<'_>) -> bool {
     match interval {
         Interval::Key(only) => key == *only,

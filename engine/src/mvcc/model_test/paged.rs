@@ -1,5 +1,4 @@
-//! A store in a file, with a host that does what it asks for: brings pages in, has room allocated, and
-//! writes checkpoints in small steps.
+//! A file-backed store, with a host that loads pages, allocates space and writes checkpoints in small steps.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -14,7 +13,7 @@ use crate::pages::{
     SimulatedSource, Stop, WritePlan, create_page_file,
 };
 
-/// Bytes that the page file may have.
+/// The maximum size of the page file.
 const RANGE_BYTES: u64 = 1 << 30;
 
 const JOB: u64 = 3;
@@ -24,7 +23,7 @@ fn path() -> PathBuf {
     PathBuf::from("/data/pages")
 }
 
-/// Brings in what an operation has asked for.
+/// Loads the pages that an operation is missing.
 pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
     for fault in faults {
         assert_ne!(
@@ -36,7 +35,7 @@ pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
     space.bring_in(faults).unwrap();
 }
 
-/// Repeats a look until the pages that it needs are there.
+/// Retries a read until the pages that it needs are loaded.
 pub(super) fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
     loop {
         match look() {
@@ -47,7 +46,7 @@ pub(super) fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outc
     }
 }
 
-/// The file of a store, and the log of what is not in its older checkpoint.
+/// A store's page file, and the log of commands since its older checkpoint.
 pub(super) struct File {
     medium: SimulatedMedium,
     disk: SimulatedDisk,
@@ -56,7 +55,7 @@ pub(super) struct File {
     job: Option<CheckpointJob>,
     log: VecDeque<(u64, Bytes)>,
     random: Random,
-    /// One command in so many is followed by a checkpoint.
+    /// One in this many commands is followed by a checkpoint.
     checkpoint_one_in: u64,
     /// Checkpoints completed.
     pub(super) checkpoints: u64,
@@ -87,15 +86,14 @@ impl File {
         (file, opened.store)
     }
 
-    /// Notes a command that is about to be carried out.
+    /// Logs a command that is about to be applied.
     pub(super) fn log(&mut self, index: u64, command: &Bytes) {
         self.log.push_back((index, command.clone()));
     }
 
-    /// The program is killed, and another one opens the file, at the newest checkpoint or at the one
-    /// before. What it has to carry out again is answered, too.
+    /// Simulates a kill, and reopens the file at the newest checkpoint or the one before. Also returns the commands to replay.
     pub(super) fn reopen(&mut self, store: Store) -> (Store, Vec<(u64, Bytes)>) {
-        // One under way may just have been completed.
+        // A checkpoint in progress may just have completed.
         let (older, newer) = match self.job.take() {
             Some(_) => (store.newest_checkpoint().applied_index, u64::MAX),
             None => {
@@ -113,7 +111,7 @@ impl File {
         (opened.store, after.cloned().collect())
     }
 
-    /// Does what a step of a writing task has asked for.
+    /// Provides the pages or space that a step of a writing task has asked for.
     pub(super) fn serve<T>(&mut self, store: &mut Store, outcome: Outcome<T>) -> Outcome<T> {
         match &outcome {
             Err(Stop::NeedPages(faults)) if !faults.is_empty() => {
@@ -137,7 +135,7 @@ impl File {
         outcome
     }
 
-    /// Goes on with a checkpoint, or begins one. The published state has the index `applied`.
+    /// Continues or starts a checkpoint. `applied` is the index of the published state.
     pub(super) fn write_out(&mut self, store: &mut Store, applied: u64) {
         if self.job.is_none() && self.random.one_in(self.checkpoint_one_in) {
             let plan = self.plan();
@@ -181,7 +179,9 @@ impl File {
     }
 
     fn allocate(&mut self, store: &mut Store) {
-        let request = store.space_wanted().expect("room that is missing");
+        let request = store
+            .space_wanted()
+            .expect("the store should request space");
         let operation = Operation::Allocate {
             file: self.file,
             offset: request.offset,
@@ -196,7 +196,7 @@ impl File {
                 match &mut self.job {
                     _ if completion.token == ALLOCATION => is_done = completion.result.is_ok(),
                     Some(job) => job.on_completion(completion),
-                    None => panic!("a completion of nobody's"),
+                    None => panic!("completion with an unknown token"),
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! Random numbers that a seed reproduces.
+//! Seeded, reproducible random numbers.
 
 use reeve_random::SplitMix64;
 
-/// Draws what a test does.
+/// The source of a test's random choices.
 #[derive(Clone, Debug)]
 pub(super) struct Random(SplitMix64);
 
@@ -15,17 +15,17 @@ impl Random {
         self.0.draw()
     }
 
-    /// Below `bound`, which is not 0.
+    /// A number below `bound`, which must not be 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// From `low` to `high`, both included.
+    /// A number in `low..=high`.
     pub(super) fn between(&mut self, low: i64, high: i64) -> i64 {
         low + (self.below(high.abs_diff(low) + 1)) as i64
     }
 
-    /// True once in so many times.
+    /// True with a probability of 1 in `times`.
     pub(super) fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }

@@ -1,4 +1,4 @@
-//! A store that has travelled to another member as a snapshot holds the same.
+//! Checks that a store built from a snapshot has the same contents as its source.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ fn hashes(store: &Store) -> (u32, u32) {
 }
 
 impl Member {
-    /// Sends the store to another member, compares, and has the space of compacted history given back there.
+    /// Copies the store through a snapshot, compares the copy, and runs physical compaction on it.
     pub(super) fn transfer_snapshot(&mut self) {
         let state = self.state();
         let expected = hashes(&self.store);
@@ -37,7 +37,10 @@ impl Member {
         assert_eq!(hashes(&copy), expected);
         let is_due = blocking_read(self.store.space(), || CompactTask::is_due(&self.store));
         let is_due_there = blocking_read(copy.space(), || CompactTask::is_due(&copy));
-        assert_eq!(is_due_there, is_due, "what is done is done again");
+        assert_eq!(
+            is_due_there, is_due,
+            "a finished compaction must not be repeated"
+        );
         self.store.unpin();
         copy.rest();
         let mut compaction = CompactTask::new();
@@ -113,7 +116,7 @@ impl Member {
                 }
                 Building::Durable => break,
                 Building::Busy => {}
-                Building::Gone => panic!("nobody has abandoned it"),
+                Building::Gone => panic!("the build was not abandoned"),
             }
         }
         let (store, _) = builder.into_store().unwrap();

@@ -1,4 +1,4 @@
-//! A change that another store has made: it has its revision and its pair already.
+//! Imports a change from another store, keeping its revision and metadata.
 
 use super::Change;
 use crate::mvcc::etcd_records::EtcdRecord;
@@ -37,7 +37,7 @@ impl<W: Writer> Change<'_, W> {
         };
         if !is_tombstone {
             self.write_put(&change, value, &start, old_lease)?;
-            // Members import on their own, possibly with other releases, so the digest must not depend on compression.
+            // Members import independently, possibly with different releases, so the digest must not depend on compression.
             self.add_to_digest(&change, pair.value);
             return Ok(());
         }
