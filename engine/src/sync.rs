@@ -1,8 +1,8 @@
 #![allow(unsafe_code)]
-//! The atomics and locks behind everything that threads share in this crate, in one place, so that they can be exchanged.
+//! The atomics and locks that this crate uses, re-exported from one module so that they can be replaced.
 //!
-//! The package in `engine/interleavings` builds this crate with shuttle's instead: these let one thread run at a time and
-//! choose at each operation who goes on, so that its tests go through many interleavings, each repeatable by its seed.
+//! The package in `engine/interleavings` builds this crate with shuttle's versions. Those run one thread at a time and choose the
+//! next thread at each operation, so its tests explore many interleavings, each reproducible from a seed.
 
 #[cfg(feature = "shuttle")]
 pub(crate) use shuttle::sync::{
@@ -16,27 +16,27 @@ pub(crate) use std::sync::{
     atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64},
 };
 
-/// An atomic of which all bits zero are a value.
+/// An atomic for which the all-zero bit pattern is valid.
 ///
 /// # Safety
-/// They are, for the atomics of the standard library; and they are the default.
+/// With the standard library's atomics, the all-zero bit pattern must be a valid value and equal to the default.
 pub(crate) unsafe trait Zero: Default {}
 
-// SAFETY: an integer of zero.
+// SAFETY: all-zero bits are the integer 0.
 unsafe impl Zero for AtomicU32 {}
-// SAFETY: an integer of zero.
+// SAFETY: all-zero bits are the integer 0.
 unsafe impl Zero for AtomicU64 {}
-// SAFETY: a null pointer.
+// SAFETY: all-zero bits are the null pointer.
 unsafe impl<T> Zero for AtomicPtr<T> {}
 
-/// So many zeros. Zeroed memory is not touched, so that a large range costs nothing until it is used.
+/// Allocates `count` zeroed atomics. The memory is not touched, so a large array costs nothing until it is used.
 #[cfg(not(feature = "shuttle"))]
 pub(crate) fn zeros<T: Zero>(count: usize) -> Box<[T]> {
-    // SAFETY: all bits zero are a value of `T`, by the contract of `Zero`.
+    // SAFETY: all-zero bits are a valid `T`, by the contract of `Zero`.
     unsafe { Box::new_zeroed_slice(count).assume_init() }
 }
 
-/// So many zeros.
+/// Allocates `count` zeroed atomics.
 #[cfg(feature = "shuttle")]
 pub(crate) fn zeros<T: Zero>(count: usize) -> Box<[T]> {
     std::iter::repeat_with(T::default).take(count).collect()

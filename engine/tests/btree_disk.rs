@@ -1,8 +1,8 @@
-//! Trees that are written to a file and read back from it.
+//! Tests of trees that are written to a file and read back.
 //!
-//! Goal: with checkpoints, spills, page-ins, evictions, pins and restarts at random moments the trees
-//! still answer like the model, and a restart brings back exactly the state of the checkpoint. Method: the
-//! simulated disk, a cache far smaller than the store, seeded random operations.
+//! Goal: with checkpoints, spills, page-ins, evictions, pins and restarts at random moments, the trees still match the model, and a
+//! restart restores exactly the state of the checkpoint. Method: the simulated disk, a cache far smaller than the store, and seeded
+//! random operations.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::Rig;
@@ -12,13 +12,13 @@ use reeve_engine::btree::{Pinned, Reader, Store, TreeId, View};
 use reeve_engine::disk::Disk;
 use reeve_engine::pages::{CheckpointJob, Progress, drive};
 
-/// A pin and what its view has to show.
-struct Memory {
+/// A pin and the expected contents of its view.
+struct PinnedState {
     pinned: Pinned,
     model: Model,
 }
 
-/// A run: the store, and what it has to be like.
+/// One test run: the store and its expected contents.
 struct Run {
     rig: Rig,
     random: Random,
@@ -28,7 +28,7 @@ struct Run {
     /// The last two checkpoints' applied indexes and models.
     checkpoints: Vec<(u64, Model)>,
     job: Option<(CheckpointJob, Option<(u64, Model)>)>,
-    pins: Vec<Memory>,
+    pins: Vec<PinnedState>,
     applied: u64,
 }
 
@@ -38,7 +38,7 @@ impl Run {
     fn new(seed: u64, shape: Shape) -> Run {
         let mut rig = Rig::new(CACHE_BYTES);
         if seed % 2 == 1 {
-            rig.write(begin_stems).unwrap();
+            rig.write(enable_prefix_compression).unwrap();
         }
         Run {
             rig,
@@ -65,7 +65,7 @@ impl Run {
         }
     }
 
-    fn look(&mut self) {
+    fn check_reads(&mut self) {
         let (key, other) = (
             key(&mut self.random, self.shape),
             key(&mut self.random, self.shape),
@@ -85,7 +85,7 @@ impl Run {
         self.rig
             .look(|reader| check_count(&reader.view(), published, from, Some(to)))
             .unwrap();
-        for Memory { pinned, model } in &self.pins {
+        for PinnedState { pinned, model } in &self.pins {
             let look = |reader: &Reader| {
                 check_get(
                     &reader.view_pinned(pinned).expect("not aborted"),
@@ -103,7 +103,7 @@ impl Run {
         self.applied += 1;
     }
 
-    /// Begins a write-out, or goes on with the one under way.
+    /// Starts a write-out, or continues the one in progress.
     fn write_out(&mut self) {
         if let Some((job, state)) = self.job.take() {
             let bytes = 8192 * self.random.below(40);
@@ -126,7 +126,7 @@ impl Run {
 
     fn note_checkpoint(&mut self, state: Option<(u64, Model)>) {
         self.checkpoints.extend(state);
-        // Two are on the disk, and one may have been completed unnoticed.
+        // Two checkpoints are on disk, and another may have completed unnoticed.
         let old = self.checkpoints.len().saturating_sub(4);
         self.checkpoints.drain(..old);
     }
@@ -134,7 +134,7 @@ impl Run {
     fn pin_or_unpin(&mut self) {
         if self.pins.len() < 4 && self.random.below(2) == 0 {
             let (pinned, model) = (self.rig.reader.pin(), self.published.clone());
-            self.pins.push(Memory { pinned, model });
+            self.pins.push(PinnedState { pinned, model });
         } else if !self.pins.is_empty() {
             let which = self.random.below(self.pins.len() as u64) as usize;
             let memory = self.pins.swap_remove(which);
@@ -147,11 +147,11 @@ impl Run {
         }
     }
 
-    /// The program is killed and started again.
+    /// Simulates a kill and a restart.
     fn restart(&mut self) {
         self.pins.clear();
         if let Some((_, state)) = self.job.take() {
-            // It may just have been completed.
+            // The checkpoint in progress may just have completed.
             self.note_checkpoint(state);
         }
         let medium = self.rig.medium.clone();
@@ -166,7 +166,7 @@ impl Run {
             .iter()
             .rposition(|(applied, _)| *applied == index);
         let (_, model) = &self.checkpoints[found.expect("a checkpoint that was made")];
-        // The index goes on, so that each checkpoint's is its own.
+        // The index keeps increasing, so that each checkpoint has a unique one.
         let model = model.clone();
         self.model.clone_from(&model);
         self.published = model;
@@ -191,7 +191,7 @@ fn run(seed: u64, shape: Shape, operations: u64) -> u64 {
         };
         run.change(removes);
         match run.random.below(200) {
-            0..20 => run.look(),
+            0..20 => run.check_reads(),
             20..40 => run.publish(),
             40..80 => run.write_out(),
             80..82 => run.pin_or_unpin(),
@@ -252,7 +252,7 @@ fn blobs_up_to_the_request_limit() {
 }
 
 #[test]
-fn a_tree_that_rests_while_others_are_written_out() {
+fn an_unchanged_tree_survives_write_outs_of_others() {
     let mut rig = Rig::new(CACHE_BYTES);
     let insert = |store: &mut Store, tree, key: &[u8]| store.insert(tree, key, b"", None, true);
     rig.write(|store| insert(store, TreeId::Leases, b"lease"))
@@ -276,8 +276,7 @@ fn a_tree_that_rests_while_others_are_written_out() {
     assert_eq!(rig.store.verify().unwrap().records, 7);
 }
 
-/// A root that has given way to its only child refers to a page that was written long ago, and no page that is written
-/// later refers to that one.
+/// A root that was replaced by its only child refers to a page written long ago, which no later page refers to.
 #[test]
 fn a_root_that_has_collapsed_while_others_are_written_out() {
     let mut rig = Rig::new(CACHE_BYTES);
@@ -287,7 +286,7 @@ fn a_root_that_has_collapsed_while_others_are_written_out() {
         rig.write(|store| insert(store, TreeId::Keys, &[key]))
             .unwrap();
     }
-    // The root is copied while its children are being written: the copy knows no checksum of the right one.
+    // The root is copied while its children are being written, so the copy lacks the checksum of the right child.
     let plan = rig.plan();
     let mut job = rig.store.begin_spill(plan).unwrap();
     rig.write(|store| insert(store, TreeId::Keys, &[0]))
@@ -316,8 +315,8 @@ fn a_root_that_has_collapsed_while_others_are_written_out() {
     );
 }
 
-/// A batch that changes more than memory holds is written out again and again before it is published, in parts, too: what a
-/// part has written is known until the next whole write-out, however long the last publication was ago.
+/// A batch larger than memory is spilled repeatedly before it is published, sometimes only in part. The checksums from a partial
+/// write-out must be kept until the next full one, however long ago the last publication was.
 #[test]
 fn a_long_batch_that_is_written_out_in_parts() {
     let mut rig = Rig::new(CACHE_BYTES);
@@ -343,9 +342,9 @@ fn a_long_batch_that_is_written_out_in_parts() {
     assert_eq!(rig.store.verify().unwrap().records, u64::from(inserted));
 }
 
-/// Early releases must not open it, whatever has become of the facts.
+/// Early releases must not open the file, even if the `facts` tree has become empty again.
 #[test]
-fn a_file_says_for_ever_that_it_may_have_stems() {
+fn the_prefix_compression_flag_is_permanent() {
     let features = |rig: &Rig| {
         let file = rig
             .medium
@@ -366,7 +365,7 @@ fn a_file_says_for_ever_that_it_may_have_stems() {
         features(rig)
     };
     assert_eq!(change(&mut rig), [0, 0]);
-    rig.write(begin_stems).unwrap();
+    rig.write(enable_prefix_compression).unwrap();
     assert_eq!(change(&mut rig), [3, 3]);
     rig.write(|store| store.remove(TreeId::Facts, b"any"))
         .unwrap();
@@ -376,8 +375,8 @@ fn a_file_says_for_ever_that_it_may_have_stems() {
 }
 
 #[test]
-fn a_checkpoint_in_a_hurry_gives_the_disk_more_writes_at_once() {
-    // More than 24 of the longest writes.
+fn an_urgent_checkpoint_submits_more_concurrent_writes() {
+    // Enough data for more than 24 writes of the maximum size.
     const KEYS: u64 = 10_000;
     let mut rig = Rig::new(CACHE_BYTES);
     let value = Value {
@@ -391,7 +390,7 @@ fn a_checkpoint_in_a_hurry_gives_the_disk_more_writes_at_once() {
     rig.store.publish();
     let plan = rig.plan();
     let mut job = rig.store.begin_checkpoint((1, 1), plan).unwrap();
-    // Or a flush would be due after four of them.
+    // Otherwise an fsync would be due after four writes.
     job.sync_after(u64::MAX);
     while job.step(&mut rig.disk, u64::MAX) == Progress::Paced {}
     assert_eq!(rig.disk.outstanding(), 4);

@@ -1,4 +1,4 @@
-//! The end of a store while others still read from it.
+//! Tests dropping a store while readers still use it.
 #![allow(clippy::unwrap_used, clippy::expect_used, dead_code)]
 
 use crate::btree_support::Value;
@@ -9,7 +9,7 @@ fn key(number: u32) -> Vec<u8> {
     format!("{number:08}").into_bytes()
 }
 
-/// The store ends when its node fails, on its own thread; the reactors may be in the midst of an answer then.
+/// A failing node drops the store on its own thread, while reactors may be in the middle of a response.
 #[test]
 fn a_view_outlives_the_store_whose_pages_were_just_written_out() {
     let mut rig = Rig::new(1 << 20);
@@ -28,7 +28,7 @@ fn a_view_outlives_the_store_whose_pages_were_just_written_out() {
     let records: Vec<_> = (0..1000).map(record).collect();
     rig.checkpoint(1);
     drop(rig);
-    // Whatever was freed is used for something else.
+    // Reuse any memory that was freed.
     let others: Vec<Vec<u8>> = (0..1000).map(|_| vec![0xAA; 8192]).collect();
     for (number, record) in (0..).zip(records) {
         assert_eq!(record.inline(), value(number).inline, "record {number}");

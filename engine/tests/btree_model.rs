@@ -1,8 +1,8 @@
-//! The trees against an ordered map in memory.
+//! Compares the trees with an in-memory ordered map.
 //!
-//! Goal: whatever sequence of operations, keys and values, the trees answer like `BTreeMap`, and their
-//! structure is sound. Method: seeded random operations on a small set of key shapes that provoke
-//! splits, merges, long keys and overflow runs; after each some questions, now and then a walk over everything.
+//! Goal: for any sequence of operations, the trees behave like `BTreeMap` and their structure is valid. Method: seeded random
+//! operations with key shapes that provoke splits, merges, long keys and overflow runs. Each operation is followed by a few reads,
+//! and occasionally by a full scan.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

@@ -1,4 +1,4 @@
-//! Room in the page file: free pages that lie apart are no room for a large value.
+//! Tests storing large values, which need contiguous pages, in a file whose free pages are scattered.
 #![allow(clippy::unwrap_used, clippy::expect_used, dead_code)]
 
 use crate::btree_support::Value;
@@ -18,7 +18,7 @@ fn value(length: usize) -> Value {
     }
 }
 
-/// A store with some thousand free pages, few of them adjacent, and no room at the end of its file.
+/// A store with a few thousand mostly non-contiguous free pages, and no free space at the end of its file.
 fn scattered() -> Rig {
     let mut rig = Rig::new(CACHE_BYTES);
     for number in 0..30_000 {

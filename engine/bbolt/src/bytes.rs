@@ -1,4 +1,4 @@
-//! Numbers in the middle of bytes.
+//! Reads little-endian integers at an offset.
 
 pub(crate) fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
     let found = bytes.get(at..)?.first_chunk()?;

@@ -1,4 +1,4 @@
-//! A file that is read.
+//! Reads a bbolt file.
 
 use crate::meta::{Found, HEAD_BYTES, Meta};
 use crate::page::{Header, Page};
@@ -6,27 +6,27 @@ use crate::records::Records;
 use crate::{BUCKET_BYTES, FileError, KIND_BRANCH, bytes::u64_at};
 use std::io;
 
-/// Bytes of the SHA-256 that etcd puts behind a snapshot.
+/// The length of the SHA-256 hash that etcd appends to a snapshot.
 pub const HASH_BYTES: u64 = 32;
 
-/// Sizes of pages are powers of two between these.
+/// The page size is a power of two in this range.
 const PAGE_SIZES: std::ops::RangeInclusive<u32> = 1024..=1 << 20;
 
-/// A leaf with all that belongs to it has no more bytes than this: it holds a few of the largest values.
+/// The maximum size of a leaf with its overflow pages, enough for a few of the largest values.
 const LEAF_LIMIT: u64 = 256 << 20;
 
-/// A branch has no more: its keys are short.
+/// The maximum size of a branch page. Its keys are short.
 const BRANCH_LIMIT: u64 = 1 << 20;
 
-/// Where the bytes of a file come from.
+/// Random access to the bytes of a file.
 pub trait Source {
-    /// How many there are.
+    /// The length of the file.
     fn length(&self) -> u64;
 
-    /// Fills `into` with those from `offset` on.
+    /// Fills `into` with the bytes starting at `offset`.
     ///
     /// # Errors
-    /// They cannot be read, or the end comes before.
+    /// An I/O error, or the file is too short.
     fn read(&self, offset: u64, into: &mut [u8]) -> io::Result<()>;
 }
 
@@ -44,23 +44,23 @@ impl<T: AsRef<[u8]>> Source for T {
     }
 }
 
-/// An open file: that of a server that runs or was killed, or a snapshot.
+/// An open bbolt file: a snapshot, or the database of a running or killed server.
 #[derive(Debug)]
 pub struct Database<S> {
     source: S,
     meta: Meta,
 }
 
-/// The records of one name in a file.
+/// A named collection of records.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     pub(crate) root: u64,
-    /// Its leaf, if it is so small that it lies beside its name.
+    /// The bucket's leaf, if it is small enough to be stored inline.
     pub(crate) inline: Vec<u8>,
 }
 
 impl Bucket {
-    /// What the value of an element says, if it is a bucket.
+    /// Decodes the value of a bucket element.
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
         let root = u64_at(value, 0)?;
         let inline = value.get(BUCKET_BYTES..)?;
@@ -73,20 +73,20 @@ impl Bucket {
 }
 
 impl<S: Source> Database<S> {
-    /// Looks at the meta pages.
+    /// Reads and validates the meta pages.
     ///
     /// # Errors
-    /// [`FileError`]: it is no such file, damaged or cut short.
+    /// [`FileError`] if the file is not a bbolt file, or is corrupt or truncated.
     pub fn open(source: S) -> Result<Self, FileError> {
         let first = head(&source, 0)?;
         let second = match first {
             Found::Meta(meta) => head(&source, u64::from(meta.page_bytes))?,
-            // Then only a guess tells where the second page begins.
+            // Without a valid first meta page the page size is unknown, so the second must be searched for.
             _ => second(&source)?,
         };
         let meta = match (first, second) {
             (Found::Meta(first), Found::Meta(second)) => {
-                // Both are valid between two transactions.
+                // Both meta pages are valid between transactions. Use the newer one.
                 if first.transaction > second.transaction {
                     first
                 } else {
@@ -120,7 +120,7 @@ impl<S: Source> Database<S> {
         Ok(())
     }
 
-    /// Bytes of all pages that were ever used: what bbolt calls the size of the database.
+    /// The size of all pages ever used, which bbolt reports as the database size.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.meta
@@ -128,19 +128,19 @@ impl<S: Source> Database<S> {
             .saturating_mul(u64::from(self.meta.page_bytes))
     }
 
-    /// Whether a SHA-256 lies behind the pages, as in snapshots that a server has given out.
+    /// Whether a SHA-256 hash follows the pages, as in snapshots from a server.
     #[must_use]
     pub fn has_hash(&self) -> bool {
         self.source.length() % 512 == HASH_BYTES
     }
 
-    /// Where the bytes come from.
+    /// The underlying source.
     #[must_use]
     pub fn source(&self) -> &S {
         &self.source
     }
 
-    /// The buckets, as records whose values mean nothing to others.
+    /// The buckets, as records with opaque values.
     #[must_use]
     pub fn buckets(&self) -> Records<'_, S> {
         let root = Bucket {
@@ -156,7 +156,7 @@ impl<S: Source> Database<S> {
         Records::new(self, bucket)
     }
 
-    /// Looks for a bucket.
+    /// Finds a bucket by name.
     ///
     /// # Errors
     /// [`FileError`].
@@ -170,28 +170,28 @@ impl<S: Source> Database<S> {
         Ok(None)
     }
 
-    /// The number of pages: so many can be read before one is read again.
+    /// The number of pages, which bounds how many a scan can read without repeating one.
     pub(crate) fn pages(&self) -> u64 {
         self.meta.pages
     }
 
-    /// How many pages these bytes are.
+    /// The number of pages that these bytes occupy.
     pub(crate) fn pages_of(&self, bytes: &[u8]) -> u64 {
         bytes.len() as u64 / u64::from(self.meta.page_bytes)
     }
 
-    /// Reads a page and those that belong to it.
+    /// Reads a page and its overflow pages.
     pub(crate) fn page(&self, number: u64) -> Result<Page, FileError> {
-        let damaged = |what| FileError::Damaged { page: number, what };
+        let corrupt = |what| FileError::Damaged { page: number, what };
         if number < 2 || number >= self.meta.pages {
-            return Err(damaged("does not exist"));
+            return Err(corrupt("does not exist"));
         }
         let page_bytes = u64::from(self.meta.page_bytes);
         let mut bytes = vec![0; self.meta.page_bytes as usize];
         self.source.read(number * page_bytes, &mut bytes)?;
-        let header = Header::decode(&bytes).ok_or(damaged("has no header"))?;
+        let header = Header::decode(&bytes).ok_or(corrupt("has no header"))?;
         if header.number != number {
-            return Err(damaged("bears the number of another"));
+            return Err(corrupt("has the wrong page number"));
         }
         let length = page_bytes * (u64::from(header.overflow) + 1);
         let limit = if header.kind == KIND_BRANCH {
@@ -200,7 +200,7 @@ impl<S: Source> Database<S> {
             LEAF_LIMIT
         };
         if length > limit.max(page_bytes) || length / page_bytes > self.meta.pages - number {
-            return Err(damaged("is larger than any can be"));
+            return Err(corrupt("exceeds the size limit"));
         }
         if header.overflow > 0 {
             let first = bytes.len();
@@ -212,7 +212,7 @@ impl<S: Source> Database<S> {
     }
 }
 
-/// What lies where a meta page may begin; nothing beyond the end.
+/// Decodes a possible meta page at `offset`, which may be past the end of the file.
 fn head(source: &impl Source, offset: u64) -> Result<Found, FileError> {
     let mut bytes = [0; HEAD_BYTES];
     if offset.saturating_add(HEAD_BYTES as u64) > source.length() {
@@ -222,7 +222,7 @@ fn head(source: &impl Source, offset: u64) -> Result<Found, FileError> {
     Ok(Meta::decode(&bytes))
 }
 
-/// Looks for the second meta page where one would be with each size of pages.
+/// Searches for the second meta page by trying each page size.
 fn second(source: &impl Source) -> Result<Found, FileError> {
     let mut size = *PAGE_SIZES.start();
     while PAGE_SIZES.contains(&size) {

@@ -1,53 +1,53 @@
-//! What can be wrong.
+//! Errors from reading and writing bbolt files.
 
 use std::io;
 
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The bytes cannot be had.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something else altogether.
-    #[error("it is no bbolt file, as etcd's snapshots and its file member/snap/db are")]
+    /// The file is not a bbolt file.
+    #[error("it is not a bbolt file (expected an etcd snapshot or member/snap/db)")]
     Foreign,
-    /// A version of the format that does not exist yet.
-    #[error("it has version {0} of bbolt's format; version 2 is known")]
+    /// The file has an unknown format version.
+    #[error("it has bbolt format version {0}, but only version 2 is supported")]
     Version(u32),
-    /// Neither meta page has its checksum.
-    #[error("both of its meta pages are damaged")]
+    /// Neither meta page has a valid checksum.
+    #[error("both of its meta pages are corrupt")]
     MetaDamaged,
-    /// The end is missing.
-    #[error("it is cut short: {found} bytes of {expected}")]
+    /// The file is truncated.
+    #[error("it is truncated: {found} of {expected} bytes")]
     Short {
-        /// Bytes that there are.
+        /// The actual length.
         found: u64,
-        /// Bytes that there should be.
+        /// The expected length.
         expected: u64,
     },
-    /// A page is not what it should be.
-    #[error("it is damaged: page {page} {what}")]
+    /// A page is corrupt.
+    #[error("it is corrupt: page {page} {what}")]
     Damaged {
         /// The number of the page.
         page: u64,
         /// What is wrong with it.
         what: &'static str,
     },
-    /// A bucket that etcd's files have is not there.
-    #[error("it has no bucket {0:?}: it is not etcd's")]
+    /// A bucket that every etcd database has is missing.
+    #[error("it has no bucket {0:?}, so it is not an etcd database")]
     NoBucket(&'static str),
 }
 
-/// Why a file cannot be written. Whoever writes does not do what it says.
+/// Why a file cannot be written. Each of these is a misuse of the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Buckets and records come in the order of their names and keys.
+    /// Buckets or records were not added in key order.
     #[error("a record of the snapshot is out of order")]
     Disordered,
-    /// A record belongs to a bucket.
+    /// A record was added before any bucket, or the file has no bucket.
     #[error("a record of the snapshot belongs to no bucket")]
     NoBucket,
-    /// The file is not the one that was measured.
-    #[error("the snapshot is not what was measured before")]
+    /// The records differ from those of the measuring pass.
+    #[error("the snapshot changed after it was measured")]
     Differs,
 }

@@ -1,22 +1,22 @@
-//! The files of bbolt, in which etcd keeps its data and which its snapshots are.
+//! A reader and a writer for bbolt files, the format of etcd's database and snapshots.
 //!
-//! A [`FileWriter`] makes such a file of ordered records, from its first byte to its last and in little memory; a [`Database`]
-//! reads one, and refuses what is damaged, cut short or no such file. Neither opens a file: bytes come from a [`Source`] and
-//! go to whoever takes the writer's output.
+//! A [`FileWriter`] streams such a file from ordered records, using little memory. A [`Database`] reads one, and rejects files that
+//! are corrupt, truncated or in another format. Neither opens files: the reader uses a [`Source`], and the caller takes the
+//! writer's output.
 //!
 //! ```text
-//! file      pages of one size, numbered from 0. Pages 0 and 1 are meta pages, of which the valid one with the higher
-//!           transaction counts. etcd puts the SHA-256 of the file behind it when it gives one out as a snapshot.
-//! page      number (u64), kind (u16), elements (u16), further pages that belong to it (u32); elements; keys and values
-//! meta      magic (u32), version (u32), page size (u32), flags (u32), page of the root (u64), sequence (u64), page of the
-//!           list of free pages (u64), number of pages (u64), transaction (u64), FNV-1a of all that (u64)
-//! leaf      for each element: flags (u32, 1: a bucket), distance of its key from here (u32), bytes of the key (u32) and of
-//!           the value (u32). The value follows the key.
-//! branch    for each element: distance of its key from here (u32), bytes of the key (u32), page below (u64)
-//! bucket    page of its root (u64), sequence (u64); if that page is 0, its only leaf follows right here
+//! file      equally sized pages, numbered from 0. Pages 0 and 1 are meta pages; the valid one with the higher
+//!           transaction ID is used. In a snapshot, etcd appends the SHA-256 hash of the file.
+//! page      number (u64), kind (u16), element count (u16), overflow page count (u32); elements; keys and values
+//! meta      magic (u32), version (u32), page size (u32), flags (u32), root page (u64), sequence (u64),
+//!           freelist page (u64), page count (u64), transaction ID (u64), FNV-1a of the preceding fields (u64)
+//! leaf      for each element: flags (u32, 1: a bucket), offset from the element to its key (u32), key length (u32),
+//!           value length (u32). The value follows the key.
+//! branch    for each element: offset from the element to its key (u32), key length (u32), child page (u64)
+//! bucket    root page (u64), sequence (u64); if the root page is 0, the bucket's only leaf follows inline
 //! ```
 //!
-//! Numbers are little-endian. The trees of the buckets hang on the tree of the root, whose values they are.
+//! Numbers are little-endian. Each bucket is a tree, stored as a value of the root tree.
 
 mod bytes;
 mod database;
@@ -33,7 +33,7 @@ pub use error::{FileError, WriteError};
 pub use records::{Record, Records};
 pub use writer::{FileWriter, Layout};
 
-/// Bytes of a page that is written. Files with others are read as well.
+/// The page size of written files. The reader also accepts other sizes.
 pub const PAGE_BYTES: usize = 4096;
 
 const PAGE_HEADER_BYTES: usize = 16;

@@ -6,14 +6,14 @@ use crate::{KIND_META, PAGE_HEADER_BYTES};
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 
-/// Bytes under the checksum, and those with it.
+/// The length of the checksummed fields, and below, the length including the checksum.
 const SUMMED_BYTES: usize = 56;
 const META_BYTES: usize = SUMMED_BYTES + 8;
 
-/// Bytes of a page that matter here.
+/// The number of bytes at the start of a meta page that are used.
 pub(crate) const HEAD_BYTES: usize = PAGE_HEADER_BYTES + META_BYTES;
 
-/// What a meta page says.
+/// The contents of a meta page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_bytes: u32,
@@ -23,7 +23,7 @@ pub(crate) struct Meta {
     pub(crate) transaction: u64,
 }
 
-/// What was found in the place of a meta page.
+/// The result of decoding a possible meta page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Meta(Meta),
@@ -33,7 +33,7 @@ pub(crate) enum Found {
 }
 
 impl Meta {
-    /// Appends the page `number` up to the end of what it says.
+    /// Appends meta page `number`, without its trailing padding.
     pub(crate) fn encode(&self, number: u64, into: &mut Vec<u8>) {
         into.extend_from_slice(&number.to_le_bytes());
         into.extend_from_slice(&KIND_META.to_le_bytes());
@@ -49,7 +49,7 @@ impl Meta {
         into.extend_from_slice(&sum.to_le_bytes());
     }
 
-    /// Reads a page from its beginning.
+    /// Decodes a meta page from its first bytes.
     pub(crate) fn decode(page: &[u8]) -> Found {
         let meta = page.get(PAGE_HEADER_BYTES..HEAD_BYTES).unwrap_or_default();
         let half = |at| u32_at(meta, at).unwrap_or(0);
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_meta_page_comes_back_and_a_damaged_one_does_not() {
+    fn a_meta_page_round_trips_and_corruption_is_detected() {
         let meta = Meta {
             page_bytes: 4096,
             root: 9,

@@ -1,10 +1,10 @@
-//! Pages that are read, and looked through before anything is taken from them.
+//! Validates and decodes pages.
 
 use crate::bytes::{u16_at, u32_at, u64_at};
 use crate::{ELEMENT_BYTES, FileError, IS_BUCKET, KIND_BRANCH, KIND_LEAF, PAGE_HEADER_BYTES};
 use std::ops::Range;
 
-/// A page with all that belongs to it.
+/// A page with its overflow pages.
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) number: u64,
@@ -13,7 +13,7 @@ pub(crate) struct Page {
     bytes: Vec<u8>,
 }
 
-/// What the header of a page says.
+/// The header of a page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
     pub(crate) number: u64,
@@ -33,7 +33,7 @@ impl Header {
     }
 }
 
-/// Where an element of a leaf has its parts.
+/// The positions of a leaf element's key and value.
 #[derive(Clone, Debug)]
 pub(crate) struct LeafElement {
     pub(crate) is_bucket: bool,
@@ -42,21 +42,21 @@ pub(crate) struct LeafElement {
 }
 
 impl Page {
-    /// The page in these bytes, which its header begins.
+    /// Validates a page. `bytes` starts with its header.
     pub(crate) fn new(number: u64, bytes: Vec<u8>) -> Result<Self, FileError> {
-        let damaged = |what| FileError::Damaged { page: number, what };
-        let header = Header::decode(&bytes).ok_or(damaged("has no header"))?;
+        let corrupt = |what| FileError::Damaged { page: number, what };
+        let header = Header::decode(&bytes).ok_or(corrupt("has no header"))?;
         let is_leaf = match header.kind {
             KIND_LEAF => true,
             KIND_BRANCH => false,
-            _ => return Err(damaged("is neither leaf nor branch")),
+            _ => return Err(corrupt("is neither leaf nor branch")),
         };
         let count = usize::from(header.count);
         if PAGE_HEADER_BYTES + count * ELEMENT_BYTES > bytes.len() {
-            return Err(damaged("has more elements than room"));
+            return Err(corrupt("has too many elements for its size"));
         }
         if !is_leaf && count == 0 {
-            return Err(damaged("is a branch without anything below"));
+            return Err(corrupt("is a branch without children"));
         }
         let page = Page {
             number,
@@ -65,13 +65,13 @@ impl Page {
             bytes,
         };
         if is_leaf {
-            page.check_room()?;
+            page.check_overlap()?;
         }
         Ok(page)
     }
 
-    /// Keys and values have their places for themselves: a page whose elements share them could say many times what it holds.
-    fn check_room(&self) -> Result<(), FileError> {
+    /// Rejects overlapping keys and values, which could make a page expand to many times its size.
+    fn check_overlap(&self) -> Result<(), FileError> {
         let mut room = self.bytes.len() - PAGE_HEADER_BYTES - self.count * ELEMENT_BYTES;
         for index in 0..self.count {
             let element = self.leaf_element(index)?;
@@ -109,7 +109,7 @@ impl Page {
         found.ok_or(self.outside())
     }
 
-    /// The page below an element of a branch.
+    /// The child page of a branch element.
     pub(crate) fn below(&self, index: usize) -> Result<u64, FileError> {
         let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES + 8;
         u64_at(&self.bytes, at).ok_or(self.outside())
@@ -118,7 +118,7 @@ impl Page {
     fn outside(&self) -> FileError {
         FileError::Damaged {
             page: self.number,
-            what: "has an element that lies outside of it",
+            what: "has an element that is out of bounds",
         }
     }
 }

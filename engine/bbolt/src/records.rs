@@ -1,13 +1,13 @@
-//! Walking over the records of a tree.
+//! Iterates over the records of a tree.
 
 use crate::database::{Bucket, Database, Source};
 use crate::page::Page;
 use crate::{FileError, PAGE_HEADER_BYTES};
 
-/// A tree with two branches at each place has no more levels than this.
+/// The maximum depth of a tree in which every branch has at least two children.
 const MAX_LEVELS: usize = 64;
 
-/// A record, borrowed from the walk that found it.
+/// A record, borrowed from the iterator that returned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     /// Its key.
@@ -18,7 +18,7 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// The bucket of this name, if it is one.
+    /// The bucket that this record holds, if it is one.
     #[must_use]
     pub fn bucket(&self) -> Option<Bucket> {
         let bucket = self.is_bucket.then(|| Bucket::decode(self.value));
@@ -26,13 +26,13 @@ impl Record<'_> {
     }
 }
 
-/// The records of a tree, in the order of their keys.
+/// An iterator over the records of a tree, in key order.
 ///
-/// It ends, whatever the file says: no page is read more often than there are pages, and keys only ever rise.
+/// It terminates on any input, because it reads no more pages than the file has and requires keys to increase.
 #[derive(Debug)]
 pub struct Records<'a, S> {
     database: &'a Database<S>,
-    /// The pages from the root to the present leaf, each with the next element.
+    /// The pages from the root to the current leaf, each with the index of its next element.
     path: Vec<(Page, usize)>,
     start: Option<Bucket>,
     last: Option<Vec<u8>>,
@@ -50,10 +50,10 @@ impl<'a, S: Source> Records<'a, S> {
         }
     }
 
-    /// The next record; `None` behind the last one.
+    /// The next record, or `None` after the last.
     ///
     /// # Errors
-    /// [`FileError`]: the walk is over then.
+    /// [`FileError`], which ends the iteration.
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Result<Option<Record<'_>>, FileError> {
         if let Some(bucket) = self.start.take() {
@@ -99,13 +99,13 @@ impl<'a, S: Source> Records<'a, S> {
         if bucket.root > 0 {
             return self.descend(bucket.root);
         }
-        // Whoever has written none has nothing to say.
+        // A bucket without an inline leaf is empty.
         if bucket.inline.len() >= PAGE_HEADER_BYTES {
             let page = Page::new(0, bucket.inline)?;
             if !page.is_leaf {
                 return Err(FileError::Damaged {
                     page: 0,
-                    what: "is a small bucket that is no leaf",
+                    what: "is an inline bucket that is not a leaf",
                 });
             }
             self.path.push((page, 0));
@@ -116,13 +116,13 @@ impl<'a, S: Source> Records<'a, S> {
     fn descend(&mut self, number: u64) -> Result<(), FileError> {
         let damaged = FileError::Damaged {
             page: number,
-            what: "lies below itself",
+            what: "is referenced more than once",
         };
         if self.pages_read >= self.database.pages() || self.path.len() >= MAX_LEVELS {
             return Err(damaged);
         }
         let page = self.database.page(number)?;
-        // With all that belongs to it: a large one that many name would be read for days.
+        // Count overflow pages too. Otherwise a large page with many references to it could take days to read.
         self.pages_read += self.database.pages_of(page.bytes());
         if self.pages_read > self.database.pages() {
             return Err(damaged);

@@ -1,20 +1,20 @@
-//! What etcd calls its buckets and their keys, and the form of its revisions.
+//! The names of etcd's buckets and keys, and the encoding of its revisions.
 
-/// History: a record for each change, under its revision.
+/// The history: one record per change, keyed by revision.
 pub const KEY: &str = "key";
-/// Single facts, such as the compacted revision.
+/// Store-wide metadata, such as the compacted revision.
 pub const META: &str = "meta";
 /// Leases, by id (8 bytes, big-endian).
 pub const LEASE: &str = "lease";
-/// Alarms: each is a key.
+/// Alarms, each stored as a key.
 pub const ALARM: &str = "alarm";
-/// What the members have agreed on.
+/// The cluster version and downgrade state.
 pub const CLUSTER: &str = "cluster";
 /// Members, by id (hexadecimal text).
 pub const MEMBERS: &str = "members";
 /// Ids of members that were removed.
 pub const MEMBERS_REMOVED: &str = "members_removed";
-/// Whether rights are asked for.
+/// Whether authentication is enabled, and the auth revision.
 pub const AUTH: &str = "auth";
 /// Users, by name.
 pub const AUTH_USERS: &str = "authUsers";
@@ -23,39 +23,38 @@ pub const AUTH_ROLES: &str = "authRoles";
 
 /// In [`META`]: index of the last entry applied (8 bytes, big-endian).
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-/// In [`META`]: term of that entry, likewise. Since etcd 3.5.
+/// In [`META`]: the term of that entry, in the same encoding. Since etcd 3.5.
 pub const TERM: &[u8] = b"term";
-/// In [`META`]: the members that vote and those that learn (JSON). Since etcd 3.5.
+/// In [`META`]: the voters and learners (JSON). Since etcd 3.5.
 pub const CONF_STATE: &[u8] = b"confState";
-/// In [`META`]: the revision of a compaction that was asked for.
+/// In [`META`]: the revision of the last requested compaction.
 pub const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
-/// In [`META`]: the revision of a compaction that is finished.
+/// In [`META`]: the revision of the last finished compaction.
 pub const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 /// In [`META`]: the version of this schema. Since etcd 3.6.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
-/// In [`AUTH`]: one byte, 1 if everybody has to log in.
+/// In [`AUTH`]: one byte, 1 if authentication is enabled.
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
-/// In [`AUTH`]: grows with each change of users and roles (8 bytes, big-endian).
+/// In [`AUTH`]: the auth revision (8 bytes, big-endian).
 pub const AUTH_REVISION: &[u8] = b"authRevision";
 /// In [`CLUSTER`]: the version of the cluster. Since etcd 3.5.
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
-/// In [`CLUSTER`]: whether it is being downgraded (JSON). Since etcd 3.5.
+/// In [`CLUSTER`]: the downgrade state (JSON). Since etcd 3.5.
 pub const DOWNGRADE: &[u8] = b"downgrade";
 
 const REVISION_BYTES: usize = 17;
 
-/// No revision is higher. None of a store ever is, and whoever goes on from one can count further.
+/// The highest accepted revision. No real store reaches it, and counting on from it cannot overflow.
 pub const HIGHEST_REVISION: i64 = i64::MAX / 2;
 
-/// The name of a change, as a key of [`KEY`]: main and sub revision, 8 bytes big-endian each, with `_` between them, and `t`
-/// behind them if it deletes.
+/// A key of the [`KEY`] bucket: main revision, `_` and sub revision (8 bytes big-endian each), followed by `t` for a tombstone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RevisionKey {
     /// The main revision.
     pub main: i64,
-    /// The place of the change in it.
+    /// The sub revision.
     pub sub: i64,
-    /// Whether the change deletes.
+    /// Whether the change is a deletion.
     pub is_tombstone: bool,
 }
 
@@ -73,7 +72,7 @@ impl RevisionKey {
         key
     }
 
-    /// Reads a key; `None` if it is none.
+    /// Decodes a key. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(key: &[u8]) -> Option<Self> {
         let (main, rest) = key.split_first_chunk()?;
@@ -95,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revisions_come_back_and_nothing_else_is_one() {
+    fn revision_keys_round_trip_and_malformed_ones_are_rejected() {
         for is_tombstone in [false, true] {
             let revision = RevisionKey {
                 main: 5,

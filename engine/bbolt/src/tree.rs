@@ -1,21 +1,21 @@
-//! A tree that is written from its first record to its last.
+//! Builds a tree bottom-up from ordered records.
 //!
-//! Each page gets its number when it is full, so children come before their parents, and one page for each level is all that is
-//! held in memory. bbolt wants two children at least below each branch; so the last two of a full one go to the next.
+//! A page gets its number when it is full, so children precede their parents and only one page per level is held in memory. bbolt
+//! requires at least two children per branch, so the last two children of a full branch move to the next one.
 
 use crate::{ELEMENT_BYTES, KIND_BRANCH, KIND_LEAF, PAGE_BYTES, PAGE_HEADER_BYTES};
 
-/// The pages of a file that is written, or only measured.
+/// The pages of a file that is being written or measured.
 #[derive(Debug)]
 pub(crate) struct Pages {
-    /// The number of the next one.
+    /// The next page number.
     pub(crate) next: u64,
-    /// Pages that nobody has taken yet; `None` if they are only counted.
+    /// Output that the caller has not taken yet. `None` while measuring.
     pub(crate) output: Option<Vec<u8>>,
 }
 
 impl Pages {
-    /// Gives the next number to a page with so many bytes, and lets `write` append what follows its header.
+    /// Adds a page of the given size and returns its number. `write` appends the contents after the header.
     pub(crate) fn add(
         &mut self,
         kind: u16,
@@ -42,9 +42,9 @@ impl Pages {
 /// The leaf that is being filled.
 #[derive(Debug, Default)]
 struct Leaf {
-    /// Flags, bytes of the key and of the value.
+    /// Each element's flags, key length and value length.
     elements: Vec<(u32, usize, usize)>,
-    /// Keys and values, if the page is written.
+    /// Keys and values. Empty while measuring.
     data: Vec<u8>,
     data_bytes: usize,
     first: Vec<u8>,
@@ -55,7 +55,7 @@ impl Leaf {
         PAGE_HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data_bytes
     }
 
-    /// Writes the page and is empty then; gives its first key and its number.
+    /// Writes the page and resets the leaf. Returns the page's first key and its number.
     fn close(&mut self, pages: &mut Pages) -> (Vec<u8>, u64) {
         let (elements, data) = (&self.elements, &self.data);
         let number = pages.add(KIND_LEAF, elements.len(), self.bytes(), |into| {
@@ -80,7 +80,7 @@ impl Leaf {
 struct Branch {
     children: Vec<(Vec<u8>, u64)>,
     key_bytes: usize,
-    /// There is one before it on this level.
+    /// Whether an earlier branch exists on this level.
     has_sibling: bool,
 }
 
@@ -119,7 +119,7 @@ impl Branch {
     }
 }
 
-/// A tree under way.
+/// A tree that is being built.
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
     leaf: Leaf,
@@ -128,7 +128,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Adds a record behind all others. `value` appends so many bytes, if they are wanted.
+    /// Appends a record. Unless the file is only being measured, `value` must append `length` bytes.
     pub(crate) fn add(
         &mut self,
         pages: &mut Pages,
@@ -154,7 +154,7 @@ impl Tree {
         }
     }
 
-    /// Whether all values were as long as was said.
+    /// Whether all values had their declared lengths.
     pub(crate) fn is_exact(&self, pages: &Pages) -> bool {
         pages.output.is_none() || self.leaf.data.len() == self.leaf.data_bytes
     }
@@ -171,7 +171,7 @@ impl Tree {
         }
     }
 
-    /// Writes what is left, and gives the number of the root; `None` if there is no record.
+    /// Writes the remaining pages and returns the root's page number, or `None` if the tree is empty.
     pub(crate) fn finish(mut self, pages: &mut Pages) -> Option<u64> {
         if self.leaf.elements.is_empty() {
             return None;

@@ -1,22 +1,22 @@
-//! A file that is written.
+//! Writes a bbolt file as a stream.
 //!
-//! The meta pages come first and name the root and the number of pages, which only the end of the file tells; and etcd's clients
-//! are told at each moment how many bytes are still to come. So the same records are given twice: to a writer that only
-//! [measures](FileWriter::measuring), for which lengths are enough, and then to one that
-//! [writes](FileWriter::writing). Both read one pinned root. A file on the side would take the room of the whole store on a disk
-//! that may be nearly full, and each byte would be written and read once more beside the log's flushes.
+//! The meta pages come first, but contain the root page and the page count, which are known only at the end. etcd's snapshot API
+//! also reports the remaining bytes with every chunk. So the caller passes the same records twice, from one pinned root: first to a
+//! writer that only [measures](FileWriter::measuring) and needs just their lengths, then to one that [writes](FileWriter::writing).
+//! A temporary file would need as much space as the store on a disk that may be nearly full, and its I/O would compete with WAL
+//! fsyncs.
 
 use crate::meta::Meta;
 use crate::tree::{Pages, Tree};
 use crate::{IS_BUCKET, KIND_FREE, KIND_LEAF, PAGE_BYTES, WriteError};
 
-/// The page with the list of free pages. There are none.
+/// The freelist page. The list is always empty.
 const FREE_PAGE: u64 = 2;
 
-/// The newest transaction; the page with an even number is the first.
+/// The newest transaction ID. Even IDs belong to meta page 0.
 const TRANSACTION: u64 = 2;
 
-/// What has to be known of a file before its first byte is written.
+/// The result of the measuring pass, which is needed before the first byte can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     pages: u64,
@@ -24,18 +24,18 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Bytes of the file.
+    /// The size of the file.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 }
 
-/// Takes records in order and gives out a file.
+/// Turns ordered records into the bytes of a file.
 #[derive(Debug)]
 pub struct FileWriter {
     pages: Pages,
-    /// What was measured; `None` for the one who measures.
+    /// The measured layout, or `None` during the measuring pass.
     layout: Option<Layout>,
     /// The tree of the buckets.
     root: Tree,
@@ -45,7 +45,7 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// A writer that writes nothing: it tells what the file will be.
+    /// Creates a writer that produces no output and only computes the [`Layout`].
     #[must_use]
     pub fn measuring() -> Self {
         FileWriter {
@@ -87,10 +87,10 @@ impl FileWriter {
         }
     }
 
-    /// Begins the next bucket.
+    /// Starts the next bucket.
     ///
     /// # Errors
-    /// [`WriteError::Disordered`]: its name belongs before that of the last one.
+    /// [`WriteError::Disordered`] if its name does not sort after the previous one.
     pub fn bucket(&mut self, name: &str) -> Result<(), WriteError> {
         self.end_bucket();
         let name = name.as_bytes().to_vec();
@@ -111,7 +111,7 @@ impl FileWriter {
         self.put_with(key, value.len(), |into| into.extend_from_slice(value))
     }
 
-    /// Adds a record with a value of `length` bytes, which `value` appends if they are to be written.
+    /// Adds a record with a value of `length` bytes. `value` appends those bytes, and is not called while measuring.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -146,7 +146,7 @@ impl FileWriter {
         value.extend_from_slice(&root.unwrap_or(0).to_le_bytes());
         value.extend_from_slice(&[0; 8]);
         if root.is_none() {
-            // An empty leaf, beside the name.
+            // An empty bucket is stored as an inline leaf.
             value.extend_from_slice(&[0; 8]);
             value.extend_from_slice(&KIND_LEAF.to_le_bytes());
             value.extend_from_slice(&[0; 6]);
@@ -157,7 +157,7 @@ impl FileWriter {
             });
     }
 
-    /// Bytes that can be taken.
+    /// The number of bytes ready to be taken.
     #[must_use]
     pub fn ready(&self) -> usize {
         self.pages.output.as_ref().map_or(0, Vec::len)
@@ -170,10 +170,10 @@ impl FileWriter {
         output.map(std::mem::take).unwrap_or_default()
     }
 
-    /// Ends the file: what there is to [`take`](Self::take) then is the last of it.
+    /// Ends the file. The next [`take`](Self::take) returns its last bytes.
     ///
     /// # Errors
-    /// [`WriteError::Differs`]: it is not what was measured; [`WriteError::NoBucket`]: there is nothing in it.
+    /// [`WriteError::Differs`] if the file does not match the measured layout, and [`WriteError::NoBucket`] if it is empty.
     pub fn finish(&mut self) -> Result<Layout, WriteError> {
         self.end_bucket();
         self.bucket = None;

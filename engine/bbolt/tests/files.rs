@@ -1,11 +1,11 @@
-//! What is written is read again, and what is damaged is refused.
+//! Tests that written files can be read back, and that corrupt files are rejected.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use reeve_bbolt::{Database, FileError, FileWriter, PAGE_BYTES, WriteError};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Buckets of these names, with so many records each.
+/// Generates `count` records.
 fn rows(count: u32) -> Rows {
     let row = |number: u32| {
         let key = [&number.to_be_bytes()[..], &vec![b'k'; number as usize % 60]].concat();
@@ -62,7 +62,7 @@ fn read(file: &[u8]) -> Result<Vec<(String, Rows)>, FileError> {
 }
 
 #[test]
-fn a_file_holds_what_was_put_into_it() {
+fn a_file_round_trips() {
     for count in [0, 1, 2, 40, 41, 5000, 30_000] {
         let buckets = [("a", rows(count)), ("b", Rows::new()), ("c", rows(3))];
         let file = file(&buckets);
@@ -93,28 +93,28 @@ fn one_meta_page_is_enough() {
 }
 
 #[test]
-fn what_is_no_whole_file_is_refused_by_name() {
+fn invalid_files_are_rejected_with_a_reason() {
     let whole = file(&[("a", rows(3000))]);
     let refusal = |bytes: &[u8]| read(bytes).unwrap_err().to_string();
     for text in ["", "SQLite format 3", &"x".repeat(20_000)] {
-        assert!(refusal(text.as_bytes()).contains("no bbolt file"));
+        assert!(refusal(text.as_bytes()).contains("not a bbolt file"));
     }
     for length in [whole.len() - 1, PAGE_BYTES * 3, PAGE_BYTES * 2] {
-        assert!(refusal(&whole[..length]).contains("cut short"));
+        assert!(refusal(&whole[..length]).contains("truncated"));
     }
     let mut later = whole.clone();
     for page in [0, PAGE_BYTES] {
         later[page + 20] = 3;
     }
     assert!(refusal(&later).contains("version 3"));
-    // Pages that lie in one another's place.
+    // Two pages are swapped.
     let (mut swapped, at) = (whole.clone(), 5 * PAGE_BYTES);
     swapped.copy_within(at..at + PAGE_BYTES, at + PAGE_BYTES);
-    assert!(refusal(&swapped).contains("page 6 bears the number of another"));
+    assert!(refusal(&swapped).contains("page 6 has the wrong page number"));
 }
 
 #[test]
-fn what_is_there_once_is_not_read_many_times() {
+fn shared_elements_and_pages_are_rejected() {
     let put = |at: usize, number: u32, file: &mut Vec<u8>| {
         file[at..at + 4].copy_from_slice(&number.to_le_bytes());
     };
@@ -122,7 +122,7 @@ fn what_is_there_once_is_not_read_many_times() {
         let row = |key: u8| (vec![key], vec![key; length]);
         (0..4).map(row).collect()
     };
-    // Page 3 is the leaf. The length of a value is the last number of its element.
+    // Page 3 is the leaf. The value length is the last field of an element.
     let mut overlapping = file(&[("a", rows(500))]);
     put(3 * PAGE_BYTES + 16 + 12, 3000, &mut overlapping);
     let refused = read(&overlapping).unwrap_err().to_string();
@@ -130,8 +130,8 @@ fn what_is_there_once_is_not_read_many_times() {
         refused.contains("page 3 has elements that overlap"),
         "{refused}"
     );
-    // Page 19 is a branch over four leaves of four pages each. Now it names the first of them ten times, which is empty, so that
-    // no key is out of order.
+    // Page 19 is a branch over four leaves of four pages each. Make it refer to the first leaf ten times, and empty that leaf so
+    // that no key is out of order.
     let mut repeated = file(&[("a", rows(3 * PAGE_BYTES))]);
     let branch = 19 * PAGE_BYTES;
     assert_eq!(repeated[branch + 8..branch + 12], [1, 0, 4, 0]);
@@ -142,11 +142,14 @@ fn what_is_there_once_is_not_read_many_times() {
     }
     repeated[3 * PAGE_BYTES + 10] = 0;
     let refused = read(&repeated).unwrap_err().to_string();
-    assert!(refused.contains("lies below itself"), "{refused}");
+    assert!(
+        refused.contains("is referenced more than once"),
+        "{refused}"
+    );
 }
 
 #[test]
-fn a_writer_refuses_what_it_was_not_told() {
+fn a_writer_rejects_misuse() {
     let mut writer = FileWriter::measuring();
     assert_eq!(writer.put(b"k", b"v"), Err(WriteError::NoBucket));
     assert_eq!(writer.finish(), Err(WriteError::NoBucket));

@@ -1,4 +1,4 @@
-//! Damaged files: whatever they say, reading them ends, in little memory and without a panic.
+//! Fuzzes the reader with corrupt files. It must terminate, use little memory and never panic.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -30,7 +30,7 @@ fn file() -> Vec<u8> {
     writer.take()
 }
 
-/// How far a reader comes.
+/// Reads the whole file, or fails at the first error.
 fn read(file: &[u8]) -> Result<u64, FileError> {
     let database = Database::open(file)?;
     let mut buckets = database.buckets();

@@ -1,13 +1,13 @@
-//! The alarms that are raised, as rows of the `meta` tree.
+//! Active alarms, stored as rows of the `meta` tree.
 //!
 //! ```text
-//! row key                                   row (inline)
-//! "alarm/" type (8 bytes b.-e.)             format (1), cause: 0 a request, 1 a comparison
-//!          member (8 bytes b.-e.)
+//! row key                                   inline part
+//! "alarm/" type (8 bytes big-endian)        format (1), cause: 0 a client request, 1 a corruption check
+//!          member (8 bytes big-endian)
 //! ```
 //!
-//! The rows are written by applied commands alone, so that every member has the same. What an alarm forbids is refused when
-//! a command is applied, at the same entry on every member, as with etcd.
+//! Only applied commands write these rows, so all members have the same ones. As in etcd, a command that an alarm forbids is
+//! refused when it is applied, and therefore at the same entry on every member.
 
 use crate::btree::{TreeId, View};
 use crate::command::{Body, size};
@@ -17,32 +17,32 @@ use std::collections::BTreeMap;
 
 pub use crate::command::{Alarm, AlarmCause};
 
-/// The number of etcd's alarm `NOSPACE`.
+/// The value of etcd's alarm type `NOSPACE`.
 pub const NOSPACE: i64 = 1;
-/// The number of etcd's alarm `CORRUPT`.
+/// The value of etcd's alarm type `CORRUPT`.
 pub const CORRUPT: i64 = 2;
 
 const ALARM: &[u8] = b"alarm/";
 
-/// So many may be raised. Each command asks the table, and clients may raise whatever they like.
+/// The maximum number of active alarms. Every command consults the table, and clients can raise arbitrary alarms.
 const MAX_ALARMS: usize = 1024;
 
-/// First byte of a row; another value is refused.
+/// The format version in the first byte of a row. Other values are rejected.
 const FORMAT: u8 = 1;
 
-/// What a command does to the data.
+/// A command's effect on keys and leases, which determines whether an alarm blocks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing: it is about members, alarms or users, which can always be changed.
+    /// No effect. Members, alarms and users can always be changed.
     None,
-    /// It changes them, and needs no space but for that.
+    /// The command modifies or deletes data without adding any.
     Changes,
-    /// It adds to them.
+    /// The command adds data.
     Grows,
 }
 
 impl Effect {
-    /// That of a command.
+    /// Classifies a command.
     pub(crate) fn of(body: &Body<'_>) -> Self {
         match body {
             Body::MemberAttributes(_)
@@ -66,7 +66,7 @@ impl Effect {
     }
 }
 
-/// The alarms that are raised. There are few: they are held in memory as a whole.
+/// The active alarms. There are few, so the whole table is kept in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlarmTable {
     raised: BTreeMap<Alarm, AlarmCause>,
@@ -100,20 +100,20 @@ impl AlarmTable {
         Ok(table)
     }
 
-    /// The alarms, by number and member.
+    /// The active alarms, ordered by type and member.
     pub fn iter(&self) -> impl Iterator<Item = (Alarm, AlarmCause)> + '_ {
         self.raised.iter().map(|(alarm, cause)| (*alarm, *cause))
     }
 
-    /// Who has raised an alarm, if it is raised.
+    /// The cause of an alarm, or `None` if it is not active.
     #[must_use]
     pub fn cause(&self, alarm: Alarm) -> Option<AlarmCause> {
         self.raised.get(&alarm).copied()
     }
 
-    /// Whether the store counts as corrupt: nothing is written then, on any member. A member that a comparison has named
-    /// stops, and is no reason for the others to stop; but where nobody can say which members are right, or a client says
-    /// that something is wrong, all do.
+    /// Whether the cluster counts as corrupt, which blocks writes on all members. That is the case if a client raised the alarm, or
+    /// if a corruption check could not tell which members are correct. If the check identified the corrupt member, only that member
+    /// stops.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
         self.iter().any(|(alarm, cause)| {
@@ -121,13 +121,13 @@ impl AlarmTable {
         })
     }
 
-    /// Whether what would grow the store is refused.
+    /// Whether a `NOSPACE` alarm blocks commands that add data.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         self.raised.keys().any(|alarm| alarm.kind == NOSPACE)
     }
 
-    /// Why a command with this effect is refused, if an alarm forbids it.
+    /// The reason to refuse a command with this effect, if an alarm forbids it.
     pub(crate) fn refusal(&self, effect: Effect) -> Option<Refusal> {
         if self.raised.is_empty() || effect == Effect::None {
             return None;
@@ -138,13 +138,13 @@ impl AlarmTable {
         (effect == Effect::Grows && self.is_out_of_space()).then_some(Refusal::NoSpace)
     }
 
-    /// Whether one more may be raised; one that is raised already may be again. Part of what a command does, so the same on
-    /// every member.
+    /// Whether the alarm is already active or there is capacity for another. This decides a command's result, so it must be the
+    /// same on every member.
     pub(crate) fn can_raise(&self, alarm: Alarm) -> bool {
         self.raised.len() < MAX_ALARMS || self.raised.contains_key(&alarm)
     }
 
-    /// Raises an alarm. One that is raised stays as it is, unless a client now asks for what was only found.
+    /// Raises an alarm. If it is already active, a client's request overrides a corruption check as its cause.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -164,7 +164,7 @@ impl AlarmTable {
         Ok(())
     }
 
-    /// Ends an alarm; false if it was not raised, or, when a comparison takes back what it has found, by a client.
+    /// Clears an alarm. Returns false if it is not active, or if a corruption check tries to clear an alarm that a client raised.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_raised_is_read_back_until_it_is_ended() {
+    fn alarms_persist_until_cleared() {
         let mut store = Store::in_memory(StoreOptions::default());
         let mut table = AlarmTable::load(&store).unwrap();
         assert_eq!(table, AlarmTable::default());
@@ -228,8 +228,8 @@ mod tests {
             alarm(-1, 7),
             alarm(CORRUPT, 7),
         ];
-        for (place, one) in all.into_iter().enumerate() {
-            table.raise(&mut store, one, CAUSES[place % 2]).unwrap();
+        for (index, one) in all.into_iter().enumerate() {
+            table.raise(&mut store, one, CAUSES[index % 2]).unwrap();
             assert_eq!(AlarmTable::load(&store).unwrap(), table);
         }
         assert_eq!(table.iter().count(), all.len());
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_raised() {
+    fn the_number_of_alarms_is_limited() {
         let mut store = Store::in_memory(StoreOptions::default());
         let mut table = AlarmTable::default();
         for member in 1..=MAX_ALARMS as u64 {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comparison_takes_back_only_what_comparisons_have_found() {
+    fn a_corruption_check_clears_only_its_own_alarms() {
         let mut store = Store::in_memory(StoreOptions::default());
         let mut table = AlarmTable::default();
         let unknown = alarm(CORRUPT, 0);
@@ -268,7 +268,7 @@ mod tests {
             assert_eq!(table.end(&mut store, unknown, by).unwrap(), ended);
             table.end(&mut store, unknown, AlarmCause::Request).unwrap();
         }
-        // What a client has asked for, no finding weakens.
+        // A corruption check does not override a client's alarm.
         for cause in CAUSES {
             table.raise(&mut store, unknown, cause).unwrap();
         }
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_member_stops_nobody_else_and_an_unnamed_one_everybody() {
+    fn writes_are_blocked_unless_a_check_identified_the_corrupt_member() {
         let put = Body::Put(Put::default());
         let grant = Body::LeaseGrant(LeaseGrant::default());
         let refused = |kind, member, cause, body: &Body<'_>| {

@@ -1,4 +1,4 @@
-//! Commands and authorization: whether their callers may do what they want, and those that change that.
+//! Authorization of commands at apply time, and the commands that change users and roles.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::command::{Body, Command};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
 
-/// A command whose caller is being judged.
+/// The permission check of one command, kept between slices.
 #[derive(Debug)]
 pub(super) struct CommandAuthorization {
     command: Bytes,
@@ -24,7 +24,7 @@ impl CommandAuthorization {
         }
     }
 
-    /// Goes on; refused if the caller lacks a right.
+    /// Runs one slice. Refuses the command if the caller lacks a permission.
     pub(super) fn step(
         &mut self,
         applier: &mut Applier,
@@ -32,7 +32,7 @@ impl CommandAuthorization {
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
         let Ok(Command { header, body }) = Command::parse(&self.command) else {
-            unreachable!("it was read when the task was made");
+            unreachable!("the command was parsed when the task was created");
         };
         let caller = Caller {
             user: header.user,
@@ -53,7 +53,7 @@ impl<W: Writer> Context<'_, W> {
         index: u64,
     ) -> Outcome<Step<Applied>> {
         let Ok(Body::Auth(command)) = Command::parse(command).map(|parsed| parsed.body) else {
-            unreachable!("it was read when the task was made");
+            unreachable!("the command was parsed when the task was created");
         };
         let state = self.applier.auth;
         let changed = match change.step(self.store, state, &command, self.budget)? {

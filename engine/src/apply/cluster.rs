@@ -1,4 +1,4 @@
-//! Commands about the cluster itself: its members, the version that they have agreed on, its alarms.
+//! Commands that change cluster state: member attributes, the cluster version, downgrades and alarms.
 
 use bytes::Bytes;
 
@@ -9,9 +9,9 @@ use crate::pages::Outcome;
 use crate::rows::{Refusal, Step, Writer};
 
 impl<W: Writer> Context<'_, W> {
-    /// Carries out a command about the members, or about what they have agreed on.
+    /// Applies a command that sets member attributes, the cluster version or the downgrade target.
     pub(super) fn set_members(&mut self, command: &Bytes) -> Outcome<Step<Applied>> {
-        // It was read when the task was made.
+        // The command was already parsed successfully when the task was created.
         let applied = match Command::parse(command).map(|parsed| parsed.body) {
             Ok(Body::MemberAttributes(attributes)) => {
                 members::set_attributes(self.store, &attributes)?.map(Applied::MemberAttributes)
@@ -30,7 +30,7 @@ impl<W: Writer> Context<'_, W> {
         })
     }
 
-    /// Raises or ends an alarm.
+    /// Raises or clears an alarm.
     pub(super) fn set_alarm(&mut self, change: AlarmChange) -> Outcome<Step<Applied>> {
         let AlarmChange { alarm, cause, ends } = change;
         let alarms = &mut self.applier.alarms;

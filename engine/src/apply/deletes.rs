@@ -1,9 +1,8 @@
-//! Deleting many keys as one revision, in slices.
+//! Deletes many keys in one revision, in slices.
 //!
-//! Keys are gathered in small batches, because nothing can be changed while a cursor stands in the
-//! tree, and to seek anew for each key would cost as much again as deleting it. A batch is kept in
-//! the task, so that a change that has to be made again finds its key even when the row that led to
-//! it (the attachment to a lease) is already gone.
+//! Keys are read in small batches, because the tree cannot be modified while a cursor is open and seeking for each key would double
+//! the cost. The batch is kept in the task, so that a retried deletion still has its key after the lease attachment that led to it
+//! has been removed.
 
 use super::Context;
 use crate::btree::{Entry, TreeId, View};
@@ -14,19 +13,19 @@ use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use std::borrow::Cow;
 
-/// Keys gathered at once.
+/// The maximum number of keys in a batch.
 const BATCH_KEYS: usize = 64;
 
-/// Bytes of keys gathered at once, the last one not counted.
+/// The maximum bytes of keys in a batch, excluding its last key.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A deletion between slices.
+/// The progress of a deletion, kept between slices.
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
     keys: Vec<u8>,
     ends: Vec<usize>,
     next: usize,
-    /// Where the next batch begins, once there was one.
+    /// Where the next batch starts, or `None` before the first batch.
     resume: Option<Vec<u8>>,
     exhausted: bool,
     deleted: i64,
@@ -38,7 +37,7 @@ impl Deletes {
         self.deleted
     }
 
-    /// Deletes the keys of an interval, and appends their pairs to `previous` if asked for.
+    /// Deletes the keys in a range, and appends their key-values to `previous` if that is given.
     pub(crate) fn step<W: Writer>(
         &mut self,
         interval: &Interval<'_>,
@@ -77,7 +76,7 @@ impl Deletes {
         }
     }
 
-    /// Deletes what was gathered; false if the budget was spent before.
+    /// Deletes the current batch. Returns false if the budget ran out first.
     fn delete_batch<W: Writer>(
         &mut self,
         context: &mut Context<'_, W>,
@@ -98,7 +97,7 @@ impl Deletes {
         Ok(true)
     }
 
-    /// Gathers live keys of the interval from where the last batch ended.
+    /// Reads the next batch of live keys in the range.
     fn gather(&mut self, view: &impl View, interval: &Interval<'_>) -> Outcome<()> {
         let resume = self.resume.take();
         let start = resume.as_deref().unwrap_or(interval.start());
@@ -122,7 +121,7 @@ impl Deletes {
         self.take_batch(outcome, batch, resume)
     }
 
-    /// Gathers keys attached to the lease from where the last batch ended.
+    /// Reads the next batch of keys attached to the lease.
     fn gather_attached(&mut self, view: &impl View, lease: i64) -> Outcome<()> {
         let prefix = lease::lease_row_key(lease);
         let resume = self.resume.take();
@@ -158,7 +157,7 @@ impl Deletes {
             self.resume = resume;
             return outcome;
         }
-        // What was gathered before a page was missing is a batch too.
+        // If a page is missing, use the partial batch.
         self.resume = batch.successor();
         self.exhausted = batch.exhausted;
         self.keys = batch.keys;
@@ -187,7 +186,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// False if the batch is full and the key was not taken.
+    /// Adds a key. Returns false without adding it if the batch is full.
     fn push(&mut self, key: &[u8]) -> bool {
         if self.ends.len() == BATCH_KEYS || self.keys.len() >= BATCH_BYTES {
             return false;
@@ -197,7 +196,7 @@ impl Batch {
         true
     }
 
-    /// The smallest key after the last one gathered.
+    /// The smallest key after the last one in the batch.
     fn successor(&self) -> Option<Vec<u8>> {
         let end = *self.ends.last()?;
         let start = match self.ends.len() {

@@ -1,8 +1,7 @@
-//! Carrying out commands.
+//! Applies committed commands to the store.
 //!
-//! A command is a task that is stepped until it is done; between steps the node may do other work,
-//! but it must not publish the store's root: what a command has done so far is not to be seen. Every
-//! step may stop for pages and goes on where it was.
+//! Each command is a task that runs in slices. The node may do other work between slices, but must not publish the store's root,
+//! because readers must not see a partly applied command. Any slice may stop for missing pages, and the next one resumes the work.
 
 mod auth;
 mod cluster;
@@ -34,22 +33,21 @@ use outcome::mix_outcome;
 pub use outcome::Applied;
 use txn::TxnWork;
 
-/// The writer's side of the common history: where it stands, and the buffers that changes are made
-/// in. There is one for a store.
+/// The writer's in-memory copy of the replicated state, and its reusable buffers. Each store has one.
 #[derive(Debug)]
 pub struct Applier {
     state: State,
     scratch: Scratch,
     alarms: AlarmTable,
     auth: AuthState,
-    /// What the users who write may do.
+    /// The cached permissions of users who write.
     permission_cache: PermissionCache,
-    /// Bytes of keys and values that were put since somebody has asked.
+    /// Bytes of keys and values put since the last call of `take_put_bytes`.
     put_bytes: u64,
 }
 
 impl Applier {
-    /// Takes up where the store stands.
+    /// Loads the state from the store.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -64,30 +62,30 @@ impl Applier {
         })
     }
 
-    /// Where the history stands, all finished commands included.
+    /// The state after the last finished command.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// The alarms that are raised, all finished commands included.
+    /// The active alarms after the last finished command.
     #[must_use]
     pub fn alarms(&self) -> &AlarmTable {
         &self.alarms
     }
 
-    /// Whether authorization is on, and of which revision users and roles are.
+    /// Whether authentication is enabled, and the auth revision.
     #[must_use]
     pub fn auth(&self) -> AuthState {
         self.auth
     }
 
-    /// Takes the number of bytes of keys and values that were put since the last time.
+    /// Returns the bytes of keys and values put since the last call, and resets the counter.
     pub fn take_put_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.put_bytes)
     }
 
-    /// Notes an entry that holds no command for this module as applied.
+    /// Marks an entry as applied and adds it to the digest. Call it for entries that hold no command.
     pub fn skip(&mut self, index: u64, term: u64) {
         assert!(index > self.state.applied_index, "entries apply in order");
         self.state.applied_index = index;
@@ -112,7 +110,7 @@ impl Applier {
         self.state.save(store)
     }
 
-    /// What a command reads by, when it has made so many changes.
+    /// The read point of a command that has made `changes` changes so far.
     pub(crate) fn read_point(&self, changes: i64) -> ReadPoint {
         ReadPoint {
             current: self.state.revision + i64::from(changes > 0),
@@ -121,7 +119,7 @@ impl Applier {
     }
 }
 
-/// What a command is carried out with.
+/// The context in which a command is applied.
 pub(crate) struct Context<'a, W> {
     pub(crate) applier: &'a mut Applier,
     pub(crate) store: &'a mut W,
@@ -134,12 +132,12 @@ pub(crate) struct Context<'a, W> {
 }
 
 impl<W: Writer> Context<'_, W> {
-    /// What a read in the middle of the command goes by: it sees the changes made so far.
+    /// The read point in the middle of the command, which includes its changes so far.
     pub(crate) fn read_point(&self) -> ReadPoint {
         self.applier.read_point(*self.changes)
     }
 
-    /// The name of the next change.
+    /// The revision of the next change.
     fn next_revision(&self) -> Revision {
         Revision::new(self.applier.state.revision + 1, *self.changes)
     }
@@ -153,8 +151,8 @@ impl<W: Writer> Context<'_, W> {
         }
     }
 
-    /// Puts a pair that nothing speaks against. Gives the main revision, and the pair that was there
-    /// if that is asked for and the answer is wanted.
+    /// Applies a validated put. Returns the main revision, and the previous key-value if `prev_kv` is set and a client waits for
+    /// the response.
     pub(crate) fn put(&mut self, put: &Put<'_>) -> Outcome<(i64, Option<KeyValues>)> {
         let revision = self.next_revision();
         let wanted = put.prev_kv && self.answer.is_wanted();
@@ -174,13 +172,14 @@ impl<W: Writer> Context<'_, W> {
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.answer.take(bytes_of(previous.as_ref()));
-        // The old value may have been decompressed, which the length of the command says nothing about.
+        // The old value may have been decompressed, a cost that the command's length does not reflect.
         let kept = self.applier.scratch.kept_value_bytes();
         self.budget.take_bytes(kept + bytes_of(previous.as_ref()));
         Ok((revision.main, previous))
     }
 
-    /// Deletes a key, and appends its pair to `previous` if the answer is wanted; false if it does not exist.
+    /// Deletes a key, and appends its key-value to `previous` if a client waits for the response. Returns false if the key does not
+    /// exist.
     pub(crate) fn delete(&mut self, key: &[u8], previous: Option<&mut KeyValues>) -> Outcome<bool> {
         let revision = self.next_revision();
         let mut previous = previous.filter(|_| self.answer.is_wanted());
@@ -200,7 +199,7 @@ fn bytes_of(pairs: Option<&KeyValues>) -> u64 {
     pairs.map_or(0, |pairs| pairs.encoded_bytes() as u64)
 }
 
-/// One committed command on its way into the store.
+/// The task that applies one committed command.
 #[derive(Debug)]
 pub struct ApplyTask {
     index: u64,
@@ -209,9 +208,9 @@ pub struct ApplyTask {
     name: &'static str,
     answer: ResponseBudget,
     work: Work,
-    /// What alarms may speak against.
+    /// Determines which alarms block the command.
     effect: Effect,
-    /// Whether the caller may do it, as long as that is not decided.
+    /// The permission check, until it has passed.
     authorization: Option<CommandAuthorization>,
     /// Changes made so far; also the sub revision of the next one.
     changes: i64,
@@ -226,10 +225,10 @@ enum Work {
     Compact(Compact),
     LeaseGrant(LeaseGrant),
     LeaseRevoke(LeaseRevoke, Deletes),
-    /// A command about the members: what it says lies in these bytes.
+    /// An encoded command that sets member attributes, the cluster version or the downgrade target.
     Members(Bytes),
     Alarm(AlarmChange),
-    /// The command lies in these bytes.
+    /// An encoded auth command and its progress.
     Auth(Bytes, AuthChange),
 }
 
@@ -253,10 +252,10 @@ struct DeleteWork {
 }
 
 impl ApplyTask {
-    /// Verifies the command that stands in the entry with this index and term.
+    /// Parses the command of the entry with this index and term.
     ///
     /// # Errors
-    /// The command is damaged or of a later version; the node must stop.
+    /// The command is corrupt or comes from a later release. The node must stop.
     pub fn new(
         index: u64,
         term: u64,
@@ -305,25 +304,25 @@ impl ApplyTask {
         })
     }
 
-    /// Finds the client that waits.
+    /// The request ID, which identifies the waiting client.
     #[must_use]
     pub fn request(&self) -> RequestId {
         self.request
     }
 
-    /// What the command is called; see [`Body::name`].
+    /// The command's name. See [`Body::name`].
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Nobody waits for it here after all.
+    /// Stops collecting a response, because no client waits for one on this member.
     pub fn leave_unanswered(&mut self) {
         self.answer = ResponseBudget::new(Answer::Unwanted);
     }
 
-    /// Whether the command may change any number of keys: what was applied before should be published first, because
-    /// its answers would have to wait.
+    /// Whether the command may change an unbounded number of keys. If so, earlier commands should be published first, so that their
+    /// responses are not delayed.
     #[must_use]
     pub fn may_be_long(&self) -> bool {
         match &self.work {
@@ -333,11 +332,11 @@ impl ApplyTask {
         }
     }
 
-    /// Goes on. When it is done, or refused, the applier counts the entry as applied.
+    /// Runs one slice. Once the command is done or refused, the applier counts its entry as applied.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); with pages or room missing, step again when they are there. Until then, and with
-    /// anything else for ever, the store is in the middle of the command: its root must not be published.
+    /// [`Stop`](crate::pages::Stop). If pages or space are missing, provide them and call this again. Any other error is permanent.
+    /// In both cases the command is partly applied, so the store's root must not be published.
     pub fn step<W: Writer>(
         &mut self,
         applier: &mut Applier,
@@ -371,11 +370,11 @@ impl ApplyTask {
         budget: &mut Budget,
         events: &mut Events,
     ) -> Outcome<Step<Applied>> {
-        // No alarm is raised or ended while another command is under way.
+        // Alarms cannot change between the slices of a command.
         if let Some(refusal) = applier.alarms.refusal(self.effect) {
             return Ok(Step::Refused(refusal));
         }
-        // Neither does anything else change what users may do.
+        // Neither can permissions.
         if let Some(authorization) = &mut self.authorization {
             if applier.auth.enabled {
                 match authorization.step(applier, store, budget)? {
@@ -447,8 +446,7 @@ impl DeleteWork {
 }
 
 impl Applier {
-    /// The logical compaction: from now on older revisions are not answered. Their space is given
-    /// back by [`CompactTask`](crate::mvcc::CompactTask).
+    /// Logical compaction: makes older revisions unreadable. [`CompactTask`](crate::mvcc::CompactTask) reclaims their space later.
     fn compact(&mut self, compact: Compact) -> Step<Applied> {
         let State {
             revision,

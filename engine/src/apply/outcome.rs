@@ -1,88 +1,87 @@
-//! What commands come to.
+//! The results of applied commands.
 
 use crate::auth::TokenChange;
 use crate::command::Alarm;
 use crate::members::{AgreedVersion, MemberRecord};
 use crate::mvcc::{KeyValues, Mixer, TxnResult};
 
-/// What a command came to.
+/// The result of an applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Applied {
     /// A key was written.
     Put {
         /// The revision of the write.
         revision: i64,
-        /// The pair that was there before; only if asked for.
+        /// The previous key-value, if `prev_kv` was set.
         previous: Option<KeyValues>,
     },
     /// Keys were deleted.
     DeleteRange {
         /// The revision of the deletion; the current one if there was nothing to delete.
         revision: i64,
-        /// How many keys.
+        /// The number of deleted keys.
         deleted: i64,
-        /// The pairs that were deleted, in the order of keys; only if asked for.
+        /// The deleted key-values in key order, if `prev_kv` was set.
         previous: KeyValues,
     },
     /// A transaction ran.
     Txn {
         /// Its revision; the current one if it changed nothing.
         revision: i64,
-        /// What its operations came to.
+        /// The results of its operations.
         result: TxnResult,
     },
-    /// History was given up.
+    /// History was compacted.
     Compacted {
         /// The current revision.
         revision: i64,
         /// The oldest revision that can be read from now on.
         compacted: i64,
-        /// The client waits until the space is given back.
+        /// Whether the client waits until the space has been reclaimed.
         physical: bool,
     },
-    /// A lease was created. The node tells its [`Lessor`](crate::lease::Lessor).
+    /// A lease was granted. The node passes this on to its [`Lessor`](crate::lease::Lessor).
     LeaseGranted {
         /// The current revision.
         revision: i64,
-        /// The lease.
+        /// The lease ID.
         id: i64,
-        /// Its time to live in seconds.
+        /// The TTL in seconds.
         ttl: i64,
     },
-    /// A lease was ended. The node tells its [`Lessor`](crate::lease::Lessor).
+    /// A lease was revoked. The node passes this on to its [`Lessor`](crate::lease::Lessor).
     LeaseRevoked {
         /// The revision of the deletions; the current one if no key was attached.
         revision: i64,
-        /// The lease.
+        /// The lease ID.
         id: i64,
         /// How many keys were deleted with it.
         deleted: i64,
     },
-    /// A member has told its attributes: its record from now on.
+    /// A member published its attributes. Holds its updated record.
     MemberAttributes(MemberRecord),
-    /// The cluster version from now on.
+    /// The resulting cluster version.
     ClusterVersion(AgreedVersion),
-    /// To which version the cluster is being downgraded from now on, if it is.
+    /// The resulting downgrade target, if any.
     Downgrade(Option<String>),
-    /// The members were changed, by an entry that is no command.
+    /// A configuration change entry changed the membership.
     MembersChanged,
-    /// An alarm is raised, if it was not raised already.
+    /// The alarm is now active. It may have been active before.
     AlarmRaised(Alarm),
-    /// An alarm has ended; `None` if it was not raised.
+    /// The alarm was cleared, or `None` if nothing was cleared.
     AlarmEnded(Option<Alarm>),
-    /// Users, roles or permissions are as the command wants them, or somebody has logged in.
+    /// Users, roles or permissions were changed, or a user authenticated.
     Auth {
         /// The current revision.
         revision: i64,
-        /// What it means for tokens.
+        /// The effect on tokens, if any.
         tokens: Option<TokenChange>,
     },
-    /// The command was carried out like any other, but its pairs take more than
-    /// [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES).
+    /// The command was applied normally, but its response would exceed [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES).
     TooLargeToAnswer,
 }
 
-/// What a command came to beside its changes of keys.
+/// Adds a command's effects other than key changes to the digest.
 pub(super) fn mix_outcome(mixer: &mut Mixer, applied: &Applied) {
     match applied {
         Applied::LeaseGranted { id, ttl, .. } => mixer.numbers([*id, *ttl]),
@@ -105,13 +104,13 @@ pub(super) fn mix_outcome(mixer: &mut Mixer, applied: &Applied) {
         Applied::AlarmEnded(Some(alarm)) => {
             mixer.numbers([alarm.kind, alarm.member.cast_signed(), -1]);
         }
-        // Keys, revision and compaction say it all.
+        // The key changes, the revision and the compacted revision are hashed elsewhere.
         Applied::AlarmEnded(None)
         | Applied::Put { .. }
         | Applied::DeleteRange { .. }
         | Applied::Txn { .. }
         | Applied::Compacted { .. }
-        // The rows that were written have been mixed in.
+        // The written rows have already been hashed.
         | Applied::Auth { .. }
         | Applied::TooLargeToAnswer
         | Applied::MembersChanged => {}

@@ -8,7 +8,7 @@ use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use bytes::Bytes;
 
-/// A transaction that writes, between slices.
+/// The progress of a writing transaction, kept between slices.
 #[derive(Debug)]
 pub(super) struct TxnWork {
     command: Bytes,
@@ -18,7 +18,7 @@ pub(super) struct TxnWork {
 }
 
 impl TxnWork {
-    /// The command holds a transaction, and has been parsed before.
+    /// `command` must hold a transaction that has already been parsed successfully.
     pub(super) fn new(command: Bytes) -> Self {
         Self {
             command,
@@ -77,7 +77,7 @@ fn execute<W: Writer>(
             return progress.range(context.store, range, point, answer, budget);
         }
         Flat::Range(_) => {
-            // It may have begun before the answer became too large.
+            // The range may have started before the response became too large.
             progress.range = None;
             Step::Done(OperationResult::Range {
                 revision: context.read_point().current,

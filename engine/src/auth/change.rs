@@ -1,7 +1,7 @@
-//! Carrying out the commands that change users, roles and permissions.
+//! Applies the commands that change users, roles and permissions.
 //!
-//! Each step may stop for pages and is then made again from the start. So what a change depends on is written last, and
-//! everything before that may be written twice.
+//! A step may stop for missing pages and is then retried from the start. So the row that a change depends on is written last, and
+//! all earlier writes are idempotent.
 
 use super::records::{RoleRecord, UserRecord};
 use super::rows::{AuthState, ROLE, USER, load_role, load_user, row_key, user_of};
@@ -11,20 +11,20 @@ use crate::command::{AuthCommand, Interval, Permission, Secret};
 use crate::pages::Outcome;
 use crate::rows::{AuthRefusal, Budget, Step, Writer};
 
-/// The largest record of a user or role. Millions of clients may ask for the rights that stand in it.
+/// The maximum size of a user or role record. It is bounded because permission checks for any number of clients may read it.
 const RECORD_BYTES: usize = 8 << 20;
 
-/// What a change came to.
+/// The result of an auth change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Changed {
-    /// The state from now on.
+    /// The new auth state.
     pub(crate) state: AuthState,
-    /// The row that was written or removed last, for the digest of the history: its key and its bytes.
+    /// The key and contents of the last row written or removed, for the state digest.
     pub(crate) row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Changed {
-    /// What it means for tokens. `index` is that of the command's entry, which makes each token another one.
+    /// The command's effect on tokens. `index` is the Raft index of its entry, which makes each token unique.
     pub(crate) fn tokens(&self, command: &AuthCommand<'_>, index: u64) -> Option<TokenChange> {
         match *command {
             AuthCommand::Authenticate { user, token } => Some(TokenChange::Issued {
@@ -47,26 +47,26 @@ impl Changed {
     }
 }
 
-/// A command under way.
+/// The progress of an auth command, kept between slices.
 #[derive(Debug, Default)]
 pub(crate) struct AuthChange {
-    /// Where to go on among the users.
+    /// The key at which the scan of users resumes.
     resume: Vec<u8>,
 }
 
 type Changing = Outcome<Step<Changed>>;
 
-/// What a change is made with.
+/// The context in which an auth change is applied.
 struct Changer<'a, W> {
     store: &'a mut W,
     state: AuthState,
 }
 
 impl AuthChange {
-    /// Goes on.
+    /// Runs one slice.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); step it again.
+    /// [`Stop`](crate::pages::Stop). The call can be retried.
     pub(crate) fn step<W: Writer>(
         &mut self,
         store: &mut W,
@@ -180,7 +180,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save(row_key(ROLE, name), record.to_bytes())
     }
 
-    /// Writes the record that a change is about, after the state.
+    /// Writes the new auth state, then the changed record.
     fn save(&mut self, key: Vec<u8>, row: Vec<u8>) -> Changing {
         if row.len() + key.len() > RECORD_BYTES {
             return refused(AuthRefusal::TooLarge);
@@ -277,7 +277,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save_role(name, &RoleRecord::default())
     }
 
-    /// Takes the role from everybody first: as long as it is there, this can be gone on with.
+    /// Revokes the role from all users before deleting it. A resumed step requires the role to still exist.
     fn delete_role(&mut self, name: &[u8], resume: &mut Vec<u8>, budget: &mut Budget) -> Changing {
         if self.state.enabled && name == ROOT {
             return refused(AuthRefusal::InvalidManagement);
@@ -305,7 +305,7 @@ impl<W: Writer> Changer<'_, W> {
         self.remove(row_key(ROLE, name))
     }
 
-    /// The first user whose row is at this key or behind it.
+    /// The first user whose row key is at or after `from`.
     fn next_user(&self, from: &[u8]) -> Outcome<Option<(Vec<u8>, UserRecord)>> {
         let mut cursor = self.store.cursor(TreeId::Auth);
         let Some(entry) = cursor.seek(from)? else {

@@ -1,4 +1,4 @@
-//! What a request needs, and whether its caller has it.
+//! Permission checks: the permissions that a request requires, and whether its caller has them.
 
 use super::Caller;
 use super::permissions::{AccessKind, PermissionCache};
@@ -11,25 +11,25 @@ use crate::pages::Outcome;
 use crate::rows::{AuthRefusal, Budget, Step};
 use std::collections::BTreeSet;
 
-/// One thing that a caller must be allowed to do.
+/// One permission that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// Everything.
+    /// The root role.
     Root,
-    /// Reading these keys.
+    /// Read permission on these keys.
     Read(Interval<'a>),
-    /// Writing and deleting these keys.
+    /// Write permission on these keys, which includes deleting them.
     Write(Interval<'a>),
-    /// Reading the keys that are attached to this lease.
+    /// Read permission on the keys attached to this lease.
     ReadLease(i64),
-    /// Writing the keys that are attached to this lease: they go when it goes.
+    /// Write permission on the keys attached to this lease, because revoking it deletes them.
     WriteLease(i64),
-    /// Credentials of this very revision: what was checked before still holds.
+    /// Credentials of exactly the current auth revision, which shows that an earlier check is still valid.
     Current,
 }
 
 impl<'a> Need<'a> {
-    /// What a command needs when it is applied. A new kind of command has to say here what it needs.
+    /// The permissions that a command requires when it is applied. Every new kind of command must be listed here.
     #[must_use]
     pub fn of(body: &'a Body<'a>) -> Vec<Self> {
         let mut needs = Needs::default();
@@ -41,10 +41,10 @@ impl<'a> Need<'a> {
                 id,
                 expired_in_term: 0,
             }) => needs.write_lease(*id),
-            // Who logs in has no rights yet. The password was checked before this was proposed.
+            // A user who is logging in has no permissions yet. The password was checked before the command was proposed.
             Body::Auth(AuthCommand::Authenticate { .. }) => needs.all.push(Need::Current),
             Body::Auth(_) => needs.all.push(Need::Root),
-            // Members propose these by themselves. Where a client may ask for one, its right is looked at before that.
+            // Members propose these on their own. If a client can request one, it is authorized before it is proposed.
             Body::LeaseRevoke(_)
             | Body::LeaseGrant(_)
             | Body::Compact(_)
@@ -56,7 +56,7 @@ impl<'a> Need<'a> {
         needs.all
     }
 
-    /// What a transaction needs: both branches count, and those of the transactions in it.
+    /// The permissions that a transaction requires, for both branches and all nested transactions.
     #[must_use]
     pub fn of_txn(txn: &'a Txn<'a>) -> Vec<Self> {
         let mut needs = Needs::default();
@@ -68,7 +68,7 @@ impl<'a> Need<'a> {
 #[derive(Default)]
 struct Needs<'a> {
     all: Vec<Need<'a>>,
-    /// Leases that are among them: a transaction of many puts may name one lease in each.
+    /// The leases already in `all`. Many puts of one transaction may use the same lease.
     leases: BTreeSet<i64>,
 }
 
@@ -77,7 +77,8 @@ impl<'a> Needs<'a> {
         let key = Interval::Key(put.key);
         self.all.push(Need::Write(key));
         if put.lease != 0 {
-            // Else the key could be attached to what others may not end.
+            // As in etcd, attaching a key requires write permission on the lease's other keys. Otherwise a caller could prevent
+            // other users from revoking the lease.
             self.write_lease(put.lease);
         }
         if put.prev_kv {
@@ -116,17 +117,17 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// Looks whether a caller has what a request needs, in slices.
+/// Checks, in slices, that a caller has the permissions that a request requires.
 #[derive(Debug, Default)]
 pub struct PermissionCheck {
-    /// Needs that the caller has.
+    /// The number of requirements that have passed.
     met: usize,
-    /// Where to go on among the keys of a lease; empty at its beginning.
+    /// Where the scan of a lease's keys resumes. Empty before it starts.
     resume: Vec<u8>,
 }
 
 impl PermissionCheck {
-    /// Goes on. All slices must be given the same needs; the views may get newer.
+    /// Runs one slice. All slices must get the same `needs`, but may use newer views.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -177,7 +178,7 @@ impl PermissionCheck {
     }
 }
 
-/// What a caller is judged by.
+/// Authorizes one caller against one view.
 struct Authorizer<'a, V> {
     view: &'a V,
     permission_cache: &'a mut PermissionCache,
@@ -188,7 +189,7 @@ struct Authorizer<'a, V> {
 type Verdict<T> = Outcome<Result<T, AuthRefusal>>;
 
 impl<V: View> Authorizer<'_, V> {
-    /// As with etcd, old credentials are good enough here: what counts is the role that the user has now.
+    /// As in etcd, credentials of an old auth revision are accepted here. Only the user's current roles matter.
     fn is_root(&mut self) -> Verdict<()> {
         if self.caller.user.is_empty() {
             return Ok(Err(AuthRefusal::UserEmpty));
@@ -222,9 +223,8 @@ impl<V: View> Authorizer<'_, V> {
         Ok(is_allowed.then_some(()).ok_or(AuthRefusal::Denied))
     }
 
-    /// Looks at the next key of a lease that nothing is known of yet; true if there is none. What the user may do reaches
-    /// over many keys mostly, and all of these are passed over: so a lease with a million keys costs no more than one with
-    /// a few.
+    /// Checks the next unchecked key of a lease, and returns true if none is left. It then skips all keys that the same permitted
+    /// range covers, so a lease with a million keys usually costs no more than one with a few.
     fn next_of_lease(
         &mut self,
         access: AccessKind,

@@ -1,4 +1,4 @@
-//! Users and roles that another store had.
+//! Imports users, roles and the auth state from another store.
 
 use super::records::{RoleRecord, UserRecord};
 use super::rows::{AuthState, ROLE, USER, row_key};
@@ -24,7 +24,7 @@ pub fn import_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> O
     store.insert(TreeId::Auth, &key, &[], Some(&row), true)
 }
 
-/// Writes whether rights are asked for.
+/// Writes the auth state.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.

@@ -1,18 +1,17 @@
-//! Authorization: users, their roles, and what these allow on which keys.
+//! Role-based access control: users, roles, and their permissions on key ranges.
 //!
 //! ```text
 //! row key (tree `auth`)   row
 //! "state"                 inline: format (1), enabled (1), revision (8 bytes little-endian)
-//! "user/" name            blob: a record of a user
-//! "role/" name            blob: a record of a role
+//! "user/" name            blob: a user record
+//! "role/" name            blob: a role record
 //! ```
 //!
-//! The rows are written by applied commands alone ([`change`]), so that every member has the same, and travel with snapshots
-//! like all others. Whoever reads judges by the root that answers (`judge`), whoever writes is judged when the command is
-//! applied, by its name and the revision that stand in the command's header: all members decide alike.
+//! Only applied commands write these rows ([`change`]), so all members have the same ones, and snapshots include them. A read is
+//! authorized against the root that serves it (`check`). A write is authorized when it is applied, using the user name and auth
+//! revision in the command's header, so all members reach the same decision.
 //!
-//! Each change of users and roles raises the revision, so what has been worked out from them ([`PermissionCache`]) holds as long as
-//! the revision does.
+//! Every change to users or roles increments the auth revision, which invalidates the [`PermissionCache`].
 
 mod change;
 mod check;
@@ -37,30 +36,31 @@ pub use crate::deprecated_store::auth::{
 
 pub(crate) use change::AuthChange;
 
-/// The user that cannot be deleted, and the role that may do everything.
+/// The name of the root user, which cannot be deleted while authentication is enabled, and of the root role, which has all
+/// permissions.
 pub const ROOT: &[u8] = b"root";
 
-/// What a command means for tokens, which live in the memory of each member.
+/// A command's effect on tokens, which each member keeps in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
-    /// From now on this token stands for this user.
+    /// A token was issued.
     Issued {
-        /// Who has logged in.
+        /// The user who authenticated.
         user: Vec<u8>,
-        /// What the client was given.
+        /// The token returned to the client.
         token: Secret<String>,
     },
-    /// No token stands for this user any more.
+    /// All tokens of this user are revoked.
     RevokedOf(Vec<u8>),
-    /// No token is worth anything any more.
+    /// All tokens are revoked.
     AllRevoked,
 }
 
-/// Who asks for something.
+/// The identity that a request is made with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Caller<'a> {
-    /// The name; empty if nobody has logged in.
+    /// The user name. Empty if the caller is not authenticated.
     pub user: &'a [u8],
-    /// The revision that the caller's credentials are of; 0 if there are none.
+    /// The auth revision of the caller's credentials, or 0 if there are none.
     pub revision: u64,
 }

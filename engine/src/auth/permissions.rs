@@ -1,4 +1,4 @@
-//! What a user may do, all roles taken together.
+//! The effective permissions of users, combined from all their roles, and a cache of them.
 
 use super::ROOT;
 use super::rows::{AuthState, load_role, load_user};
@@ -8,17 +8,17 @@ use crate::command::{Interval, Permission};
 use crate::pages::Outcome;
 use std::collections::BTreeMap;
 
-/// So many users are remembered; with more they are worked out anew.
+/// The cache is cleared when it holds more users than this.
 const MAX_CACHED_USERS: usize = 4096;
 
-/// Reading, or writing and deleting.
+/// The kind of access to check. Writing includes deleting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AccessKind {
     Read,
     Write,
 }
 
-/// The rights of one user.
+/// The effective permissions of one user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions {
     is_root: bool,
@@ -27,7 +27,7 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    /// Works them out; `None` if there is no such user.
+    /// Computes a user's permissions. Returns `None` if there is no such user.
     fn load(view: &impl View, user: &[u8]) -> Outcome<Option<Self>> {
         let Some(user) = load_user(view, user)? else {
             return Ok(None);
@@ -40,7 +40,7 @@ impl Permissions {
         }
         let mut granted = Vec::new();
         for role in &user.roles {
-            // The root role may be granted before it is made; no other can be.
+            // Only the root role can be granted without existing.
             if let Some(role) = load_role(view, role)? {
                 granted.extend(role.permissions);
             }
@@ -56,18 +56,18 @@ impl Permissions {
         }))
     }
 
-    /// Whether the user may do everything.
+    /// Whether the user has the root role.
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.is_root
     }
 
-    /// Whether the user may do this with every key of the interval.
+    /// Whether the user has this access to every key in the range.
     pub(super) fn allow(&self, access: AccessKind, interval: &Interval<'_>) -> bool {
         self.is_root || self.of(access).cover(interval)
     }
 
-    /// How far the right reaches from a key on without a gap; `None` if the user lacks it for the key.
+    /// The end of the contiguous permitted range that contains `key`, or `None` if the user lacks this access to `key`.
     pub(super) fn reach(&self, access: AccessKind, key: &[u8]) -> Option<Reach<'_>> {
         if self.is_root {
             Some(Reach::Everything)
@@ -84,7 +84,7 @@ impl Permissions {
     }
 }
 
-/// Remembers the rights of users as of one revision.
+/// Caches the permissions of users for one auth revision.
 #[derive(Debug, Default)]
 pub struct PermissionCache {
     revision: u64,
@@ -92,7 +92,7 @@ pub struct PermissionCache {
 }
 
 impl PermissionCache {
-    /// The rights of a user, in a view whose state is this; `None` if there is no such user.
+    /// Returns a user's permissions, or `None` if there is no such user. `state` must be the auth state of `view`.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).

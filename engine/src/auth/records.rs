@@ -1,29 +1,29 @@
-//! The records of users and roles, and their bytes.
+//! User and role records, and their encoding.
 
 use crate::command::{Access, Permission, Secret};
 use crate::rows::{RowReader, put_varint};
 
-/// First byte of a record; another value is refused.
+/// The format version in the first byte of a record. Other values are rejected.
 const FORMAT: u8 = 1;
 
-/// Bit of a user's flags: there is no password.
+/// The flag bit for a user without a password.
 const NO_PASSWORD: u8 = 1;
 
-/// A user.
+/// A user's password hash and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserRecord {
     /// The hash of the password.
     pub password: Secret<Vec<u8>>,
-    /// The user is known by a certificate alone.
+    /// Whether the user can authenticate only with a client certificate.
     pub no_password: bool,
     /// The user's roles, in bytewise order.
     pub roles: Vec<Vec<u8>>,
 }
 
-/// A role.
+/// A role's permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleRecord {
-    /// What it allows, in the order of the keys.
+    /// The permissions, ordered by key.
     pub permissions: Vec<Permission<Vec<u8>>>,
 }
 
@@ -35,7 +35,7 @@ impl UserRecord {
         found.is_ok()
     }
 
-    /// Format, flags, password, count of roles, roles; each text behind its length (LEB128).
+    /// Encodes format, flags, password, number of roles and roles. Each string is prefixed with its length (varint).
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = vec![FORMAT, if self.no_password { NO_PASSWORD } else { 0 }];
         put_text(&mut out, &self.password.0);
@@ -66,7 +66,8 @@ impl UserRecord {
 }
 
 impl RoleRecord {
-    /// Format, count of permissions; of each what it allows, its key and its end behind their lengths (LEB128).
+    /// Encodes format and number of permissions, then each permission's access type, key and range end. Each string is prefixed
+    /// with its length (varint).
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = vec![FORMAT];
         put_varint(&mut out, self.permissions.len() as u64);
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_read_as_they_were_written_and_nothing_else_is() {
+    fn records_round_trip_and_malformed_ones_are_rejected() {
         let user = UserRecord {
             password: Secret(b"hash".to_vec()),
             no_password: true,

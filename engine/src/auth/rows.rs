@@ -1,4 +1,4 @@
-//! The rows, one by one.
+//! Reads and writes the rows of the `auth` tree.
 
 use super::records::{RoleRecord, UserRecord};
 use crate::btree::{Record, TreeId, View};
@@ -9,20 +9,20 @@ pub(super) const STATE: &[u8] = b"state";
 pub(super) const USER: &[u8] = b"user/";
 pub(super) const ROLE: &[u8] = b"role/";
 
-/// First byte of the state; another value is refused.
+/// The format version in the first byte of the state row. Other values are rejected.
 const FORMAT: u8 = 1;
 
-/// Whether rights are asked for, and of which revision users and roles are.
+/// Whether authentication is enabled, and the auth revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthState {
-    /// Everybody has to say who they are.
+    /// Whether requests must be authenticated.
     pub enabled: bool,
-    /// Grows with each change of users and roles.
+    /// The auth revision, which every change to users or roles increments.
     pub revision: u64,
 }
 
 impl Default for AuthState {
-    /// That of a store in which nobody has changed anything of it.
+    /// The state of a new store.
     fn default() -> Self {
         AuthState {
             enabled: false,
@@ -51,12 +51,12 @@ impl AuthState {
             _ => bad_record(
                 TreeId::Auth,
                 STATE,
-                "the state of authorization is malformed or of a later release",
+                "the auth state is malformed or of a later release",
             ),
         }
     }
 
-    /// The row, without its key.
+    /// The inline part of the state row.
     pub(super) fn to_bytes(self) -> [u8; 10] {
         let mut row = [0; 10];
         row[0] = FORMAT;
@@ -116,31 +116,31 @@ pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
     }
 }
 
-/// Adds the names of users, in order, to those that are there already; a slice at a time.
+/// Appends user names in order, in slices. Resumes after the last entry of `names`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop); what has been added stays.
+/// [`Stop`](crate::pages::Stop). The names appended so far are kept.
 pub fn user_names(
     view: &impl View,
     names: &mut Vec<Vec<u8>>,
     budget: &mut Budget,
 ) -> Outcome<Step<()>> {
-    names_behind(USER, view, names, budget)
+    names_with_prefix(USER, view, names, budget)
 }
 
-/// Adds the names of roles, in order, to those that are there already; a slice at a time.
+/// Appends role names in order, in slices. Resumes after the last entry of `names`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop); what has been added stays.
+/// [`Stop`](crate::pages::Stop). The names appended so far are kept.
 pub fn role_names(
     view: &impl View,
     names: &mut Vec<Vec<u8>>,
     budget: &mut Budget,
 ) -> Outcome<Step<()>> {
-    names_behind(ROLE, view, names, budget)
+    names_with_prefix(ROLE, view, names, budget)
 }
 
-fn names_behind(
+fn names_with_prefix(
     prefix: &[u8],
     view: &impl View,
     names: &mut Vec<Vec<u8>>,

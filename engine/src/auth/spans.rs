@@ -1,27 +1,27 @@
-//! Sets of keys: the union of intervals.
+//! Sets of keys, represented as unions of key ranges.
 
 use crate::command::Interval;
 
-/// From `start` up to `end` (`None`: to the last key there can be).
+/// The keys from `start` up to but excluding `end`. `None` means no upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Span {
     start: Vec<u8>,
     end: Option<Vec<u8>>,
 }
 
-/// Intervals that neither overlap nor touch, in order.
+/// Sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans(Vec<Span>);
 
 impl Spans {
-    /// The union of intervals, in any order.
+    /// Builds the union of ranges given in any order.
     pub(super) fn union<'a>(intervals: impl Iterator<Item = Interval<'a>>) -> Self {
         let mut spans: Vec<Span> = intervals
             .filter(|interval| !interval.is_empty())
             .map(|interval| Span {
                 start: interval.start().to_vec(),
                 end: match interval {
-                    // The smallest key behind a key is the same with a zero behind it.
+                    // The successor of a key is that key followed by a zero byte.
                     Interval::Key(key) => Some([key, &[0]].concat()),
                     Interval::Range(_, end) => Some(end.to_vec()),
                     Interval::From(_) => None,
@@ -43,8 +43,7 @@ impl Spans {
         Spans(merged)
     }
 
-    /// Whether every key of the interval is in the set. An interval that can hold no key counts as its first key, as in
-    /// etcd.
+    /// Whether the set contains every key in the range. As in etcd, an empty range is treated as its start key.
     pub(super) fn cover(&self, interval: &Interval<'_>) -> bool {
         let Some(span) = self.around(interval.start()) else {
             return false;
@@ -56,7 +55,7 @@ impl Spans {
         }
     }
 
-    /// How far the set goes on from a key without a gap; `None` if the key is not in it.
+    /// The end of the span that contains `key`, or `None` if `key` is not in the set.
     pub(super) fn reach(&self, key: &[u8]) -> Option<Reach<'_>> {
         let span = self.around(key)?;
         Some(span.end.as_deref().map_or(Reach::Everything, Reach::UpTo))
@@ -71,17 +70,17 @@ impl Spans {
     }
 }
 
-/// See [`Spans::reach`].
+/// The end of a span. See [`Spans::reach`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach<'a> {
-    /// All keys before this one.
+    /// The span ends before this key.
     UpTo(&'a [u8]),
-    /// All keys there can be.
+    /// The span has no upper bound.
     Everything,
 }
 
 impl Span {
-    /// Whether nothing lies between this span and a later key.
+    /// Whether a later span that begins at `start` touches or overlaps this one.
     fn reaches(&self, start: &[u8]) -> bool {
         self.end.as_deref().is_none_or(|end| end >= start)
     }

@@ -1,17 +1,17 @@
-//! Counting by what inner pages say: live records, and leaves.
+//! Counts live records and leaves using the information in inner pages.
 
 use super::descent::{child, open};
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
 use crate::pages::{Outcome, Pages, Reference, Stop};
 
-/// Pages that are asked for together when leaves are counted.
+/// The maximum number of missing pages to request at once when counting leaves.
 const MAX_FAULTS: usize = 64;
 
-/// An inner page that is missing counts as so many leaves: no more are asked for than the limit needs.
+/// A missing inner page is assumed to have this many leaves, so that no more pages are requested than the limit requires.
 const ASSUMED_LEAVES_PER_PAGE: u64 = 32;
 
-/// Live records with keys in `from..to` (`None`: to the end).
+/// The number of live records with keys in `from..to`. `None` means no upper bound.
 pub(crate) fn count_live(
     pages: &Pages<'_>,
     root: &TreeRoot,
@@ -34,14 +34,14 @@ pub(crate) fn count_live(
     Ok(end.saturating_sub(start))
 }
 
-/// Live records with keys below `key`.
+/// The number of live records with keys less than `key`.
 fn live_below(pages: &Pages<'_>, root: &TreeRoot, tree: u8, key: &[u8]) -> Outcome<u64> {
     let mut node = open(pages, &root.reference, tree, root.level)?;
     let mut sum = 0u64;
     for level in (0..root.level).rev() {
         let index = child_index(&node, key, pages)?;
         let left = node.live_below(0..index);
-        let left = left.ok_or_else(|| malformed(&node, "its counts contradict themselves"))?;
+        let left = left.ok_or_else(|| malformed(&node, "its subtree counts are inconsistent"))?;
         sum = sum.saturating_add(left);
         node = open(pages, &child(&node, index)?, tree, level)?;
     }
@@ -49,7 +49,7 @@ fn live_below(pages: &Pages<'_>, root: &TreeRoot, tree: u8, key: &[u8]) -> Outco
     Ok(sum.saturating_add(node.live_in(0..index)))
 }
 
-/// Leaves where keys in `from..to` lie or would lie (`None`: to the end). Stops counting not far beyond `limit`.
+/// The number of leaves that cover `from..to`. `None` means no upper bound. Counting stops soon after `limit`.
 pub(crate) fn count_leaves(
     pages: &Pages<'_>,
     root: &TreeRoot,
@@ -65,7 +65,7 @@ pub(crate) fn count_leaves(
     leaves_below(pages, top, tree, (Some(from), to), limit)
 }
 
-/// As [`count_leaves`], below one page; a bound that is `None` lies beyond it.
+/// Like [`count_leaves`], for one subtree. A bound of `None` is outside that subtree.
 fn leaves_below(
     pages: &Pages<'_>,
     (reference, level): (&Reference, u8),

@@ -1,4 +1,4 @@
-//! Ordered walks.
+//! Cursors, which iterate over a tree in key order.
 
 mod live_backward;
 
@@ -9,23 +9,23 @@ use super::search::{child_index, find, malformed};
 use crate::pages::node::Node;
 use crate::pages::{Outcome, Pages, Stop};
 
-/// Leaves that are asked for together when a walk meets one that is not in memory.
+/// The number of leaves to request together when a cursor hits one that is not in memory.
 const READ_AHEAD: usize = 8;
 
-/// As many, when the walk goes over a whole tree.
+/// The read-ahead for scans of a whole tree.
 const READ_FAR_AHEAD: usize = 64;
 
-/// Where a cursor is in one page.
+/// A cursor's position within one page.
 #[derive(Clone, Copy, Debug)]
 struct Level<'v> {
     node: Node<'v>,
     index: usize,
 }
 
-/// A way down; element 0 is the leaf.
+/// The path from the root to a leaf. Element 0 is the leaf.
 type Levels<'v> = [Option<Level<'v>>; DEPTH_LIMIT];
 
-/// Which end of a page a descent makes for.
+/// Whether a descent follows the first or the last child.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Side {
     First,
@@ -34,9 +34,8 @@ enum Side {
 
 /// A position in one tree of a view.
 ///
-/// Long work remembers the key of the last entry it has dealt with, drops view and cursor at the end of
-/// its slice, and seeks to that key in a new view. A call that answers an error leaves the cursor where
-/// it was, so it may be repeated once the pages are there.
+/// A long scan saves the last key it processed, drops the view and cursor at the end of its slice, and seeks to that key in a new
+/// view. A call that fails leaves the cursor unchanged, so it can be retried once the missing pages are loaded.
 #[derive(Clone, Debug)]
 pub struct Cursor<'v> {
     pages: Pages<'v>,
@@ -44,9 +43,9 @@ pub struct Cursor<'v> {
     tree: u8,
     levels: Levels<'v>,
     read_ahead: usize,
-    /// Standing behind the last entry; the levels then hold that one.
+    /// Whether the cursor is past the last entry. `levels` then points to that entry.
     is_past_end: bool,
-    /// Standing before the first entry; the levels then hold that one.
+    /// Whether the cursor is before the first entry. `levels` then points to that entry.
     is_before_start: bool,
 }
 
@@ -64,7 +63,7 @@ impl<'v> Cursor<'v> {
         }
     }
 
-    /// The same for a walk that will go over most of the tree: it asks for more pages at a time.
+    /// Increases the read-ahead, for a scan that will cover most of the tree.
     #[must_use]
     pub fn for_long_walks(self) -> Cursor<'v> {
         Cursor {
@@ -73,10 +72,10 @@ impl<'v> Cursor<'v> {
         }
     }
 
-    /// Moves to the first entry at or above `key`.
+    /// Moves to the first entry at or after `key`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage, as for all moves.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption, as for all cursor movements.
     pub fn seek(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
         let Some((levels, _)) = self.descend(key)? else {
             return Ok(None);
@@ -130,11 +129,11 @@ impl<'v> Cursor<'v> {
         self.end(Side::Last)
     }
 
-    /// Moves one entry forward; from nowhere, to the first. `None`: the end is reached, and the
-    /// cursor stands behind the last entry.
+    /// Moves to the next entry, or to the first if the cursor is not positioned yet. Returns `None` at the end, and leaves the
+    /// cursor past the last entry.
     ///
     /// # Errors
-    /// As [`Cursor::seek`].
+    /// As for [`Cursor::seek`].
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Outcome<Option<Entry<'v>>> {
         if self.is_past_end {
@@ -146,11 +145,11 @@ impl<'v> Cursor<'v> {
         self.step_right(self.levels)
     }
 
-    /// Moves one entry back; from nowhere, to the last. `None`: the cursor stands before the first
-    /// entry.
+    /// Moves to the previous entry, or to the last if the cursor is not positioned yet. Returns `None` at the start, and leaves the
+    /// cursor before the first entry.
     ///
     /// # Errors
-    /// As [`Cursor::seek`].
+    /// As for [`Cursor::seek`].
     pub fn previous(&mut self) -> Outcome<Option<Entry<'v>>> {
         if self.is_before_start {
             return Ok(None);
@@ -161,10 +160,10 @@ impl<'v> Cursor<'v> {
         self.step_left(self.levels)
     }
 
-    /// Moves forward to the next live entry; subtrees without one are skipped by their counts.
+    /// Moves to the next live entry, skipping subtrees whose live count is 0.
     ///
     /// # Errors
-    /// As [`Cursor::seek`].
+    /// As for [`Cursor::seek`].
     pub fn next_live(&mut self) -> Outcome<Option<Entry<'v>>> {
         if self.is_past_end {
             return Ok(None);
@@ -184,7 +183,7 @@ impl<'v> Cursor<'v> {
         self.live_from(levels, from)
     }
 
-    /// The entry where the cursor stands.
+    /// The entry at the cursor's position.
     #[must_use]
     pub fn entry(&self) -> Option<Entry<'v>> {
         if self.is_past_end || self.is_before_start {
@@ -196,7 +195,7 @@ impl<'v> Cursor<'v> {
 
     fn leaf(&self, levels: &Levels<'v>) -> Outcome<Level<'v>> {
         let Some(leaf) = levels[0] else {
-            unreachable!("a way down ends in a leaf")
+            unreachable!("a path ends in a leaf")
         };
         Ok(leaf)
     }
@@ -204,13 +203,13 @@ impl<'v> Cursor<'v> {
     fn arrive(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         let leaf = self.leaf(&levels)?;
         let entry = Entry::of(&self.pages, &leaf.node, leaf.index);
-        let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell contradicts itself"))?;
+        let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell is malformed"))?;
         self.levels = levels;
         (self.is_past_end, self.is_before_start) = (false, false);
         Ok(Some(entry))
     }
 
-    /// The way to where `key` is or would be, and whether it is there.
+    /// Returns the path to the position of `key`, and whether the key exists.
     fn descend(&self, key: &[u8]) -> Outcome<Option<(Levels<'v>, bool)>> {
         if self.root.is_empty() {
             return Ok(None);
@@ -241,7 +240,7 @@ impl<'v> Cursor<'v> {
         self.arrive(levels)
     }
 
-    /// The way to the first or last leaf of the tree.
+    /// The path to the first or last leaf of the tree.
     fn descend_side(&self, mut levels: Levels<'v>, side: Side) -> Outcome<Levels<'v>> {
         let top = self.root.level;
         let node = open(&self.pages, &self.root.reference, self.tree, top)?;
@@ -252,7 +251,7 @@ impl<'v> Cursor<'v> {
         self.complete(levels, usize::from(top), side)
     }
 
-    /// Completes a way below level `from` along one side.
+    /// Extends a path from level `from` down to a leaf, always taking the first or the last child.
     fn complete(&self, mut levels: Levels<'v>, from: usize, side: Side) -> Outcome<Levels<'v>> {
         for level in (0..from).rev() {
             let Some(above) = levels[level + 1] else {
@@ -279,7 +278,7 @@ impl<'v> Cursor<'v> {
         }
     }
 
-    /// Adds the siblings that a walk will need next.
+    /// Adds the missing siblings that the scan will need next.
     fn read_ahead(&self, above: &Level<'v>, faults: &mut Vec<crate::pages::PageFault>) {
         if above.node.level() != 1 {
             return;
@@ -298,7 +297,7 @@ impl<'v> Cursor<'v> {
     fn step_right(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
             let Some(position) = &mut levels[level] else {
-                unreachable!("a way has all levels")
+                unreachable!("a path has all levels")
             };
             if position.index + 1 < position.node.count() {
                 position.index += 1;
@@ -314,7 +313,7 @@ impl<'v> Cursor<'v> {
     fn step_left(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
             let Some(position) = &mut levels[level] else {
-                unreachable!("a way has all levels")
+                unreachable!("a path has all levels")
             };
             if position.index > 0 {
                 position.index -= 1;
@@ -327,7 +326,7 @@ impl<'v> Cursor<'v> {
         Ok(None)
     }
 
-    /// Moves to the first live entry from cell `from` of the leaf of `levels` on.
+    /// Moves to the first live entry at or after cell `from` of the leaf in `levels`.
     fn live_from(&mut self, mut levels: Levels<'v>, from: usize) -> Outcome<Option<Entry<'v>>> {
         let mut leaf = self.leaf(&levels)?;
         let mut from = from;
@@ -352,12 +351,12 @@ impl<'v> Cursor<'v> {
         Ok(None)
     }
 
-    /// The way to the next leaf whose parents count live records in it.
+    /// The path to the next leaf whose live count is not 0.
     fn next_live_leaf(&self, mut levels: Levels<'v>) -> Outcome<Option<Levels<'v>>> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
             let Some(position) = levels[level] else {
-                unreachable!("a way has all levels")
+                unreachable!("a path has all levels")
             };
             match next_live_child(&position)? {
                 None => level += 1,
@@ -369,7 +368,7 @@ impl<'v> Cursor<'v> {
                         levels[0] = Some(Level { node, index: 0 });
                         return Ok(Some(levels));
                     }
-                    // One level down, standing before its first child.
+                    // Descend one level, to the position before its first child.
                     level -= 1;
                     levels[level] = Some(Level {
                         node,
@@ -382,7 +381,7 @@ impl<'v> Cursor<'v> {
     }
 }
 
-/// The next child, after the one at which `position` stands, with live records below.
+/// The first child after `position` that has live records.
 fn next_live_child(position: &Level<'_>) -> Outcome<Option<usize>> {
     for index in position.index.wrapping_add(1)..position.node.count() {
         if child(&position.node, index)?.amount > 0 {

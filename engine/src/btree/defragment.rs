@@ -1,11 +1,10 @@
-//! Moving pages towards the beginning of the file, so that its end can be given back.
+//! Defragmentation: moves pages towards the start of the file, so that the file can be truncated.
 //!
-//! A pass goes through all leaves in the order of their keys. Whatever lies behind the place where the file could end is
-//! copied, as any change copies it, while the lowest free pages are given out first. What is left behind is free once two
-//! checkpoints no longer hold it.
+//! A pass visits all leaves in key order. Every page beyond the target length of the file is copied, as in a normal copy-on-write,
+//! while the allocator prefers the lowest free pages. The old page becomes free once neither checkpoint refers to it.
 //!
-//! Large values and long keys lie in runs of pages, which find no place among free pages that lie apart. So from the second
-//! pass on single pages gather in front, and runs behind them.
+//! Large values and long keys need runs of contiguous pages, which do not fit between scattered free pages. So from the second pass
+//! on, single pages are placed first and runs after them.
 
 use super::cursor::Cursor;
 use super::descent::{TreePath, find_path, leaf, open_staged};
@@ -16,59 +15,59 @@ use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
 use crate::pages::{Outcome, PageNumber, Places, Reference, Stop, TreeId, run_references};
 
-/// A pass over all trees, done in slices.
+/// One defragmentation pass over all trees, run in slices.
 #[derive(Clone, Debug)]
 pub struct DefragmentTask {
-    /// Single pages behind the first of these move, and runs behind the second, if there is a place further down.
+    /// The page numbers beyond which single pages and runs, respectively, are moved if there is free space at a lower position.
     limits: (PageNumber, PageNumber),
-    /// Pages that lie in runs, as far as the pass has come.
+    /// The number of pages in runs found so far.
     in_runs: u64,
-    /// Place in [`TreeId::ALL`].
+    /// The index of the current tree in [`TreeId::ALL`].
     tree: usize,
     /// The first key of the next leaf.
     key: Vec<u8>,
     moved: u64,
 }
 
-/// Level of a page on a way, and the offset of a reference in it.
+/// The level of a page on a path, and the offset of a reference in that page.
 type ReferenceLocation = (usize, usize);
 
 /// A run to be moved.
 struct HighRun {
-    /// Where the reference to it stands.
+    /// Where the reference to the run is stored.
     location: ReferenceLocation,
     reference: Reference,
     bytes: Vec<u8>,
 }
 
-/// Pages of runs after which no further run is moved in the same step.
+/// A step moves no further runs once it has moved this many of their pages.
 const RUN_PAGES: u32 = 64;
 
-/// What has moved with one leaf.
+/// The result of processing one leaf.
 #[derive(Clone, Copy, Debug, Default)]
 struct Lowered {
     has_moved: bool,
     /// Pages of runs that were copied.
     run_pages: u32,
-    /// There are more runs to move.
+    /// Whether the leaf has more runs to move.
     has_more: bool,
     /// Pages of all runs that the leaf refers to.
     in_runs: u32,
 }
 
-/// What the pages of a way refer to.
+/// The runs that the pages of a path refer to.
 #[derive(Debug, Default)]
 struct Runs {
     /// Runs to be moved.
     high: Vec<(ReferenceLocation, Reference)>,
-    /// There are more of them.
+    /// Whether more runs need to move than `high` holds.
     has_more: bool,
     /// See [`Lowered::in_runs`].
     in_leaf: u32,
 }
 
 impl DefragmentTask {
-    /// A pass that makes the file as short as what `store` holds now allows.
+    /// Starts a pass that aims for the shortest file that can hold the store's current contents.
     #[must_use]
     pub fn new(store: &Store) -> Self {
         let end = store.workspace.dense_end();
@@ -81,7 +80,7 @@ impl DefragmentTask {
         }
     }
 
-    /// A further pass, after one that has found so many [pages in runs](DefragmentTask::in_runs).
+    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::in_runs) that the previous one found.
     #[must_use]
     pub fn after(store: &mut Store, in_runs: u64) -> Self {
         let mut task = DefragmentTask::new(store);
@@ -89,18 +88,17 @@ impl DefragmentTask {
         task
     }
 
-    /// Pages that lie in runs, once the pass is over.
+    /// The number of pages in runs. Complete once the pass has ended.
     #[must_use]
     pub fn in_runs(&self) -> u64 {
         self.in_runs
     }
 
-    /// Goes on for `pages` more pages, about: one for each leaf that is looked at, and those of the runs that move. Answers,
-    /// when the pass is over, how often something has moved. The store must be published when this begins, and is to be
-    /// published after each slice.
+    /// Processes about `pages` pages, counting each visited leaf and the pages of moved runs. When the pass ends, returns the
+    /// number of moves. The store must be published before the first slice and after each one.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); the same task goes on where it was.
+    /// [`Stop`](crate::pages::Stop). The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
         let (mut left, mut places) = (pages, Places::default());
         while left > 0 {
@@ -129,7 +127,7 @@ impl DefragmentTask {
 }
 
 impl Editor<'_> {
-    /// The first key behind the leaf where `key` belongs.
+    /// The first key after the leaf that covers `key`.
     fn next_leaf(&self, key: &[u8]) -> Outcome<Option<Vec<u8>>> {
         let pages = self.workspace.pages();
         let Some(leaf) = leaf(&pages, self.root, self.tree, key)? else {
@@ -137,7 +135,7 @@ impl Editor<'_> {
         };
         let last = leaf.count().checked_sub(1);
         let last = last.and_then(|last| Entry::of(&pages, &leaf, last));
-        let last = last.ok_or_else(|| malformed(&leaf, "a cell contradicts itself"))?;
+        let last = last.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?;
         let mut cursor = Cursor::new(pages, *self.root, self.tree);
         cursor.seek(&last.key()?)?;
         match cursor.next()? {
@@ -146,8 +144,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Moves the leaf where `key` belongs, the pages above it and the runs that these refer to, as far as they lie behind
-    /// their limit and there is room further down.
+    /// Moves the leaf that covers `key`, its ancestors and the runs that they refer to, if they are beyond their limit and there is
+    /// free space at a lower position.
     fn lower(
         &mut self,
         key: &[u8],
@@ -173,7 +171,7 @@ impl Editor<'_> {
         let mut run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
-            // The runs before it may have taken the place: then it stays, so that each move leads further down.
+            // Earlier runs may have used up the free space. Leave the run then, so that every move lowers a position.
             let workspace = &mut self.workspace;
             let limit = if count == 1 { limits.0 } else { limits.1 };
             if !workspace.can_be_lowered(run.reference.page, count, limit, places) {
@@ -188,13 +186,13 @@ impl Editor<'_> {
         Ok(Lowered {
             has_moved: true,
             run_pages,
-            // Where nothing could move, the same would be tried for ever.
+            // If nothing could be moved, retrying would loop forever.
             has_more: found.has_more && run_pages > 0,
             in_runs: found.in_leaf,
         })
     }
 
-    /// Copies of these runs.
+    /// Copies the contents of these runs.
     fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<HighRun>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
         for (location, reference) in runs {
@@ -205,7 +203,7 @@ impl Editor<'_> {
                     reference: *reference,
                     bytes,
                 }),
-                // They are brought in together.
+                // Collect the faults, so that the pages are loaded together.
                 Err(Stop::NeedPages(faults)) => missing.extend(faults),
                 Err(stop) => return Err(stop),
             }
@@ -217,7 +215,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The runs that the pages of `path` refer to and that are to be moved, as many as one step moves.
+    /// Finds the runs on `path` that should move, up to the limit for one step.
     fn high_references(
         &self,
         path: &TreePath,

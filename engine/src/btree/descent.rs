@@ -1,4 +1,4 @@
-//! Ways from a root down to a leaf.
+//! Descending from a root to a leaf.
 
 use super::root::TreeRoot;
 use super::search::{child_index, malformed};
@@ -10,7 +10,7 @@ use crate::pages::{
 /// The most levels that a tree can have.
 pub(crate) const DEPTH_LIMIT: usize = header::LEVEL_LIMIT as usize + 1;
 
-/// The page that `reference` names, which must be of this tree and level.
+/// Opens the page that `reference` points to, and checks its tree and level.
 #[inline]
 pub(crate) fn open<'a>(
     pages: &Pages<'a>,
@@ -35,7 +35,7 @@ fn fitting<'a>(
     let node = if fits { Node::new(page) } else { None };
     match node {
         Some(node) if node.count() > 0 => Ok(node),
-        _ => Err(Damage::malformed(reference.page, "not the page that is referred to").into()),
+        _ => Err(Damage::malformed(reference.page, "the page does not match its reference").into()),
     }
 }
 
@@ -44,11 +44,11 @@ fn fitting<'a>(
 pub(crate) fn child(node: &Node<'_>, index: usize) -> Outcome<Reference> {
     match node.inner_cell(index) {
         Some(cell) => Ok(cell.child),
-        None => Err(malformed(node, "a cell contradicts itself").into()),
+        None => Err(malformed(node, "a cell is malformed").into()),
     }
 }
 
-/// The leaf where `key` belongs.
+/// The leaf that covers `key`.
 #[inline]
 pub(crate) fn leaf<'a>(
     pages: &Pages<'a>,
@@ -67,25 +67,25 @@ pub(crate) fn leaf<'a>(
     Ok(Some(node))
 }
 
-/// One page on a way down.
+/// One page on a path.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Step {
     pub(crate) page: PageNumber,
-    /// The cell through which the way goes on (in the leaf: nothing).
+    /// The index of the cell that the path follows. Unused in the leaf.
     pub(crate) index: usize,
 }
 
-/// A way from the root to a leaf, for changes; element 0 is the leaf.
+/// A path from the root to a leaf, used for modifications. Element 0 is the leaf.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TreePath {
     pub(crate) steps: [Step; DEPTH_LIMIT],
     /// The level of the root.
     pub(crate) top: usize,
-    /// Whether it goes through the last cell everywhere.
+    /// Whether the path follows the last cell at every level.
     pub(crate) is_rightmost: bool,
 }
 
-/// Finds the way to `key` for an operation that may change all pages on it: they are staged.
+/// Finds the path to `key` and stages its pages, so that an operation can modify them.
 pub(crate) fn find_path(
     workspace: &mut Workspace,
     root: &TreeRoot,
@@ -105,7 +105,7 @@ pub(crate) fn find_path(
         let step = &mut path.steps[usize::from(level)];
         step.page = reference.page;
         if level > 0 {
-            step.index = if appends && is_behind_last_key(&node, key) {
+            step.index = if appends && is_in_last_child(&node, key) {
                 node.count() - 1
             } else {
                 child_index(&node, key, &workspace.pages())?
@@ -117,14 +117,14 @@ pub(crate) fn find_path(
     Ok(path)
 }
 
-/// Whether `key` is seen at once to belong to the last child of an inner page.
+/// A quick check of whether `key` belongs to the last child of an inner page. It may return false negatives.
 #[inline]
-fn is_behind_last_key(node: &Node<'_>, key: &[u8]) -> bool {
+fn is_in_last_child(node: &Node<'_>, key: &[u8]) -> bool {
     let last = node.inner_cell(node.count() - 1);
     last.is_some_and(|last| last.key.run.is_none() && key >= last.key.here)
 }
 
-/// As [`open`], for a page that was staged or has an image.
+/// Like [`open`], for a page that is staged or has an in-memory image.
 pub(crate) fn open_staged<'a>(
     workspace: &'a Workspace,
     reference: &Reference,
@@ -137,7 +137,7 @@ pub(crate) fn open_staged<'a>(
     fitting(page, reference, tree, level)
 }
 
-/// The leaf at the end of `path`, before anything is changed.
+/// The leaf at the end of `path`, before any modification.
 pub(crate) fn staged_leaf<'a>(
     workspace: &'a Workspace,
     path: &TreePath,

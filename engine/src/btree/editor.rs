@@ -1,4 +1,4 @@
-//! Changing one tree: what insertion and removal have in common.
+//! The operations that insertion and removal share.
 
 use super::descent::TreePath;
 use super::root::TreeRoot;
@@ -9,31 +9,31 @@ use crate::pages::node_edit::NodeEdit;
 use crate::pages::stem::{MovedCell, Stem};
 use crate::pages::{Generation, PageNumber, Reference, Workspace};
 
-/// Memory that operations use again and again.
+/// Reusable buffers for tree modifications.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
-    /// A cell being made.
+    /// The cell being built.
     pub(crate) cell: Vec<u8>,
-    /// The separator of a split being made.
+    /// The separator key being built for a split.
     pub(crate) separator: Vec<u8>,
 }
 
-/// Where the last insertion into a tree went, to recognise ascending keys.
+/// The position of the last insertion into a tree, used to detect ascending keys.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct LastInsert {
     pub(crate) leaf: PageNumber,
     pub(crate) index: usize,
 }
 
-/// The writer's hands on one tree.
+/// The writer's handle for modifying one tree.
 ///
-/// Every operation first plans, with all that can fail, and then changes, with nothing that can.
+/// Every operation has two phases: planning, which may fail but changes nothing, and modification, which cannot fail.
 #[derive(Debug)]
 pub(crate) struct Editor<'a> {
     pub(crate) workspace: &'a mut Workspace,
     pub(crate) root: &'a mut TreeRoot,
     pub(crate) tree: u8,
-    /// Whether leaves that are built anew get a stem.
+    /// Whether rebuilt leaves use prefix compression.
     pub(crate) has_stems: bool,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) last_insert: &'a mut LastInsert,
@@ -42,7 +42,7 @@ pub(crate) struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    /// Copies whatever on `path` others can see; from then on its pages may be changed in place.
+    /// Copies each page on `path` that readers can see. Afterwards all its pages can be modified in place.
     pub(crate) fn make_writable(&mut self, path: &mut TreePath) {
         for level in (0..=path.top).rev() {
             let old = path.steps[level].page;
@@ -76,7 +76,7 @@ impl Editor<'_> {
         parent.set_child(above.index, &reference);
     }
 
-    /// Adds to the counts of live records above the page of `path` at `level`.
+    /// Adds `delta` to the live counts above the page of `path` at `level`.
     pub(crate) fn add_live(&mut self, path: &TreePath, level: usize, delta: i64) {
         if delta == 0 {
             return;
@@ -94,14 +94,15 @@ impl Editor<'_> {
         }
     }
 
-    /// A page that may be changed in place.
+    /// Opens a writable page for modification in place.
     pub(crate) fn edit(&mut self, page: PageNumber) -> NodeEdit<'_> {
         NodeEdit::new(self.workspace.edit_tracked(page))
     }
 
-    /// The stem of a leaf with the keys from the first of these to the second.
-    pub(crate) fn stem_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
-        // Cells that had a stem may not fit without, whatever a file says of itself.
+    /// The common key prefix for a leaf with the keys from `first` to `last`.
+    pub(crate) fn key_prefix_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
+        // Cells that were prefix-compressed may not fit uncompressed, so keep compressing them regardless of the file's feature
+        // flag.
         if self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
             Stem::common(first, last)
         } else {
@@ -109,23 +110,23 @@ impl Editor<'_> {
         }
     }
 
-    /// Builds a leaf anew, of the cells with these numbers.
+    /// Rebuilds a leaf from the cells with these indexes.
     pub(crate) fn rebuild_leaf<'c>(
         &mut self,
         page: PageNumber,
         numbers: std::ops::Range<usize>,
         cell: impl Fn(usize) -> MovedCell<'c>,
     ) {
-        // A single key would share all of itself, and nothing with the next one.
+        // A single key would become the whole prefix, which the next inserted key would not share.
         let stem = if numbers.len() > 1 {
-            self.stem_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
+            self.key_prefix_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
         } else {
             Stem::NONE
         };
         self.edit(page).rebuild(stem.bytes(), numbers.map(cell));
     }
 
-    /// A new empty page of this tree.
+    /// Creates an empty page in this tree.
     pub(crate) fn create(&mut self, level: u8) -> PageNumber {
         let page = self.workspace.create();
         NodeEdit::format(self.workspace.edit(page), self.tree, level);
@@ -133,7 +134,7 @@ impl Editor<'_> {
         page
     }
 
-    /// Puts `contents` into a new run. `key` is the owner's key, empty if that is what the run holds.
+    /// Stores `contents` in a new run. `key` is the key of the owning record, or empty if the run holds that key itself.
     pub(crate) fn create_run(&mut self, kind: u8, key: &[u8], contents: &[u8]) -> Reference {
         let owner = RunOwner {
             tree: self.tree,
@@ -150,7 +151,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The part of `key` for a cell, with a new run for the whole of a long one.
+    /// Returns the part of `key` that a cell stores. For a long key, also creates a run with the whole key.
     pub(crate) fn create_key<'k>(&mut self, key: &'k [u8]) -> CellKey<'k> {
         if key.len() <= super::KEY_INLINE_LIMIT {
             return CellKey {
@@ -165,7 +166,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Pages of the run that [`Editor::create_key`] would make.
+    /// The number of pages in the run that [`Editor::create_key`] would create.
     pub(crate) fn key_pages(&self, key: &[u8]) -> u32 {
         if key.len() <= super::KEY_INLINE_LIMIT {
             return 0;
@@ -183,7 +184,7 @@ impl Editor<'_> {
         self.create_run(KIND_BLOB, key, blob)
     }
 
-    /// Pages of the run that [`Editor::create_blob`] would make.
+    /// The number of pages in the run that [`Editor::create_blob`] would create.
     pub(crate) fn blob_pages(&self, key: &[u8], blob: &[u8]) -> u32 {
         let owner = RunOwner {
             tree: self.tree,

@@ -1,4 +1,4 @@
-//! Between publications and write-outs the writer keeps nothing from being reclaimed.
+//! Tests that an idle writer does not block memory reclamation between publications and write-outs.
 
 use std::path::Path;
 
@@ -6,10 +6,10 @@ use super::{Reader, Store, StoreOptions, TreeId};
 use crate::disk::{SimulatedDisk, SimulatedMedium};
 use crate::pages::{SimulatedSource, Stop, WritePlan, create_page_file, drive};
 
-/// Whether what readers leave behind is reclaimed.
+/// Whether memory that is retired now gets reclaimed.
 fn is_reclaimed(store: &Store) -> bool {
     let seat = store.space().seat();
-    // Each call brings the others one epoch further.
+    // Each call advances the global epoch by one.
     for _ in 0..8 {
         seat.mark(1);
     }
@@ -34,7 +34,7 @@ fn open() -> (SimulatedDisk, Store, WritePlan) {
 }
 
 #[test]
-fn a_writer_that_does_nothing_holds_nothing() {
+fn an_idle_writer_does_not_block_reclamation() {
     let (mut disk, mut store, plan) = open();
     let reader: Reader = store.reader();
     for round in 0..20_u64 {

@@ -1,8 +1,8 @@
-//! Filling up the leaves that a sweep has passed.
+//! Refills the leaves that a compaction sweep has passed.
 //!
-//! Nothing is put between the records of history, so room in its leaves is lost; and two leaves merge only if one holds both. A
-//! sweep removes records in order: when it is at a leaf, it is done with the two before. If these are to be written anyway, the
-//! first takes from the second what it has room for.
+//! History is append-only, so free space inside its leaves is never reused, and two leaves merge only if their records fit in one.
+//! A sweep removes records in order, so when it reaches a leaf it has finished with the previous two. If both are dirty anyway,
+//! records are moved from the second into the free space of the first.
 
 use super::descent::{TreePath, open_staged};
 use super::editor::Editor;
@@ -11,18 +11,19 @@ use crate::pages::cell::{CAPACITY, CellKey, InnerCell};
 use crate::pages::node::Node;
 use crate::pages::{PageBytes, Reference};
 
-/// Records that move to the leaf before theirs.
+/// A planned move of records to the preceding leaf.
 #[derive(Debug)]
 struct Move {
-    /// The two leaves as they were.
+    /// The two leaves before the move.
     pages: [PageBytes; 2],
     count: usize,
-    /// The key between the two afterwards.
+    /// The separator between them after the move.
     separator: Vec<u8>,
 }
 
 impl Editor<'_> {
-    /// Fills up the last leaf but one before that of `path`, which is writable, from the last one. Copies these two at most.
+    /// Moves records between the two leaves that precede the leaf of `path`, which must be writable. Copies at most those two
+    /// pages.
     pub(super) fn fill_up(&mut self, path: &TreePath) {
         let above = path.steps[1];
         if path.top == 0 || above.index < 2 {
@@ -34,12 +35,12 @@ impl Editor<'_> {
         let Some(old) = parent.node().inner_cell(right) else {
             unreachable!("the cells of a valid page are valid")
         };
-        let room = old.key.here.len() + parent.node().free_bytes();
+        let available = old.key.here.len() + parent.node().free_bytes();
         if old.key.run.is_some() {
             return;
         }
         let planned = self.plan_move(&children);
-        let Some(planned) = planned.filter(|plan| plan.separator.len() <= room) else {
+        let Some(planned) = planned.filter(|plan| plan.separator.len() <= available) else {
             return;
         };
         let [left_child, child] = self.apply_move(&planned, &children);
@@ -78,7 +79,7 @@ impl Editor<'_> {
         })
     }
 
-    /// For how many of the first records of `right` there is room in `left`; never for all.
+    /// How many of the first records of `right` fit into `left`. At least one always stays in `right`.
     fn fitting_records(&self, left: &Node<'_>, right: &Node<'_>) -> usize {
         let first = left.moved_cell(0).key();
         let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
@@ -86,15 +87,15 @@ impl Editor<'_> {
         let fits = |at: &usize| {
             let cell = right.moved_cell(*at);
             whole += cell.bytes_behind(0);
-            let stem = self.stem_for(first, cell.key());
-            // In a damaged file the two may not be in order.
+            let stem = self.key_prefix_for(first, cell.key());
+            // In a corrupt file the two leaves may be out of order.
             inner.iter().all(|cell| stem.begins(cell.key()))
                 && stem.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
         };
         (0..right.count() - 1).take_while(fits).count()
     }
 
-    /// Answers the references to the two leaves.
+    /// Performs the move and returns the references to the two leaves.
     fn apply_move(&mut self, planned: &Move, children: &[Reference; 2]) -> [Reference; 2] {
         let [Some(left), Some(right)] = planned.pages.each_ref().map(Node::new) else {
             unreachable!("they were opened")

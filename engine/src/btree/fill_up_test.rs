@@ -1,4 +1,4 @@
-//! History from which records are removed in order: its leaves are full afterwards, and all else is as it was.
+//! Tests that removing history records in order leaves full leaves and does not affect the other records.
 
 use super::{Store, StoreOptions, TreeId, View};
 use crate::pages::cell::CAPACITY;
@@ -21,7 +21,7 @@ fn filled(model: &Model, has_stems: bool) -> Store {
     store
 }
 
-/// Removes so many hundredths of the records.
+/// Removes the given percentage of the records.
 fn sweep(store: &mut Store, model: &mut Model, hundredths: u64, random: &mut SplitMix64) {
     model.retain(|key, _| {
         if random.draw().is_multiple_of(50) {
@@ -62,12 +62,12 @@ fn leaves_are_full_after_a_sweep_whatever_part_it_removes() {
 }
 
 #[test]
-fn records_of_any_shape_stay_what_they_were_and_so_does_an_earlier_root() {
+fn a_sweep_preserves_other_records_and_earlier_roots() {
     for seed in 0..12 {
         let random = &mut SplitMix64::new(seed);
         let mut model = Model::new();
         for number in 0..2500_u64 {
-            // Neighbours share much or little, and some keys and values have pages of their own.
+            // Neighbouring keys share prefixes of varying length, and some keys and values have overflow pages.
             let shared = [0, 3, 70, 900, 1100][(number / 40 * (seed + 1) % 5) as usize];
             let key = [
                 &(number / 40).to_be_bytes()[..],

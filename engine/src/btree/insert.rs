@@ -48,7 +48,7 @@ impl NewRecord<'_> {
         self.bare_bytes() + blob
     }
 
-    /// What the cell will hold of the key.
+    /// The part of the key that the cell will store.
     fn key_here(&self) -> &[u8] {
         let length = if self.key.len() > KEY_INLINE_LIMIT {
             LONG_KEY_HERE
@@ -59,7 +59,7 @@ impl NewRecord<'_> {
     }
 }
 
-/// What replacing a record leaves over.
+/// What must be reused or freed from a replaced record.
 #[derive(Clone, Copy, Debug, Default)]
 struct Replaced {
     key_run: Option<Reference>,
@@ -71,7 +71,7 @@ impl Replaced {
     fn of(leaf: &Node<'_>, index: usize) -> Outcome<Replaced> {
         let (cell, slot) = (leaf.leaf_cell(index), leaf.slot(index));
         let (Some(cell), Some(slot)) = (cell, slot) else {
-            return Err(malformed(leaf, "a cell contradicts itself").into());
+            return Err(malformed(leaf, "a cell is malformed").into());
         };
         let blob_run = match cell.blob {
             CellBlob::Run(run) => Some(run),
@@ -85,13 +85,13 @@ impl Replaced {
     }
 }
 
-/// All that an insertion needs to know before it changes anything.
+/// Everything that an insertion determines before it modifies anything.
 #[derive(Debug)]
 struct Plan {
     index: usize,
     replaced: Option<Replaced>,
-    /// Cells that stay in the leaf if it must be built anew: all, if another stem is enough. Otherwise it is split, and the
-    /// separator is in the scratch.
+    /// If the leaf must be rebuilt, the number of cells that stay in it. That is all of them if a different key prefix makes them
+    /// fit. Otherwise the leaf is split, and the separator is in the scratch buffer.
     left: Option<usize>,
 }
 
@@ -114,7 +114,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Lengths of the runs that the record needs, with one for the separator of a split.
+    /// The lengths of the runs needed for the key, the blob and the separator of a split.
     fn runs(&self, record: &NewRecord<'_>, is_new_key: bool, separator: u32) -> [u32; 3] {
         let key = if is_new_key {
             self.key_pages(record.key)
@@ -169,9 +169,9 @@ impl Editor<'_> {
         let mut left = None;
         let mut needed = path.top as u64 + 1;
         let mut separator_run = 0;
-        if cells.keeps_stem() && cells.bytes() <= CAPACITY {
-            // It fits as it is.
-        } else if self.fits_with_other_stem(&cells) {
+        if cells.keeps_key_prefix() && cells.bytes() <= CAPACITY {
+            // The cell fits without rebuilding the leaf.
+        } else if self.fits_with_new_prefix(&cells) {
             left = Some(cells.count());
         } else {
             let appends = found.is_err() && index == leaf.count();
@@ -195,9 +195,12 @@ impl Editor<'_> {
         })
     }
 
-    fn fits_with_other_stem(&self, cells: &VirtualLeaf<'_>) -> bool {
+    fn fits_with_new_prefix(&self, cells: &VirtualLeaf<'_>) -> bool {
         let count = cells.count();
-        let stem = self.stem_for(cells.stem_and_key(0), cells.stem_and_key(count - 1));
+        let stem = self.key_prefix_for(
+            cells.prefix_and_suffix(0),
+            cells.prefix_and_suffix(count - 1),
+        );
         stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
@@ -236,7 +239,7 @@ impl Editor<'_> {
         self.free_run(replaced.and_then(|replaced| replaced.blob_run));
     }
 
-    /// Makes the cell, for a page whose stem has so many bytes, and its runs; a replaced record's key stays where it is.
+    /// Builds the cell and its runs, for a page whose key prefix has the given length. A replaced record's key run is reused.
     fn encode(
         &mut self,
         record: &NewRecord<'_>,

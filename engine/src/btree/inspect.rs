@@ -1,4 +1,4 @@
-//! A tree page by page, in the order of its keys, for people who look into a store: what is damaged is named and passed over.
+//! Visits a tree page by page in key order, for inspection tools. Corrupt pages are reported and skipped.
 
 use super::descent::open;
 use super::record::Entry;
@@ -10,33 +10,33 @@ use crate::pages::{
     Damage, Outcome, PageNumber, PageSpace, Reference, Stop, TreeId, header, validate_tree_page,
 };
 
-/// A page that was looked at.
+/// Information about one inspected page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InspectedPage {
-    /// Its number.
+    /// The page number.
     pub page: PageNumber,
-    /// 0 for a leaf.
+    /// The level in the tree, 0 for a leaf.
     pub level: u8,
-    /// Its records, or the pages below it.
+    /// The number of records or children.
     pub cells: usize,
-    /// Live records in it and below it, as the page above says.
+    /// The number of live records in its subtree, according to its parent.
     pub live: u64,
-    /// The checkpoint that wrote it; 0 if none has yet.
+    /// The generation of the checkpoint that wrote it, or 0 if it has not been written.
     pub generation: u64,
-    /// What is wrong with it. Nothing below it can be found then.
+    /// The corruption found in the page, if any. Its subtree is then skipped.
     pub damage: Option<Damage>,
 }
 
-/// A walk over the pages of a tree. It remembers those that are still to come, some hundred for each level.
+/// A depth-first traversal of a tree's pages. It holds a few hundred pending references per level.
 #[derive(Debug)]
 pub struct TreeInspector {
     tree: TreeId,
-    /// With their levels, the next one last.
+    /// A stack of the pages still to visit, with their levels.
     waiting: Vec<(Reference, u8)>,
 }
 
 impl TreeInspector {
-    /// Begins with the root.
+    /// Starts at the root of `tree`.
     #[must_use]
     pub fn new(store: &Store, tree: TreeId) -> Self {
         let root = store.tree_root(tree);
@@ -48,13 +48,14 @@ impl TreeInspector {
         TreeInspector { tree, waiting }
     }
 
-    /// Looks at the next page, and hands out the records if it is a leaf. `None` behind the last page. May wait for the disk.
+    /// Inspects the next page and, if it is a leaf, passes its records to `record`. Returns `None` after the last page. May block
+    /// on disk reads.
     pub fn next(
         &mut self,
         store: &mut Store,
         record: &mut dyn FnMut(&Entry<'_>, &PageSpace),
     ) -> Option<InspectedPage> {
-        // Pages that were looked at may go.
+        // Allow the pages visited so far to be evicted.
         store.unpin();
         let (reference, level) = self.waiting.pop()?;
         let mut seen = InspectedPage {
@@ -65,11 +66,11 @@ impl TreeInspector {
             generation: reference.generation.0,
             damage: None,
         };
-        seen.damage = self.look(store, &reference, &mut seen, record).err();
+        seen.damage = self.inspect(store, &reference, &mut seen, record).err();
         Some(seen)
     }
 
-    fn look(
+    fn inspect(
         &mut self,
         store: &Store,
         reference: &Reference,
@@ -81,7 +82,7 @@ impl TreeInspector {
         seen.cells = node.count();
         seen.generation = header::generation(node.page()).0;
         validate_tree_page(node.page()).map_err(|what| malformed(&node, what))?;
-        let broken = || malformed(&node, "a broken cell");
+        let broken = || malformed(&node, "a cell is malformed");
         if seen.level == 0 {
             for index in 0..node.count() {
                 let found = Entry::of(&pages, &node, index).ok_or_else(broken)?;
@@ -97,14 +98,14 @@ impl TreeInspector {
     }
 }
 
-/// Repeats a look until all that it needs is in memory. It may wait for the disk.
+/// Retries a read until all the pages that it needs are loaded. May block on disk reads.
 ///
 /// # Errors
-/// What is damaged.
-pub fn blocking_read<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
-    match space.with_pages(look) {
+/// A page is corrupt.
+pub fn blocking_read<T>(space: &PageSpace, read: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
+    match space.with_pages(read) {
         Ok(found) => Ok(found),
         Err(Stop::Damage(damage)) => Err(*damage),
-        Err(stop) => unreachable!("looking at a page cannot answer {stop}"),
+        Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
     }
 }

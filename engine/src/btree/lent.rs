@@ -2,7 +2,7 @@
 
 use elsa::FrozenVec;
 
-/// Grows until it is dropped. Empty, it owns no memory.
+/// An append-only list of values. It allocates nothing while it is empty.
 #[derive(Default)]
 pub(super) struct LentValues(FrozenVec<Vec<u8>>);
 

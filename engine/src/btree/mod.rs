@@ -1,7 +1,7 @@
-//! The copy-on-write B+trees: ordered maps from byte strings to records, with counts of live records.
+//! Copy-on-write B+trees: ordered maps from byte strings to records, with subtree counts of live records.
 //!
-//! One [`Store`] writes. [`Reader`]s on any thread see the root that was published last, or pin an older one.
-//! Every operation completes or stops with [`Stop`](crate::pages::Stop), having changed nothing.
+//! A single [`Store`] writes. [`Reader`]s on any thread see the last published root, or pin one to keep reading it. Every operation
+//! either completes or fails with [`Stop`](crate::pages::Stop) and changes nothing.
 
 mod count;
 mod cursor;
@@ -15,6 +15,8 @@ mod fill_up;
 mod fill_up_test;
 mod insert;
 mod inspect;
+#[cfg(test)]
+mod key_prefix_test;
 mod lent;
 mod reader;
 mod record;
@@ -26,8 +28,6 @@ mod search;
 #[cfg(test)]
 mod search_test;
 mod split;
-#[cfg(test)]
-mod stem_test;
 mod store;
 mod store_maintenance;
 mod tree_end;
@@ -55,9 +55,9 @@ pub(crate) use tree_end::TreeEnd;
 #[cfg(test)]
 pub(crate) use {root::TreeRoot, view::sealed::Rooted};
 
-/// Keys up to this many bytes lie wholly in the pages of the tree; of longer ones the beginning does.
+/// Keys up to this length are stored entirely in the tree's pages. For longer keys, only a prefix is.
 pub const KEY_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 8;
 
-/// The longest inline part of a record. Records whose key, inline part and blob fit together in
-/// about half a page lie in the leaf, else the blob moves to overflow pages.
+/// The maximum length of a record's inline part. The blob is also stored in the leaf if key, inline part and blob together fit in
+/// about half a page. Otherwise it goes to overflow pages.
 pub const RECORD_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 4;

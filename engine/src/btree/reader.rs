@@ -8,20 +8,19 @@ use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Pins, Seat, TreeId, 
 use crate::sync::Mutex;
 use std::sync::Arc;
 
-/// What the writer and all readers share.
+/// The state that the writer and all readers share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) root: EpochCell<Root>,
     pub(crate) pins: Arc<Mutex<Pins>>,
-    // Dropped last: it owns what the root leads to.
+    // Dropped last, because it owns the pages that the root refers to.
     pub(crate) space: Arc<PageSpace>,
 }
 
-/// The read side of a store for one thread; get one per reactor from
-/// [`Store::reader`](super::Store::reader).
+/// One thread's read handle to a store. Get one per reactor from [`Store::reader`](super::Store::reader).
 #[derive(Debug)]
 pub struct Reader {
-    // Dropped before the space whose collector it belongs to.
+    // Must be dropped before the page space, which owns its epoch collector.
     seat: Seat,
     shared: Arc<Shared>,
 }
@@ -34,8 +33,8 @@ impl Reader {
         }
     }
 
-    /// The root published last, for an epoch of microseconds. Drop it before waiting for anything
-    /// (also before waiting for pages): memory is not reclaimed while any view is alive.
+    /// A view of the last published root, to be held for microseconds. Drop it before waiting for anything, including pages,
+    /// because no memory is reclaimed while a view is alive.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
         let epoch = self.seat.pin();
@@ -48,16 +47,15 @@ impl Reader {
         }
     }
 
-    /// Keeps the root published last for long reads. The pages it needs are not reused until it
-    /// is dropped.
+    /// Pins the last published root for a long read. Its pages are not reused until the pin is dropped.
     #[must_use]
     pub fn pin(&self) -> Pinned {
         loop {
-            // The epoch keeps the root's pages until the pin does.
+            // The epoch protects the root's pages until the pin is registered.
             let epoch = self.seat.pin();
             let root = self.shared.root.load(epoch.guard()).clone();
             let id = lock(&self.shared.pins).add(root.stamp, root.write_outs);
-            // If it is still the published one, whatever is kept for that is now kept for the pin.
+            // If the root is still the published one, none of its pages was freed before the pin took effect.
             if self.shared.root.load(epoch.guard()).stamp == root.stamp {
                 return Pinned {
                     id,
@@ -69,18 +67,18 @@ impl Reader {
         }
     }
 
-    /// A view of a pinned root, with the same rules as [`Reader::view`]. `None` if the store has
-    /// aborted the pin because it was too old or kept too much.
+    /// A view of a pinned root, with the same rules as [`Reader::view`]. Returns `None` if the store has aborted the pin because it
+    /// was too old or retained too much.
     ///
     /// # Panics
-    /// If `pinned` is of another store.
+    /// If `pinned` belongs to another store.
     #[must_use]
     pub fn view_pinned<'a>(&'a self, pinned: &'a Pinned) -> Option<ReadView<'a>> {
         assert!(
             Arc::ptr_eq(&self.shared, &pinned.shared),
             "reader and pin are of one store"
         );
-        // The epoch begins before the look, so an abort waits for it.
+        // Enter the epoch before checking the pin, so that a concurrent abort cannot free pages under this view.
         let epoch = self.seat.pin();
         if !lock(&self.shared.pins).is_alive(pinned.id) {
             return None;
@@ -93,7 +91,7 @@ impl Reader {
         })
     }
 
-    /// The pages of the store, to have some brought in.
+    /// The store's page space, for loading missing pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         &self.shared.space
@@ -110,7 +108,7 @@ pub struct ReadView<'a> {
 }
 
 impl ReadView<'_> {
-    /// The number of the published root; it grows with each [`Store::publish`](super::Store::publish).
+    /// The stamp of the published root. It increases with each [`Store::publish`](super::Store::publish).
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.root.stamp
@@ -141,7 +139,7 @@ impl Rooted for ReadView<'_> {
 
 impl View for ReadView<'_> {}
 
-/// A published root that is kept until this is dropped. May move to another thread.
+/// A published root that stays readable until this is dropped. It can be sent to another thread.
 #[derive(Debug)]
 pub struct Pinned {
     id: u64,
@@ -150,13 +148,13 @@ pub struct Pinned {
 }
 
 impl Pinned {
-    /// The number of the pinned root, as [`ReadView::sequence`].
+    /// The stamp of the pinned root, as in [`ReadView::sequence`].
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.root.stamp
     }
 
-    /// The number of the pin, as in [`PinInfo`](crate::pages::PinInfo).
+    /// The pin's ID, as in [`PinInfo`](crate::pages::PinInfo).
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
@@ -165,7 +163,7 @@ impl Pinned {
 
 impl Drop for Pinned {
     fn drop(&mut self) {
-        // No view is left: they borrow from the pin.
+        // No view of this root can be alive, because views borrow from the pin.
         lock(&self.shared.pins).remove(self.id);
     }
 }

@@ -1,4 +1,4 @@
-//! What the trees hold.
+//! The records that the trees store.
 
 use super::run;
 use crate::pages::cell::{CellBlob, LeafCell, RunShape};
@@ -26,7 +26,7 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// The part that lies in the leaf.
+    /// The inline part, which is always stored in the leaf.
     #[must_use]
     pub fn inline(&self) -> &'a [u8] {
         self.cell.inline
@@ -48,10 +48,10 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The blob, if there is one. Only this may need the overflow pages of a large one.
+    /// The blob, if there is one. A large blob needs its overflow pages.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     pub fn blob(&self) -> Outcome<Option<&'a [u8]>> {
         match &self.cell.blob {
             CellBlob::None => Ok(None),
@@ -61,10 +61,10 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A record with its key, where a cursor stands.
+/// A record and its key, as returned by a cursor.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// What the cell leaves out of the key.
+    /// The leaf's common key prefix, which the cell omits.
     stem: &'a [u8],
     record: Record<'a>,
 }
@@ -81,7 +81,7 @@ impl<'a> Entry<'a> {
     /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may need pages.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
         let key = &self.record.cell.key;
         Ok(match &key.run {

@@ -1,4 +1,4 @@
-//! Removing records, and pages that have become empty or small.
+//! Removes records, and frees or merges the pages that become empty or small.
 
 use super::descent::{TreePath, find_path, leaf, open_staged, staged_leaf};
 use super::editor::Editor;
@@ -9,21 +9,21 @@ use crate::pages::node::Node;
 use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, Reference, TreeId, header};
 
-/// When pages merge.
+/// The thresholds for merging pages.
 struct Merging {
     /// A page with fewer bytes than this looks for a neighbour to merge with.
     small: usize,
-    /// The cells of both take no more than this together.
+    /// The maximum size of the merged page's cells.
     merged: usize,
 }
 
-/// In most trees the result should not split soon.
+/// For most trees: leave free space, so that the merged page does not split again soon.
 const LOOSE: Merging = Merging {
     small: CAPACITY / 4,
     merged: CAPACITY / 4 * 3,
 };
 
-/// Where nothing is put between records, there is no reason to leave room.
+/// For append-only trees, in which free space would never be used.
 const TIGHT: Merging = Merging {
     small: CAPACITY,
     merged: CAPACITY,
@@ -41,14 +41,14 @@ impl Editor<'_> {
             return Ok(false);
         };
         let cell = leaf.leaf_cell(index);
-        let cell = cell.ok_or_else(|| malformed(&leaf, "a cell contradicts itself"))?;
+        let cell = cell.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?;
         let key_run = cell.key.run;
         let blob_run = if let CellBlob::Run(run) = cell.blob {
             Some(run)
         } else {
             None
         };
-        // Copies of the way, of a neighbour at each level below the root, and of a further leaf.
+        // Space for copies of the path, of one sibling at each level below the root, and of one more leaf.
         self.workspace.check_room(2 * (path.top as u64 + 1), true)?;
 
         self.make_writable(&mut path);
@@ -115,7 +115,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The root with `count` cells left: an empty one goes, one with a single child gives way to it.
+    /// Handles a root with `count` cells left: frees it if it is empty, and replaces it with its child if it has only one.
     fn shrink_root(&mut self, mut count: usize) {
         if count == 0 {
             self.workspace
@@ -125,7 +125,7 @@ impl Editor<'_> {
         }
         while count == 1 && self.root.level > 0 {
             let root = self.root.reference;
-            // What is not in memory, or not as it should be, stays as it is.
+            // A page that is not in memory or is corrupt is left unchanged.
             if self.workspace.stage(&root).is_err() {
                 return;
             }
@@ -163,7 +163,7 @@ impl Editor<'_> {
         let count = self.edit(above.page).node().count();
         let (before, behind) = (above.index, above.index + 1);
         let pairs = if TreeId::grows_at_its_end(self.tree) && before > 0 {
-            // Records go in order there: the page before has its gaps, the next one may get some.
+            // Records are removed in order in these trees. The previous page is finished, whereas the next may still shrink.
             [before, 0]
         } else {
             [behind, before]
@@ -184,10 +184,11 @@ impl Editor<'_> {
         let Some(separator) = parent.node().inner_cell(right).map(own_key) else {
             unreachable!("the cells of a valid page are valid")
         };
-        // The separator may come down.
+        // Allow for the separator, which may move down into the merged page.
         let key_bytes = separator.here.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
-        let room = self.merging().merged - SLOT_BYTES - key_bytes;
-        let Some((left_page, right_page)) = self.pair(&left_child, &right_child, level as u8, room)
+        let limit = self.merging().merged - SLOT_BYTES - key_bytes;
+        let Some((left_page, right_page)) =
+            self.pair(&left_child, &right_child, level as u8, limit)
         else {
             return false;
         };
@@ -199,7 +200,7 @@ impl Editor<'_> {
         self.workspace.free(right_child.page, 1, born);
         let mut first = Vec::new();
         if let Some(cell) = right_node.inner_cell(0).filter(|_| level > 0) {
-            // The separator comes down in the place of the key that means nothing.
+            // The separator moves down and replaces the unused key of the right page's first cell.
             self.free_run(cell.key.run);
             let key = CellKey {
                 here: &separator.here,
@@ -227,13 +228,13 @@ impl Editor<'_> {
         true
     }
 
-    /// Copies of two neighbours that are in memory and take no more than `room` together.
+    /// Copies two sibling pages if both are in memory and their cells take at most `limit` bytes together.
     fn pair(
         &mut self,
         left: &Reference,
         right: &Reference,
         level: u8,
-        room: usize,
+        limit: usize,
     ) -> Option<(PageBytes, PageBytes)> {
         let pages = self.workspace.pages();
         if !pages.is_present(left.page) || !pages.is_present(right.page) {
@@ -246,15 +247,15 @@ impl Editor<'_> {
         let mut bytes = left.whole_bytes() + right.whole_bytes();
         if level == 0 {
             let (first, last) = (left.moved_cell(0), right.moved_cell(right.count() - 1));
-            let stem = self.stem_for(first.key(), last.key());
-            // In a damaged file the two may not be in order.
+            let stem = self.key_prefix_for(first.key(), last.key());
+            // In a corrupt file the two pages may be out of order.
             let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
             if !inner.iter().all(|cell| stem.begins(cell.key())) {
                 return None;
             }
             bytes = stem.leaf_bytes(left.count() + right.count(), bytes);
         }
-        (bytes <= room).then(|| (*left.page(), *right.page()))
+        (bytes <= limit).then(|| (*left.page(), *right.page()))
     }
 
     fn rebuild_merged(
@@ -277,7 +278,7 @@ impl Editor<'_> {
     }
 }
 
-/// The key of a cell, out of its page.
+/// An owned copy of a cell's key.
 #[derive(Debug)]
 struct OwnKey {
     here: Vec<u8>,

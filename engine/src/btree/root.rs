@@ -1,8 +1,8 @@
-//! Where the trees begin.
+//! The roots of the trees.
 
 use crate::pages::{PageNumber, Reference, TreeId};
 
-/// The root of one tree. Its amount is the number of live records of the tree.
+/// The root of one tree. `reference.amount` is the tree's number of live records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct TreeRoot {
     /// [`PageNumber::NONE`] for an empty tree.
@@ -19,13 +19,13 @@ impl TreeRoot {
 /// The roots of all trees: one consistent state of the store.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Root {
-    /// The stamp at which it was published; no page below it was born later.
+    /// The stamp at which it was published. No page reachable from it was created later.
     pub(crate) stamp: u64,
-    /// Write-outs that were finished then.
+    /// The number of write-outs that had finished by then.
     pub(crate) write_outs: u64,
     pub(crate) trees: [TreeRoot; TreeId::COUNT],
-    /// Leaves of `keys` get stems. That begins with the first row of `facts`: the store is large then, and early releases, to which
-    /// a small one may go back, refuse it anyway.
+    /// Whether the leaves of `keys` use prefix compression. It is enabled with the first row of `facts`, because earlier releases,
+    /// which can still open a small store, reject the file from then on anyway.
     pub(crate) has_stems: bool,
     /// A packed value has been stored, so releases that cannot read one must refuse the file.
     pub(crate) has_packed_values: bool,

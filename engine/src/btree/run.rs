@@ -1,16 +1,16 @@
-//! Runs of overflow pages: long keys and large blobs, each in adjacent pages.
+//! Runs of contiguous overflow pages, each of which holds one long key or large blob.
 
 use crate::pages::cell::RunShape;
 use crate::pages::header::{self, HEADER_BYTES};
 use crate::pages::{Damage, Outcome, PAGE_BYTES, Pages, Reference};
 
-/// Bytes of the owner's key that a run repeats.
+/// The maximum number of bytes of the owner's key that a run stores as a hint.
 const HINT_LIMIT: usize = 255;
 
-/// The longest contents of a run.
+/// The maximum length of a run's contents.
 pub(crate) const RUN_LIMIT: usize = 256 << 20;
 
-/// Who owns a run, so that its owner can be found by descent.
+/// The record that owns a run. It is stored in the run, so that the owner can be found by a tree search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunOwner<'a> {
     pub(crate) tree: u8,
@@ -29,7 +29,7 @@ fn contents_start(hint: usize) -> usize {
     HEADER_BYTES + hint.next_multiple_of(8)
 }
 
-/// The shape of a run for `length` bytes of contents.
+/// The size of a run with `length` bytes of contents.
 pub(crate) fn shape(owner: &RunOwner<'_>, length: usize) -> RunShape {
     assert!(
         length <= RUN_LIMIT,
@@ -42,19 +42,20 @@ pub(crate) fn shape(owner: &RunOwner<'_>, length: usize) -> RunShape {
     }
 }
 
-/// Pages that `length` bytes take in a run of their own, for an owner whose key has `key` bytes.
+/// The number of pages in a run of `length` bytes whose owner's key is `key` bytes long.
 pub(crate) fn blob_pages(key: usize, length: usize) -> u32 {
     let bytes = contents_start(key.min(HINT_LIMIT)) + length;
     bytes.div_ceil(PAGE_BYTES) as u32
 }
 
-/// The most of `length` bytes that fill a run to its last byte, for an owner whose key has `key` bytes; 0 if that is less than a page.
+/// The largest part of `length` bytes that fills a run's pages exactly, if the owner's key is `key` bytes long. Returns 0 if
+/// `length` does not fill one page.
 pub(crate) fn whole_page_bytes(key: usize, length: usize) -> usize {
     let start = contents_start(key.min(HINT_LIMIT));
     ((start + length) / PAGE_BYTES * PAGE_BYTES).saturating_sub(start)
 }
 
-/// Fills a run's memory, which has number and birth and is zeros else.
+/// Fills in a new run, which is zeroed except for its page number and creation stamp.
 pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &[u8]) {
     let pages = bytes.len() / PAGE_BYTES;
     let hint = owner.hint();
@@ -73,7 +74,7 @@ pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &
     bytes[start..start + contents.len()].copy_from_slice(contents);
 }
 
-/// The contents of the run that `reference` names.
+/// The contents of the run that `reference` points to.
 pub(crate) fn read<'a>(pages: &Pages<'a>, reference: &Reference, kind: u8) -> Outcome<&'a [u8]> {
     let shape = RunShape::of(reference);
     let malformed = |what| Damage::malformed(reference.page, what);
@@ -89,9 +90,9 @@ pub(crate) fn read<'a>(pages: &Pages<'a>, reference: &Reference, kind: u8) -> Ou
         && header::cells(page) == shape.pages
         && header::run_length(page) == shape.length;
     if !fits {
-        return Err(malformed("not the run that is referred to").into());
+        return Err(malformed("the run does not match its reference").into());
     }
     let start = contents_start(usize::from(header::run_hint(page)));
     let contents = bytes.get(start..start + shape.length as usize);
-    contents.ok_or_else(|| malformed("the contents of a run reach beyond it").into())
+    contents.ok_or_else(|| malformed("a run's contents exceed its pages").into())
 }

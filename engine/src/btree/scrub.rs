@@ -1,4 +1,4 @@
-//! Going round over the pages in memory, to find damage before somebody reads it.
+//! Background scrubbing of cached pages, to detect corruption before a read encounters it.
 
 use super::descent::DEPTH_LIMIT;
 use super::reader::Reader;
@@ -8,22 +8,22 @@ use crate::pages::cell::{CellBlob, RunShape};
 use crate::pages::node::Node;
 use crate::pages::{Damage, Outcome, Pages, Reference, Stop, TreeId};
 
-/// References to pages that are not in memory, to be passed over in the time that it takes to compare one page: a file may have
-/// a million of them.
+/// This many references to uncached pages can be skipped in the time it takes to verify one page. Skipping is charged for because a
+/// file may have a million such pages.
 const ABSENT_PER_PAGE: usize = 32;
 
-/// A walk over all trees that compares each page in memory with the checksum in its parent. It reads nothing from the disk.
+/// Cycles through all trees and verifies each cached page against the checksum in its parent. It never reads from disk.
 ///
-/// It remembers its place in a tree by counting, not by keys. Where the tree changes meanwhile it passes over some pages, or
-/// sees them twice; the next round begins anew.
+/// Its position consists of cell indexes rather than keys. If a tree changes, some pages may be skipped or verified twice, and the
+/// next round starts from the beginning.
 #[derive(Debug)]
 pub struct Scrub {
     reader: Reader,
-    /// The tree it is in.
+    /// The index of the current tree.
     tree: usize,
-    /// At each level, the cell through which it goes on.
+    /// The cell at which the scrub resumes, for each level.
     cells: [usize; DEPTH_LIMIT],
-    /// What it has done beyond its limits: a long value is compared as a whole, and the next steps make up for that.
+    /// Work done beyond the limit, which later steps compensate for. A long value is always verified as a whole.
     excess: usize,
 }
 
@@ -31,13 +31,13 @@ pub struct Scrub {
 struct Step<'a> {
     pages: Pages<'a>,
     cells: &'a mut [usize; DEPTH_LIMIT],
-    /// What it may still do: each comparison of a page takes [`ABSENT_PER_PAGE`].
+    /// The remaining budget. Verifying one page costs [`ABSENT_PER_PAGE`].
     left: usize,
     excess: &'a mut usize,
 }
 
 impl Scrub {
-    /// A walk over the roots that `reader` sees.
+    /// Creates a scrubber for the roots that `reader` sees.
     #[must_use]
     pub fn new(reader: Reader) -> Scrub {
         Scrub {
@@ -48,10 +48,10 @@ impl Scrub {
         }
     }
 
-    /// Compares `limit` more pages, on average. True at the end of a round.
+    /// Verifies `limit` more pages on average. Returns true at the end of a round.
     ///
     /// # Errors
-    /// A page is not what was written. The member must not go on.
+    /// A page is corrupt. The member must stop.
     pub fn step(&mut self, limit: usize) -> Result<bool, Damage> {
         let allowed = limit.max(1) * ABSENT_PER_PAGE;
         let left = allowed.saturating_sub(self.excess);
@@ -64,7 +64,7 @@ impl Scrub {
                 Ok(is_round) => return Ok(is_round),
                 Err(Stop::NeedPages(faults)) => self.reader.space().find_damage(&faults)?,
                 Err(Stop::Damage(damage)) => return Err(*damage),
-                Err(stop) => unreachable!("looking at a page cannot answer {stop}"),
+                Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
             }
         }
     }
@@ -92,9 +92,9 @@ impl Scrub {
 }
 
 impl Step<'_> {
-    /// Compares a page and what is below it, from where the walk has come to. Whether that was all.
+    /// Verifies a page and its subtree, starting at the saved position. Returns whether the subtree is finished.
     fn page(&mut self, reference: &Reference, level: usize) -> Outcome<bool> {
-        // What is below a page that is not in memory is compared when somebody comes to it.
+        // The subtree of an uncached page is skipped. Its pages are verified when they are read.
         let Some(bytes) = self.pages.inspect(reference, 1)? else {
             self.spend(1);
             return Ok(true);
@@ -102,7 +102,7 @@ impl Step<'_> {
         let node = bytes.first_chunk().and_then(Node::new);
         let Some(node) = node.filter(|node| usize::from(node.level()) == level) else {
             return Err(
-                Damage::malformed(reference.page, "not the page that is referred to").into(),
+                Damage::malformed(reference.page, "the page does not match its reference").into(),
             );
         };
         while self.cells[level] < node.count() {
@@ -117,7 +117,7 @@ impl Step<'_> {
             self.cells[..level].fill(0);
             self.cells[level] += 1;
         }
-        // Leaves alone count: the way to them is looked at in each step.
+        // Only leaves are charged in full, because every step revisits the path to them.
         self.spend(if level == 0 { ABSENT_PER_PAGE } else { 1 });
         Ok(true)
     }
@@ -129,12 +129,12 @@ impl Step<'_> {
 
     fn child(&mut self, node: &Node<'_>, level: usize) -> Outcome<bool> {
         let Some(cell) = node.inner_cell(self.cells[level]) else {
-            return Err(malformed(node, "a cell contradicts itself").into());
+            return Err(malformed(node, "a cell is malformed").into());
         };
         if !self.page(&cell.child, level - 1)? {
             return Ok(false);
         }
-        // Afterwards: a long key may take all that one step may do, and each step has to get further.
+        // The key is verified after the child: it may use up a whole step's budget, and every step must make progress.
         if let Some(key) = &cell.key.run {
             self.run(key)?;
         }
@@ -143,7 +143,7 @@ impl Step<'_> {
 
     fn record(&mut self, leaf: &Node<'_>) -> Outcome<()> {
         let Some(cell) = leaf.leaf_cell(self.cells[0]) else {
-            return Err(malformed(leaf, "a cell contradicts itself").into());
+            return Err(malformed(leaf, "a cell is malformed").into());
         };
         if let Some(key) = &cell.key.run {
             self.run(key)?;

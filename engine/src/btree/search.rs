@@ -7,19 +7,20 @@ use crate::pages::node::{Node, Slot, head_of};
 use crate::pages::{Damage, Outcome, Pages, load_lines};
 use std::cmp::Ordering;
 
-/// So many slots were loaded with the header of their page.
+/// This many slots are prefetched together with the page header.
 const FEW_SLOTS: usize = 60;
 
-/// More are looked through in so many parts.
+/// A larger slot array is divided into this many parts for searching.
 const PARTS: usize = 8;
 
-/// Damage of the page of `node`.
+/// Reports corruption in the page of `node`.
 #[cold]
 pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Damage {
     Damage::malformed(header::number(node.page()), what)
 }
 
-/// Compares what follows a stem of so many bytes in a key with the key of a cell. Looks at the run of a long one only if it must.
+/// Compares `key`, from which the page's key prefix has been stripped, with a cell's key. Reads the run of a long key only if
+/// necessary.
 #[inline]
 fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Outcome<Ordering> {
     let Some(long) = &cell.run else {
@@ -27,7 +28,7 @@ fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Ou
     };
     let known = key.get(..cell.here.len());
     match known.unwrap_or(key).cmp(cell.here) {
-        // All that the cell holds is the same, and `key` goes on.
+        // `key` starts with the part stored in the cell, so the whole long key is needed.
         Ordering::Equal if known.is_some() => {
             let whole = run::read(pages, long, KIND_KEY)?;
             Ok(key.cmp(whole.get(stem..).unwrap_or_default()))
@@ -36,7 +37,8 @@ fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Ou
     }
 }
 
-/// Finds `key` among the cells from the first whose key counts: its index, or where it would be.
+/// Searches a page for `key`, ignoring the unused first key of an inner page. Returns `Ok` with its index, or `Err` with the
+/// insertion point.
 #[inline]
 pub(crate) fn find(
     node: &Node<'_>,
@@ -65,8 +67,7 @@ pub(crate) fn find(
         load_lines(node.cell(low).unwrap_or_default());
     }
     if prefix > 0 {
-        // Every cell shows what all keys begin with. This one is looked at next anyway, and any other would have to come from
-        // memory, too.
+        // Any cell contains the bytes that all keys share. Use the one that is compared next anyway, to avoid another cache miss.
         let next = if low < high {
             low + (high - low) / 2
         } else {
@@ -83,7 +84,7 @@ pub(crate) fn find(
     while low < high {
         let middle = low + (high - low) / 2;
         let cell = node.key(middle);
-        let cell = cell.ok_or_else(|| malformed(node, "a cell contradicts itself"))?;
+        let cell = cell.ok_or_else(|| malformed(node, "a cell is malformed"))?;
         match compare(key, stem.len(), &cell, pages)? {
             Ordering::Less => high = middle,
             Ordering::Equal => return Ok(Ok(middle)),
@@ -93,14 +94,14 @@ pub(crate) fn find(
     Ok(Err(low))
 }
 
-/// How many slots have a lower head. Many slots take many lines of the cache, for each of which a plain search would wait.
+/// The number of slots with a lower head. A large slot array spans many cache lines, and a plain binary search would stall on each.
 #[inline]
 fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
     let is_below = |slot: &[u8; 8]| Slot::from_bytes(*slot).head() < head;
     if slots.len() <= FEW_SLOTS {
         return slots.partition_point(is_below);
     }
-    // None of these looks depends on another, so the processor waits for all of them together.
+    // These loads are independent, so the CPU overlaps their cache misses.
     let stride = slots.len().div_ceil(PARTS);
     let pivots = slots.iter().step_by(stride).skip(1);
     let start = stride * pivots.filter(|slot| is_below(slot)).count();
@@ -109,7 +110,7 @@ fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
     start + near.partition_point(is_below)
 }
 
-/// How many slots from the first have this head. Mostly none or one.
+/// The number of leading slots with this head, usually 0 or 1.
 fn equal_heads(slots: &[[u8; 8]], head: u32) -> usize {
     let equal = |slot: &[u8; 8]| Slot::from_bytes(*slot).head() == head;
     match slots {
@@ -120,7 +121,7 @@ fn equal_heads(slots: &[[u8; 8]], head: u32) -> usize {
     }
 }
 
-/// The child of an inner page under which `key` belongs.
+/// The index of the child of an inner page that covers `key`.
 #[inline]
 pub(crate) fn child_index(node: &Node<'_>, key: &[u8], pages: &Pages<'_>) -> Outcome<usize> {
     Ok(match find(node, key, pages)? {

@@ -1,4 +1,4 @@
-//! Searching pages at the edge.
+//! Edge cases of searching a page.
 
 use super::search::find;
 use super::view::sealed::Rooted;
@@ -19,7 +19,7 @@ fn cell(key: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// An inner page that has lost all children but the first has no key that counts, and nothing shares a prefix.
+/// An inner page with only its first child has no separator keys, and so no common prefix.
 #[test]
 fn an_inner_page_with_one_child_left_leads_to_it() {
     let store = Store::in_memory(StoreOptions::default());

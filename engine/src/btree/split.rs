@@ -9,18 +9,18 @@ use crate::pages::node::Node;
 use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, PageNumber, Pages, Reference};
 
-/// A split may be this part of a page away from the middle, if that makes the separator shorter.
+/// A split point may be this many bytes from the middle, if that gives a shorter separator.
 const WINDOW: usize = CAPACITY / 10;
 
-/// The cells of a leaf as they will be with the new one.
+/// The cells of a leaf as they will be after an insertion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VirtualLeaf<'a> {
     pub(crate) node: Node<'a>,
-    /// Where the new cell goes.
+    /// The index of the new cell.
     pub(crate) index: usize,
-    /// Whether it replaces the one there.
+    /// Whether it replaces the cell at that index.
     pub(crate) replaces: bool,
-    /// Its length without a stem.
+    /// Its length without prefix compression.
     pub(crate) length: usize,
     /// Its whole key.
     pub(crate) key: &'a [u8],
@@ -31,8 +31,8 @@ impl<'a> VirtualLeaf<'a> {
         self.node.count() + usize::from(!self.replaces)
     }
 
-    /// Whether the new key begins with the stem of the page. If not, it is the first or the last.
-    pub(crate) fn keeps_stem(&self) -> bool {
+    /// Whether the new key starts with the page's key prefix. If not, it sorts before or after all other keys.
+    pub(crate) fn keeps_key_prefix(&self) -> bool {
         self.node.stem().is_empty() || self.key.starts_with(self.node.stem())
     }
 
@@ -41,7 +41,7 @@ impl<'a> VirtualLeaf<'a> {
         index - usize::from(!self.replaces && index > self.index)
     }
 
-    /// Bytes of a cell and its slot, if the stem is kept.
+    /// The size of a cell and its slot, if the key prefix is kept.
     fn cell_bytes(&self, index: usize) -> usize {
         let length = if index == self.index {
             self.length - self.node.stem().len()
@@ -53,7 +53,7 @@ impl<'a> VirtualLeaf<'a> {
         length + SLOT_BYTES
     }
 
-    /// Bytes of all cells and slots, without a stem.
+    /// The size of all cells and slots without prefix compression.
     pub(crate) fn whole_bytes(&self) -> usize {
         let replaced = match self.node.slot(self.index) {
             Some(slot) if self.replaces => self.node.stem().len() + slot.length() + SLOT_BYTES,
@@ -62,13 +62,13 @@ impl<'a> VirtualLeaf<'a> {
         self.node.whole_bytes() - replaced + self.length + SLOT_BYTES
     }
 
-    /// Bytes of all cells and slots and of the stem, if that is kept.
+    /// The size of all cells and slots and of the key prefix, if that is kept.
     pub(crate) fn bytes(&self) -> usize {
         self.whole_bytes() - (self.count() - 1) * self.node.stem().len()
     }
 
-    /// The key of a cell as a stem and its rest, as far as the page holds it.
-    pub(crate) fn stem_and_key(&self, index: usize) -> [&'a [u8]; 2] {
+    /// A cell's key as prefix and suffix, limited to what the page stores.
+    pub(crate) fn prefix_and_suffix(&self, index: usize) -> [&'a [u8]; 2] {
         if index == self.index {
             [&[], self.key]
         } else {
@@ -76,7 +76,7 @@ impl<'a> VirtualLeaf<'a> {
         }
     }
 
-    /// The key of a cell behind the stem, if that is kept; of the new one all, of others what the cell holds.
+    /// A cell's key without the page's prefix. The new key is returned in full, and the others as far as their cells store them.
     pub(crate) fn key(&self, index: usize) -> CellKey<'a> {
         if index == self.index {
             return CellKey {
@@ -91,7 +91,7 @@ impl<'a> VirtualLeaf<'a> {
     }
 }
 
-/// How many cells stay in the left page, and in `into` the key that separates them from the others.
+/// Returns how many cells stay in the left page, and writes the separator to `into`.
 pub(crate) fn plan_split(
     pages: &Pages<'_>,
     cells: &VirtualLeaf<'_>,
@@ -101,19 +101,19 @@ pub(crate) fn plan_split(
     let stem = cells.node.stem();
     into.clear();
     into.extend_from_slice(stem);
-    if cells.keeps_stem() {
+    if cells.keeps_key_prefix() {
         let left = choose_split(cells, is_ascending);
         separate(pages, &cells.key(left - 1), &cells.key(left), into)?;
         return Ok(left);
     }
-    // With a shorter stem the others might fill many pages, so the new key goes to one of its own. All others on its side of the
-    // stem will go there, too, or each of them could get a page.
+    // With a shorter prefix the existing cells might need many pages, so the new key gets its own page. The separator sends all
+    // keys on that side of the prefix there, since otherwise each of them could get its own page.
     if cells.index == 0 {
         return Ok(1);
     }
     while into.pop_if(|byte| *byte == u8::MAX).is_some() {}
     let Some(last) = into.last_mut() else {
-        unreachable!("the new key lies above all that begin with the stem")
+        unreachable!("the new key is greater than all keys with the prefix")
     };
     *last += 1;
     Ok(cells.count() - 1)
@@ -125,12 +125,12 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
         return count - 1;
     }
     let stem = cells.node.stem().len();
-    let (total, room) = (cells.bytes() - stem, CAPACITY - stem);
+    let (total, capacity) = (cells.bytes() - stem, CAPACITY - stem);
     let mut left = 0;
     let mut best = (usize::MAX, usize::MAX, 0);
     for index in 1..count {
         left += cells.cell_bytes(index - 1);
-        let fits = left <= room && total - left <= room;
+        let fits = left <= capacity && total - left <= capacity;
         let distance = (total / 2).abs_diff(left);
         if !fits || (distance > WINDOW && best.0 < usize::MAX) {
             continue;
@@ -147,7 +147,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
     best.2
 }
 
-/// Makes of their stem in `into` the shortest key that is above `low` and not above `high`.
+/// Extends the key prefix in `into` to the shortest key that is greater than `low` and at most `high`.
 pub(super) fn separate(
     pages: &Pages<'_>,
     low: &CellKey<'_>,
@@ -175,7 +175,7 @@ pub(super) fn separate(
     Ok(())
 }
 
-/// A separator and the page to its right, on their way up.
+/// A separator and the new page to its right, to be inserted into the parent.
 #[derive(Debug)]
 struct Carry {
     here: Vec<u8>,
@@ -184,8 +184,8 @@ struct Carry {
 }
 
 impl Editor<'_> {
-    /// Builds the leaf of `path` anew with the new cell, and moves all but the first `left` cells to a new page, if there are more.
-    /// The counts above it follow.
+    /// Rebuilds the leaf of `path` with the new cell, moves any cells after the first `left` to a new page, and updates the counts
+    /// above.
     pub(crate) fn redistribute(
         &mut self,
         path: &TreePath,
@@ -196,7 +196,7 @@ impl Editor<'_> {
         let page = path.steps[0].page;
         let old = *self.workspace.edit(page);
         let Some(node) = Node::new(&old) else {
-            unreachable!("it was planned with")
+            unreachable!("the page was validated during planning")
         };
         let count = node.count() + usize::from(!replaces);
         let cell = |at: usize| {
@@ -226,7 +226,7 @@ impl Editor<'_> {
         self.carry_up(path, Some(carry));
     }
 
-    /// A reference to a page just made or changed.
+    /// A reference to a page that was just created or modified.
     pub(super) fn fresh(&mut self, page: PageNumber) -> Reference {
         let live = self.edit(page).node().live();
         let Some(amount) = live else {
@@ -239,8 +239,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Inserts the carried separator, if there is one, above the leaf, splitting inner pages as needed, and brings the
-    /// counts on the way up to date.
+    /// Inserts the separator, if there is one, into the leaf's parent, splits inner pages as needed, and updates the counts along
+    /// the path.
     fn carry_up(&mut self, path: &TreePath, mut carry: Option<Carry>) {
         for level in 0..=path.top {
             let page = path.steps[level].page;
@@ -255,7 +255,7 @@ impl Editor<'_> {
         }
     }
 
-    /// A new root above the old one.
+    /// Adds a new root above the old one.
     fn grow(&mut self, left: Reference, up: &Carry) {
         let level = self.root.level + 1;
         let page = self.create(level);
@@ -284,8 +284,8 @@ impl Editor<'_> {
         self.root.reference = self.fresh(page);
     }
 
-    /// Inserts a separator behind the cell of `path` in its page at `level`; what goes further up if that
-    /// page splits.
+    /// Inserts a separator after the cell that `path` follows at `level`. If that page splits, returns the separator for its
+    /// parent.
     fn insert_separator(&mut self, path: &TreePath, level: usize, up: Carry) -> Option<Carry> {
         let step = path.steps[level];
         let mut cell = Vec::with_capacity(64 + up.here.len());
@@ -326,7 +326,7 @@ impl Editor<'_> {
         is_ascending: bool,
     ) -> Carry {
         let Some(node) = Node::new(old) else {
-            unreachable!("it was planned with")
+            unreachable!("the page was validated during planning")
         };
         let mut cells: Vec<&[u8]> = (0..node.count())
             .map(|at| node.moved_cell(at).bytes)
@@ -371,7 +371,7 @@ fn middle(cells: &[&[u8]]) -> usize {
     let total: usize = cells.iter().map(bytes).sum();
     let mut left = 0;
     let mut best = (usize::MAX, 1);
-    // The first cell on the right loses its key, which is left out of account.
+    // This ignores that the first cell on the right loses its key.
     for index in 1..cells.len() {
         left += bytes(&cells[index - 1]);
         best = best.min(((total / 2).abs_diff(left), index));

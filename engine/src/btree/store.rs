@@ -1,4 +1,4 @@
-//! The single writer.
+//! The store, which is the single writer of all trees.
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
@@ -15,15 +15,15 @@ use crate::pages::{
 use std::path::Path;
 use std::sync::Arc;
 
-/// Pages that a store without a file may have (64 GiB).
+/// The maximum number of pages in a store without a file (64 GiB).
 const MEMORY_PAGES: u32 = 1 << 23;
 
-/// Sizes of a store. All have defaults.
+/// The size settings of a store. All have defaults.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// Bytes of free pages that only operations which do not grow the store may use.
+    /// Bytes of free pages reserved for operations that do not grow the store.
     pub reserve_bytes: u64,
-    /// Bytes of clean pages to keep in memory at most, about.
+    /// The approximate limit on the bytes of clean pages kept in memory.
     pub cache_bytes: u64,
 }
 
@@ -36,17 +36,17 @@ impl Default for StoreOptions {
     }
 }
 
-/// A store just opened.
+/// The result of [`Store::open`].
 #[derive(Debug)]
 pub struct OpenedStore {
     /// The store.
     pub store: Store,
     /// The page file, for checkpoints and for allocating space.
     pub file: FileHandle,
-    /// The checkpoint with which it begins.
+    /// The checkpoint at which the store was opened.
     pub checkpoint: CheckpointSummary,
-    /// What is wrong with the other meta page, if it cannot be read: after a crash in the midst of a
-    /// checkpoint that is to be expected, else it is damage.
+    /// Why the other meta page is unreadable, if it is. That is expected after a crash during a checkpoint, and is corruption
+    /// otherwise.
     pub passed_over: Option<MetaError>,
 }
 
@@ -63,7 +63,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// An empty store without a file: it can do all but checkpoints. For tests.
+    /// Creates an empty store without a file, for tests. It supports everything except checkpoints.
     #[must_use]
     pub fn in_memory(options: StoreOptions) -> Store {
         let space = Arc::new(PageSpace::new(None, MEMORY_PAGES, 0));
@@ -72,12 +72,11 @@ impl Store {
         Store::new(workspace, Root::default())
     }
 
-    /// Opens the page file at `path` at the newest checkpoint for which `usable` holds: the one from
-    /// which the log goes on. `source` reads the pages of the same file.
+    /// Opens the page file at `path` at the newest checkpoint that `usable` accepts, which is the one from which the WAL can be
+    /// replayed. `source` reads the pages of the same file.
     ///
     /// # Errors
-    /// The disk refuses, the file is damaged (by page and offset), of an unknown version, or has no
-    /// usable checkpoint.
+    /// An I/O error, corruption (reported with page and offset), an unknown format version, or no usable checkpoint.
     pub fn open(
         disk: &mut impl Disk,
         path: &Path,
@@ -105,7 +104,7 @@ impl Store {
         })
     }
 
-    /// The store of an empty page file whose pages have just been written; `source` reads them.
+    /// Creates the store for an empty page file that has just been written. `source` reads its pages.
     pub(crate) fn of_empty_file(
         empty: EmptyFile,
         source: Box<dyn PageSource>,
@@ -138,25 +137,25 @@ impl Store {
         }
     }
 
-    /// A read side for one more thread.
+    /// Creates a read handle for another thread.
     #[must_use]
     pub fn reader(&self) -> Reader {
         Reader::new(&self.shared)
     }
 
-    /// Whether insertions may use the reserve from now on: for deletes and compaction, which insert
-    /// a little to free more.
+    /// Sets whether insertions may use the reserve. Deletes and compaction need this, because they insert a little in order to free
+    /// more.
     pub fn use_reserve(&mut self, use_reserve: bool) {
         self.use_reserve = use_reserve;
     }
 
-    /// Ends the epoch that the last operation began. To be called before waiting for anything, pages
-    /// included: until then, what readers have left behind is not reclaimed. ([`Store::publish`] does it too.)
+    /// Leaves the epoch that the last operation entered. Call this before waiting for anything, including pages, because no memory
+    /// is reclaimed until then. [`Store::publish`] also leaves the epoch.
     pub fn unpin(&mut self) {
         self.workspace.rest();
     }
 
-    /// The pages of the store, to have some brought in.
+    /// The store's page space, for loading missing pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         self.workspace.space()
@@ -176,14 +175,14 @@ impl Store {
         }
     }
 
-    /// Inserts the record, or replaces the one under that key. A small `blob` lies in the leaf, a
-    /// large one once, in a run of overflow pages of its own.
+    /// Inserts a record, or replaces the one with the same key. A small `blob` is stored in the leaf, and a large one in its own
+    /// run of overflow pages.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
     ///
     /// # Panics
-    /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or key or blob longer than 256 MiB.
+    /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or the key or blob is longer than 256 MiB.
     pub fn insert(
         &mut self,
         tree: TreeId,
@@ -208,8 +207,8 @@ impl Store {
         self.editor(tree).remove(key)
     }
 
-    /// Joins the leaf that ends with `key`, if one does, to the leaf before it, if both fit into one. For who makes all records
-    /// of a tree shorter, in the order of their keys.
+    /// If `key` is the last key of a leaf, merges that leaf into the previous one if they fit together. Intended for a caller that
+    /// shortens all records of a tree in key order.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -222,8 +221,8 @@ impl Store {
         self.root.has_packed_values = true;
     }
 
-    /// Makes the working root the published one: all changes since the last call become visible
-    /// to readers together. Costs about a microsecond; each page is copied at most once between two calls.
+    /// Publishes the working root, which atomically makes all changes since the last call visible to readers. Costs about a
+    /// microsecond. Each page is copied at most once between two calls.
     pub fn publish(&mut self) {
         self.lent = LentValues::default();
         let (root, shared) = (&mut self.root, &self.shared);
@@ -233,18 +232,19 @@ impl Store {
         });
     }
 
-    /// Pages of trees and runs that the working root reaches, by the books.
+    /// The number of tree and run pages reachable from the working root, according to the allocator.
     pub(crate) fn used_tree_pages(&self) -> u64 {
         self.workspace.used_tree_pages()
     }
 
-    /// Bytes of changed pages that no checkpoint has written.
+    /// Bytes of dirty pages, which no checkpoint has written yet.
     #[must_use]
     pub fn dirty_bytes(&self) -> u64 {
         self.workspace.dirty_bytes()
     }
 
-    /// Bytes of memory in page images: the dirty pages, and others that readers or pins may still see; without those kept for reuse.
+    /// Bytes in page images: the dirty pages, and older versions that readers or pins may still see. Excludes buffers kept for
+    /// reuse.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
         self.workspace.image_bytes()

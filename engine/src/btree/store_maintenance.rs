@@ -1,4 +1,4 @@
-//! What keeps a store going: checkpoints, room in the file, pins.
+//! Store maintenance: checkpoints, space in the page file, and pins.
 
 use super::store::Store;
 use crate::disk::DiskError;
@@ -7,11 +7,10 @@ use crate::pages::{
 };
 
 impl Store {
-    /// Begins a checkpoint of the published state. `applied` is index and term of the last log entry in it.
-    /// The job runs on any thread, or in steps; give it back to [`Store::finish_write_out`].
+    /// Starts a checkpoint of the published state. `applied` is the index and term of its last Raft entry. The job can run on any
+    /// thread or in steps, and must then be passed to [`Store::finish_write_out`].
     ///
-    /// `None` if there is no file, a job is under way, an earlier one has failed, or there are
-    /// changes that are not published.
+    /// Returns `None` if there is no file, a job is in progress, an earlier job has failed, or there are unpublished changes.
     #[must_use]
     pub fn begin_checkpoint(
         &mut self,
@@ -33,15 +32,15 @@ impl Store {
             has_packed_values: self.root.has_packed_values,
             ..Meta::default()
         };
-        for (place, tree) in meta.roots.iter_mut().zip(&self.root.trees) {
-            *place = (tree.reference, tree.level);
+        for (slot, tree) in meta.roots.iter_mut().zip(&self.root.trees) {
+            *slot = (tree.reference, tree.level);
         }
         Some(self.workspace.begin_checkpoint(meta, plan))
     }
 
-    /// Begins to write all changed pages to the file, also unpublished ones, without making a checkpoint:
-    /// a batch that changes more than memory holds (one revision that deletes millions of keys) is
-    /// written out like this while it grows. `None` as for [`Store::begin_checkpoint`], but for changes.
+    /// Starts writing all dirty pages to the file, including unpublished ones, without creating a checkpoint. This bounds the
+    /// memory of a very large batch, such as one revision that deletes millions of keys. Returns `None` in the same cases as
+    /// [`Store::begin_checkpoint`], except that unpublished changes are allowed.
     #[must_use]
     pub fn begin_spill(&mut self, plan: WritePlan) -> Option<CheckpointJob> {
         self.workspace
@@ -49,8 +48,8 @@ impl Store {
             .then(|| self.workspace.begin_spill(plan))
     }
 
-    /// Begins to write pages that will hardly change again in advance of the next checkpoint. `None` as for
-    /// [`Store::begin_spill`].
+    /// Starts writing the dirty pages that are unlikely to change again, ahead of the next checkpoint. Returns `None` in the same
+    /// cases as [`Store::begin_spill`].
     #[must_use]
     pub fn begin_advance(&mut self, plan: WritePlan) -> Option<CheckpointJob> {
         self.workspace
@@ -58,33 +57,33 @@ impl Store {
             .then(|| self.workspace.begin_advance(plan))
     }
 
-    /// Bytes of changed pages that [`Store::begin_advance`] would write.
+    /// Bytes of dirty pages that [`Store::begin_advance`] would write.
     #[must_use]
     pub fn settled_bytes(&self) -> u64 {
         self.workspace.settled_bytes()
     }
 
-    /// Bytes of the other changed pages that are not being written: they wait for a checkpoint.
+    /// Bytes of the other dirty pages that are not being written, and wait for a checkpoint.
     #[must_use]
     pub fn unsettled_bytes(&self) -> u64 {
         self.workspace.unsettled_bytes()
     }
 
-    /// Takes back up to `images` of the page images that a [`Finished`](crate::pages::Progress::Finished) job has written. True
-    /// when all are taken back; then [`Store::finish_write_out`] has little to do. There may be tens of thousands of them, and
-    /// clients wait meanwhile.
+    /// Releases up to `images` of the page images that a [`Finished`](crate::pages::Progress::Finished) job has written, and
+    /// returns true once none are left. There may be tens of thousands, so releasing them all in [`Store::finish_write_out`] would
+    /// stall clients.
     pub fn release_written(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
         self.workspace.clean_some(job, images)
     }
 
-    /// Takes back a job that is [`Finished`](crate::pages::Progress::Finished).
+    /// Completes a job that is [`Finished`](crate::pages::Progress::Finished).
     ///
     /// # Errors
-    /// What made it fail. The file still holds the checkpoint before, but nothing more will be written to
-    /// it: the node must stop.
+    /// The job's I/O error. The file still holds the previous checkpoint, but accepts no more writes, so the node must stop.
     pub fn finish_write_out(&mut self, job: CheckpointJob) -> Result<WriteOutSummary, DiskError> {
         let summary = self.workspace.finish_write_out(job)?;
-        // Otherwise the root of a tree at rest would have to be looked for among ever older write-outs.
+        // Fill in the roots' checksums now. Otherwise those of an unchanged tree would have to be looked up in ever older
+        // write-outs.
         for tree in &mut self.root.trees {
             tree.reference = self.workspace.completed(&tree.reference);
         }
@@ -92,7 +91,7 @@ impl Store {
         Ok(summary)
     }
 
-    /// The older of the two checkpoints in the file: the log must be kept from its index on.
+    /// The older of the two checkpoints in the file. The WAL must be retained from its index on.
     #[must_use]
     pub fn oldest_checkpoint(&self) -> CheckpointSummary {
         self.workspace.oldest_checkpoint()
@@ -104,56 +103,57 @@ impl Store {
         self.workspace.newest_checkpoint()
     }
 
-    /// What to have allocated in the file now, if room runs low. Ask after each batch, and whenever an
-    /// operation stops with [`Stop::NoSpace`](crate::pages::Stop::NoSpace), which is final only if this answers `None` or the disk refuses.
+    /// The space to allocate in the file now, if free space is low. Call this after each batch, and whenever an operation fails
+    /// with [`Stop::NoSpace`](crate::pages::Stop::NoSpace). That error is final only if this returns `None` or the allocation
+    /// fails.
     #[must_use]
     pub fn space_wanted(&self) -> Option<SpaceRequest> {
         self.workspace.space_wanted()
     }
 
-    /// What to have allocated to have room for so many pages more at the end of the file, side by side. `None` if the file is as
-    /// long as it can become.
+    /// The space to allocate for `pages` more contiguous pages at the end of the file. Returns `None` if the file has reached its
+    /// maximum size.
     #[must_use]
     pub fn space_for(&self, pages: u64) -> Option<SpaceRequest> {
         self.workspace.space_for(pages)
     }
 
-    /// The disk has refused a request: from now on it is asked for little at a time, and free pages that lie side by side are
-    /// looked for everywhere. Answers whether it had refused before.
+    /// Records that an allocation failed. From now on the store requests small amounts, and searches the whole file for contiguous
+    /// free pages. Returns whether an allocation had failed before.
     pub fn space_refused(&mut self) -> bool {
         self.workspace.space_refused()
     }
 
-    /// Whether the disk has ever refused a request.
+    /// Whether an allocation has ever failed.
     #[must_use]
     pub fn was_refused_space(&self) -> bool {
         self.workspace.was_refused_space()
     }
 
-    /// Pages that can be taken without making the file longer.
+    /// The number of pages available without growing the file.
     #[must_use]
     pub fn free_pages(&self) -> u64 {
         self.workspace.free_pages()
     }
 
-    /// Those of them that lie side by side at the end of the file.
+    /// The number of contiguous free pages at the end of the file.
     #[must_use]
     pub fn free_pages_at_end(&self) -> u64 {
         self.workspace.free_pages_at_end()
     }
 
-    /// Pages that are kept for what frees space.
+    /// The number of pages reserved for operations that free space.
     #[must_use]
     pub fn reserve_pages(&self) -> u64 {
         self.workspace.reserve_pages()
     }
 
-    /// Whether values of so many pages each find adjacent ones now, all of them.
+    /// Whether runs of all these lengths can be allocated now.
     pub fn has_runs(&mut self, lengths: &[u32]) -> bool {
         self.workspace.has_runs(lengths)
     }
 
-    /// The request has been met.
+    /// Records that the requested space has been allocated.
     pub fn space_granted(&mut self, request: SpaceRequest) {
         self.workspace.space_granted(request);
     }
@@ -163,14 +163,14 @@ impl Store {
         self.workspace.prefer_low_pages(prefer);
     }
 
-    /// Whether the file is clearly longer than what is in use needs.
+    /// Whether the file is significantly longer than its used pages require.
     #[must_use]
     pub fn is_scattered(&self) -> bool {
         self.workspace.is_scattered()
     }
 
-    /// Gives up the free end of the file, but for the room that is kept. Answers the length that the file is to be given, if
-    /// it becomes shorter; whoever had space allocated must have been answered.
+    /// Releases the free pages at the end of the file, except for the usual headroom. Returns the length to truncate the file to,
+    /// if it shrinks. No allocation may be in flight.
     #[must_use]
     pub fn cut_file(&mut self) -> Option<u64> {
         self.workspace.cut_file()
@@ -182,13 +182,13 @@ impl Store {
         self.workspace.is_short_of_space()
     }
 
-    /// Bytes of the file as far as it is allocated.
+    /// The allocated size of the file.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.workspace.file_bytes()
     }
 
-    /// Bytes of the file up to the last page that was ever given out: pages that are in use, and free ones between them.
+    /// The size of the file up to the highest page ever used, including the free pages below it.
     #[must_use]
     pub fn occupied_bytes(&self) -> u64 {
         self.workspace.occupied_bytes()
@@ -200,15 +200,15 @@ impl Store {
         self.workspace.used_bytes()
     }
 
-    /// All pins, oldest first, with the bytes that each alone keeps.
+    /// All pins, oldest first, each with the bytes that only it retains.
     #[must_use]
     pub fn pins(&self) -> Vec<PinInfo> {
         let limbo = self.workspace.limbo();
         lock(self.workspace.pins()).list(|stamp| limbo.bytes_of_pin(stamp))
     }
 
-    /// Takes back more of the pages that nobody can see any more: a long read lets go of any number of them at once. True if
-    /// there are still more; they are of no use until this, or [`Store::publish`], is called again.
+    /// Reclaims another batch of pages that no reader can see any more. The end of a long read can release any number of them.
+    /// Returns true if more remain. Those stay unusable until this or [`Store::publish`] is called again.
     pub fn collect(&mut self) -> bool {
         if self.workspace.is_collecting() {
             self.workspace.collect();
@@ -216,7 +216,7 @@ impl Store {
         self.workspace.is_collecting()
     }
 
-    /// Takes back also what was freed moments ago, as far as no reader is at it: for who waits for free pages.
+    /// Also reclaims recently freed pages, if no reader is using them. For a caller that is waiting for free pages.
     pub fn catch_up(&mut self) {
         self.workspace.catch_up();
     }
@@ -227,8 +227,8 @@ impl Store {
         self.workspace.limbo().bytes()
     }
 
-    /// Ends a pin: no view of it is given out any more, and what it keeps is reused once the views
-    /// that exist are gone. False if there is no such pin.
+    /// Aborts a pin. No new views of it can be created, and its pages are reused once the existing views are dropped. Returns false
+    /// if there is no such pin.
     pub fn abort_pin(&mut self, id: u64) -> bool {
         self.workspace.abort_pin(id)
     }

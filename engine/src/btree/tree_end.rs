@@ -1,4 +1,4 @@
-//! Sizing appended records so that they fill the last leaf of a tree to the byte.
+//! Sizes appended records so that they fill the last leaf of a tree exactly.
 
 use super::descent::leaf;
 use super::run;
@@ -6,20 +6,20 @@ use super::view::View;
 use crate::pages::cell::{CAPACITY, CELL_LIMIT, LEAF_KEY, REFERENCE_BYTES, SLOT_BYTES};
 use crate::pages::{Outcome, TreeId};
 
-/// Above every key of `revisions`.
+/// A key greater than every key of `revisions`.
 const HIGHEST_KEY: [u8; 17] = [u8::MAX; 17];
 
-/// Less free space than this is left unused: another record would take about as much for its key and slot.
+/// Less free space than this is left unused, because another record's key and slot would take about as much.
 const MIN_PIECE_BYTES: usize = 48;
 
-/// The free space in the last leaf of `revisions`. It only steers the layout: any record can be inserted whatever it says.
+/// The free space in the last leaf of `revisions`. It is only a layout hint and does not limit what can be inserted.
 #[derive(Debug)]
 pub(crate) struct TreeEnd {
     free: usize,
 }
 
 impl TreeEnd {
-    /// Also tells whether the tree has a key from `key` on.
+    /// Measures the last leaf. Also returns whether the tree has a key at or after `key`.
     pub(crate) fn of_revisions(view: &impl View, key: &[u8]) -> Outcome<(Self, bool)> {
         let tree = TreeId::Revisions;
         let last = leaf(
@@ -33,8 +33,8 @@ impl TreeEnd {
         Ok((Self { free }, last_key.is_some_and(|last| last.here >= key)))
     }
 
-    /// How many of `wanted` bytes the blob of the next record should hold: whole overflow pages if there is that much, else what
-    /// fills the leaf. `key` and `inline` are the lengths of the record's other parts.
+    /// How many of `wanted` bytes the next record's blob should hold: whole overflow pages if there is enough data, otherwise as
+    /// much as fills the leaf. `key` and `inline` are the lengths of the record's other parts.
     pub(crate) fn take(&mut self, key: usize, inline: usize, wanted: usize) -> usize {
         let bare = LEAF_KEY + key + inline;
         let in_run = run::whole_page_bytes(key, wanted + MIN_PIECE_BYTES).min(wanted);

@@ -1,4 +1,4 @@
-//! Walking whole trees, to see whether they are as they should be.
+//! Verifies the structure of whole trees.
 
 use super::descent::open;
 use super::inspect::blocking_read;
@@ -14,20 +14,20 @@ use crate::pages::{
 };
 use std::collections::BTreeSet;
 
-/// What a walk over all trees has found.
+/// Statistics collected while verifying all trees.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct TreeStats {
-    /// Pages of trees.
+    /// The number of inner pages and leaves.
     pub tree_pages: u64,
-    /// Pages of runs.
+    /// The number of overflow pages.
     pub run_pages: u64,
-    /// Records of all trees.
+    /// The number of records in all trees.
     pub records: u64,
-    /// Live ones among them.
+    /// The number of live records.
     pub live: u64,
     /// Bytes of cells and slots in leaves.
     pub leaf_bytes: u64,
-    /// Leaves.
+    /// The number of leaves.
     pub leaves: u64,
 }
 
@@ -40,7 +40,7 @@ struct Walk<'a> {
     seen: BTreeSet<PageNumber>,
 }
 
-/// The keys that may be below a page: from the first, up to but not including the second.
+/// The key range that a subtree may contain: `from` is inclusive and `to` exclusive.
 #[derive(Clone, Copy)]
 struct Bounds<'a> {
     from: &'a [u8],
@@ -48,15 +48,14 @@ struct Bounds<'a> {
 }
 
 impl Store {
-    /// Walks all trees of the working root and checks order, bounds, counts and that no page is used
-    /// twice or lost. Brings pages in by itself, so it may wait for the disk, and needs memory in
-    /// proportion to the number of pages: for tests and tools.
+    /// Checks key order, bounds and counts in all trees of the working root, and that no page is used twice or leaked. It blocks on
+    /// disk reads and needs memory proportional to the number of pages, so it is meant for tests and tools.
     ///
     /// # Errors
-    /// The first damage.
+    /// The first corruption found.
     ///
     /// # Panics
-    /// If pages are marked as used that no tree reaches.
+    /// If pages are marked as used but unreachable.
     pub fn verify(&self) -> Result<TreeStats, Damage> {
         let (stats, seen) = (TreeStats::default(), BTreeSet::new());
         let (pages, space) = (self.pages(), self.space());
@@ -79,7 +78,7 @@ impl Store {
                         to: None,
                     },
                 )?;
-                agree(&root.reference, live)?;
+                check_count(&root.reference, live)?;
             }
         }
         let used = self.used_tree_pages();
@@ -92,7 +91,7 @@ impl Store {
     }
 }
 
-fn agree(reference: &Reference, live: u64) -> Result<(), Damage> {
+fn check_count(reference: &Reference, live: u64) -> Result<(), Damage> {
     if reference.amount == live {
         return Ok(());
     }
@@ -103,11 +102,11 @@ fn agree(reference: &Reference, live: u64) -> Result<(), Damage> {
 }
 
 impl<'a> Walk<'a> {
-    fn blocking_read<T>(&self, look: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Damage> {
-        blocking_read(self.space, || look(&self.pages))
+    fn blocking_read<T>(&self, read: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Damage> {
+        blocking_read(self.space, || read(&self.pages))
     }
 
-    fn see(&mut self, first: PageNumber, count: u32) -> Result<(), Damage> {
+    fn mark_seen(&mut self, first: PageNumber, count: u32) -> Result<(), Damage> {
         for page in first.0..first.0 + count {
             if !self.seen.insert(PageNumber(page)) {
                 let what = "referred to twice";
@@ -119,7 +118,7 @@ impl<'a> Walk<'a> {
 
     fn run(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Damage> {
         let pages = RunShape::of(reference).pages;
-        self.see(reference.page, u32::from(pages))?;
+        self.mark_seen(reference.page, u32::from(pages))?;
         self.stats.run_pages += u64::from(pages);
         self.blocking_read(|pages| run::read(pages, reference, kind))
     }
@@ -131,14 +130,14 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Checks a page and all below it; answers the live records.
+    /// Checks a page and its subtree, and returns the number of live records.
     fn page(
         &mut self,
         reference: &Reference,
         level: u8,
         bounds: Bounds<'_>,
     ) -> Result<u64, Damage> {
-        self.see(reference.page, 1)?;
+        self.mark_seen(reference.page, 1)?;
         self.stats.tree_pages += 1;
         let tree = self.tree;
         let node = self.blocking_read(|pages| open(pages, reference, tree, level))?;
@@ -155,7 +154,7 @@ impl<'a> Walk<'a> {
         for index in 0..node.count() {
             let cell = node
                 .inner_cell(index)
-                .ok_or_else(|| malformed(node, "a broken cell"))?;
+                .ok_or_else(|| malformed(node, "a cell is malformed"))?;
             keys.push(self.key(&cell.key)?);
         }
         let mut live = 0;
@@ -166,10 +165,10 @@ impl<'a> Walk<'a> {
                 return Err(malformed(node, "its separators are out of bounds"));
             }
             let Some(reference) = node.inner_cell(index).map(|cell| cell.child) else {
-                return Err(malformed(node, "a broken cell"));
+                return Err(malformed(node, "a cell is malformed"));
             };
             let below = self.page(&reference, level - 1, Bounds { from, to })?;
-            agree(&reference, below)?;
+            check_count(&reference, below)?;
             live += below;
         }
         Ok(live)
@@ -180,7 +179,7 @@ impl<'a> Walk<'a> {
         for index in 0..node.count() {
             let cell = node
                 .leaf_cell(index)
-                .ok_or_else(|| malformed(node, "a broken cell"))?;
+                .ok_or_else(|| malformed(node, "a cell is malformed"))?;
             key.clear();
             if cell.key.run.is_none() {
                 key.extend_from_slice(node.stem());

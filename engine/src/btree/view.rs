@@ -1,4 +1,4 @@
-//! Reading, the same for readers and for the writer.
+//! The read interface that readers and the writer share.
 
 use super::count;
 use super::cursor::Cursor;
@@ -8,7 +8,7 @@ use super::root::TreeRoot;
 use super::search::{find, malformed};
 use crate::pages::{Outcome, Pages, TreeId};
 
-/// What a view is made of. Not public, so that only this crate's types are views.
+/// The internals of a view. The module is private, so that only this crate can implement [`View`].
 pub(crate) mod sealed {
     use super::{Pages, TreeId, TreeRoot};
 
@@ -27,17 +27,16 @@ pub(crate) mod sealed {
     }
 }
 
-/// A consistent set of all trees.
+/// A consistent view of all trees.
 ///
-/// Implemented by [`ReadView`](super::ReadView) (a published root, on any thread) and by
-/// [`Store`](super::Store) (the writer's working root, with all that is not published yet).
-/// Every method completes or changes nothing; what it returns borrows from the view.
+/// Implemented by [`ReadView`](super::ReadView) (a published root, on any thread) and by [`Store`](super::Store) (the writer's
+/// working root, including unpublished changes). A method that fails has no effect. Returned data borrows from the view.
 #[allow(private_bounds)]
 pub trait View: sealed::Rooted {
     /// The record under `key`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
         let pages = self.pages();
         let Some(leaf) = leaf(&pages, &self.tree_root(tree), tree as u8, key)? else {
@@ -47,29 +46,29 @@ pub trait View: sealed::Rooted {
             return Ok(None);
         };
         let record = Record::of(&pages, &leaf, index);
-        Ok(Some(record.ok_or_else(|| {
-            malformed(&leaf, "a cell contradicts itself")
-        })?))
+        Ok(Some(
+            record.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?,
+        ))
     }
 
-    /// A cursor that stands nowhere yet: seek first.
+    /// Creates a cursor that is not positioned yet.
     fn cursor(&self, tree: TreeId) -> Cursor<'_> {
         Cursor::new(self.pages(), self.tree_root(tree), tree as u8)
     }
 
-    /// How many live records have keys in `from..to` (`None`: to the end). Costs two descents.
+    /// The number of live records with keys in `from..to`. `None` means no upper bound. Costs two descents.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     fn count_live(&self, tree: TreeId, from: &[u8], to: Option<&[u8]>) -> Outcome<u64> {
         count::count_live(&self.pages(), &self.tree_root(tree), tree as u8, from, to)
     }
 
-    /// In how many leaves keys in `from..to` lie or would lie (`None`: to the end), a little beyond `limit` at most.
-    /// Looks at inner pages alone.
+    /// The number of leaves that cover `from..to`. `None` means no upper bound. Reads only inner pages, and stops counting soon
+    /// after `limit`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or damage.
+    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     fn count_leaves(
         &self,
         tree: TreeId,

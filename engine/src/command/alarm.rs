@@ -1,20 +1,20 @@
-//! What commands about alarms speak of.
+//! The types used in alarm commands.
 
-/// One alarm.
+/// An alarm's type and the member that it concerns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// Its number in etcd's interface; any, for clients may raise alarms that nobody knows.
+    /// The value of etcd's `AlarmType`. It can be any number, because clients may raise unknown types.
     pub kind: i64,
-    /// Whom it is about; 0 if that cannot be said.
+    /// The ID of the affected member, or 0 if that is unknown.
     pub member: u64,
 }
 
-/// Who has raised an alarm.
+/// What raised an alarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AlarmCause {
-    /// A client.
+    /// A client request.
     #[default]
     Request,
-    /// The members, which have compared their states.
+    /// A corruption check, in which the members compare their states.
     Comparison,
 }

@@ -1,88 +1,88 @@
-//! Commands about users, roles and their rights: one table for all of them, told apart by its action.
+//! Commands for users, roles and permissions. All use one flatbuffer table and are distinguished by its `action` field.
 
 use flatbuffers::{FlatBufferBuilder, TableFinishedWIPOffset, WIPOffset};
 
 use super::schema::{Node, auth};
 use super::{Access, CommandError, Permission, Secret};
 
-/// What a command does to authorization. Names are bytes here; clients can only send text.
+/// A command that changes authentication or authorization. Names are bytes here, although clients can only send UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthCommand<'a> {
-    /// From now on everybody has to say who they are.
+    /// Enables authentication.
     Enable,
-    /// From now on everybody may do everything.
+    /// Disables authentication.
     Disable,
-    /// A user has given the right password, and gets a token that every member knows.
+    /// Issues a token, valid on all members, to a user whose password has been verified.
     Authenticate {
-        /// Who.
+        /// The user name.
         user: &'a [u8],
         /// The random part of the token.
         token: Secret<&'a [u8]>,
     },
     /// Adds a user.
     UserAdd {
-        /// Who.
+        /// The user name.
         user: &'a [u8],
         /// The hash of the password.
         password: Secret<&'a [u8]>,
-        /// The user never logs in with a password, but is known by a certificate.
+        /// Whether the user can authenticate only with a client certificate.
         no_password: bool,
     },
     /// Deletes a user.
     UserDelete {
-        /// Who.
+        /// The user name.
         user: &'a [u8],
     },
-    /// Gives a user another password.
+    /// Changes a user's password.
     UserChangePassword {
-        /// Who.
+        /// The user name.
         user: &'a [u8],
         /// The hash of the password.
         password: Secret<&'a [u8]>,
     },
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     UserGrantRole {
-        /// To whom.
+        /// The user name.
         user: &'a [u8],
-        /// Which.
+        /// The role name.
         role: &'a [u8],
     },
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     UserRevokeRole {
-        /// From whom.
+        /// The user name.
         user: &'a [u8],
-        /// Which.
+        /// The role name.
         role: &'a [u8],
     },
     /// Adds a role without any permission.
     RoleAdd {
-        /// Which.
+        /// The role name.
         role: &'a [u8],
     },
-    /// Deletes a role, and takes it from everybody.
+    /// Deletes a role and revokes it from all users.
     RoleDelete {
-        /// Which.
+        /// The role name.
         role: &'a [u8],
     },
-    /// Adds a permission to a role, or changes what it allows.
+    /// Grants a permission to a role, or changes the access type of an existing one.
     RoleGrantPermission {
-        /// To which.
+        /// The role name.
         role: &'a [u8],
-        /// What is allowed from now on.
+        /// The permission to grant.
         permission: Permission<&'a [u8]>,
     },
-    /// Takes a permission from a role.
+    /// Revokes a permission from a role.
     RoleRevokePermission {
-        /// From which.
+        /// The role name.
         role: &'a [u8],
         /// The permission's key.
         key: &'a [u8],
-        /// The permission's end.
+        /// The permission's range end.
         range_end: &'a [u8],
     },
 }
 
-/// The fields as they stand in the table.
+/// The fields of the flatbuffer table.
 #[derive(Clone, Copy, Default)]
 struct Fields<'a> {
     action: u8,
@@ -166,7 +166,7 @@ impl<'a> AuthCommand<'a> {
         }
     }
 
-    /// The bytes that the client's own words take in it.
+    /// The total length of the command's strings.
     pub(super) fn text_bytes(&self) -> usize {
         let fields = self.fields();
         let texts = [
@@ -194,7 +194,7 @@ pub(super) fn write(
         (auth::USER, fields.user),
     ];
     let texts = texts.map(|(slot, text)| {
-        // Absent if empty, which reads back as empty.
+        // An empty string is omitted, and reads back as empty.
         let written = (!text.is_empty()).then(|| builder.create_byte_string(text));
         (slot, written)
     });
@@ -210,7 +210,7 @@ pub(super) fn write(
     builder.end_table(start)
 }
 
-/// Reads the table back.
+/// Reads the table.
 pub(super) fn read(node: Node<'_>) -> Result<AuthCommand<'_>, CommandError> {
     let unknown = |field, value| CommandError::Unknown { field, value };
     let flags = node.byte(auth::FLAGS);

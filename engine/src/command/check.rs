@@ -1,7 +1,7 @@
-//! What must hold of a request before it is proposed.
+//! Validation of requests before they are proposed.
 //!
-//! These checks need no state: they run where the request arrives. The order in which they look
-//! decides which error a client sees when several apply, so it is etcd's order throughout.
+//! These checks need no state, so they run on the thread that receives the request. Their order determines which error a client
+//! sees if several apply, so it matches etcd's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,9 +43,8 @@ pub fn delete_range(request: &DeleteRange<'_>) -> Result<(), Refusal> {
     key_given(request.key)
 }
 
-/// Checks a transaction. `max_operations` is the server's limit (128 unless configured): the
-/// longest of the three lists of a transaction counts, and a nested one gets what its parent has
-/// left over.
+/// Checks a transaction. `max_operations` is the server's limit, 128 by default. It applies to the longest of the transaction's
+/// three lists, and a nested transaction gets what its parent leaves.
 ///
 /// # Errors
 /// The first rule that the request breaks.
@@ -87,26 +86,25 @@ fn txn_operations(request: &Txn<'_>, budget: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What a branch may write, nested transactions included.
+/// The keys that a branch may write, including its nested transactions.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Deletes<'a>,
 }
 
-/// Where an interval ends: before the key, or, if the flag is set, right after it.
+/// The end of a range: a key, and whether that key is included.
 type End<'a> = (&'a [u8], bool);
 
-/// The union of the intervals of deletes: starts and ends of spans that do not overlap.
+/// The union of the deleted ranges, as a map from start to end of disjoint spans.
 #[derive(Default)]
 struct Deletes<'a> {
     spans: BTreeMap<&'a [u8], End<'a>>,
 }
 
 impl<'a> Deletes<'a> {
-    /// Notes a delete. Unlike everywhere else, an end of `"\0"` is taken as it stands: such an
-    /// interval holds no key. Thus etcd lets a put go together with a delete of everything from a
-    /// key on, and so must we.
+    /// Adds a delete. Unlike everywhere else, a range end of `"\0"` is taken literally, which makes the range empty. etcd therefore
+    /// allows a put together with an open-ended delete, and Reeve must too.
     fn add(&mut self, delete: &DeleteRange<'a>) {
         match delete.range_end {
             [] => self.insert(delete.key, (delete.key, true)),
@@ -147,9 +145,9 @@ impl<'a> Deletes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Notes a put, unless it is one too many.
-    fn put(&mut self, key: &'a [u8], beside: &BTreeSet<&'a [u8]>) -> Result<(), Refusal> {
-        let again = self.puts.contains(key) && !beside.contains(key);
+    /// Adds a put, unless it conflicts with a delete or with an earlier put that is not in `other_branch`.
+    fn put(&mut self, key: &'a [u8], other_branch: &BTreeSet<&'a [u8]>) -> Result<(), Refusal> {
+        let again = self.puts.contains(key) && !other_branch.contains(key);
         if again || self.deletes.contains(key) {
             return Err(Refusal::DuplicateKey);
         }
@@ -157,8 +155,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Notes what a nested transaction may write. Its branches exclude each other, so that they may
-    /// share keys. Its deletes count only for what is looked at after it.
+    /// Adds the writes of a nested transaction. Only one of its branches runs, so they may share keys. Its deletes conflict only
+    /// with puts that are checked later.
     fn nested(&mut self, then: Writes<'a>, otherwise: Writes<'a>) -> Result<(), Refusal> {
         for key in &then.puts {
             self.put(key, &BTreeSet::new())?;
@@ -172,8 +170,8 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Refuses two puts of one key, and a put inside a delete. The order is etcd's: the deletes of this
-/// level, then the nested transactions, then the puts of this level.
+/// Refuses two puts of one key, and a put in a deleted range. The order is etcd's: the deletes of this level, then the nested
+/// transactions, then the puts of this level.
 fn branch_writes<'a>(operations: &'a [Operation<'a>]) -> Result<Writes<'a>, Refusal> {
     let mut writes = Writes::default();
     for operation in operations {

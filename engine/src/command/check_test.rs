@@ -1,4 +1,4 @@
-//! The rules of requests, case by case, in the order in which etcd applies them.
+//! Tests of request validation, including the order in which etcd applies the rules.
 
 use super::{
     Compare, CompareTarget, DeleteRange, Operation, Put, RangeRequest, Relation, SortOrder,
@@ -93,7 +93,7 @@ fn sort_options_must_exist() {
 }
 
 #[test]
-fn ignoring_and_giving_exclude_each_other() {
+fn ignore_flags_conflict_with_explicit_values() {
     let mut put = Put {
         key: b"a",
         value: b"1",
@@ -145,14 +145,14 @@ fn a_nested_transaction_gets_what_is_left() {
 }
 
 #[test]
-fn an_operation_with_nothing_in_it_is_refused() {
+fn an_empty_operation_is_refused() {
     assert_eq!(check_txn(vec![Operation::Unset]), Err(Refusal::KeyNotFound));
     let nested = branches(vec![], vec![Operation::Unset]);
     assert_eq!(check_txn(vec![nested]), Err(Refusal::KeyNotFound));
 }
 
 #[test]
-fn puts_and_deletes_of_one_branch_must_not_meet() {
+fn puts_and_deletes_of_one_branch_must_not_overlap() {
     let duplicate = Err(Refusal::DuplicateKey);
     assert_eq!(check_txn(vec![put("a"), put("b")]), Ok(()));
     assert_eq!(check_txn(vec![put("a"), put("a")]), duplicate);
@@ -170,9 +170,9 @@ fn puts_and_deletes_of_one_branch_must_not_meet() {
     ];
     assert_eq!(check_txn(joined), duplicate);
     assert_eq!(check_txn(vec![delete("c", "a"), put("b")]), Ok(()));
-    // The quirk: everything from a key on does not count as holding the put.
+    // An etcd quirk: an open-ended delete does not conflict with a put.
     assert_eq!(check_txn(vec![delete("a", "\0"), put("b")]), Ok(()));
-    // The branches exclude each other.
+    // Only one of the branches runs.
     let txn = Txn {
         compares: vec![],
         success: vec![put("a")],
@@ -182,18 +182,18 @@ fn puts_and_deletes_of_one_branch_must_not_meet() {
 }
 
 #[test]
-fn nested_branches_meet_their_surroundings() {
+fn nested_branches_conflict_with_outer_operations() {
     let duplicate = Err(Refusal::DuplicateKey);
     let both = || branches(vec![put("a")], vec![put("a")]);
     assert_eq!(check_txn(vec![both()]), Ok(()));
     assert_eq!(check_txn(vec![put("a"), both()]), duplicate);
     assert_eq!(check_txn(vec![both(), both()]), duplicate);
     assert_eq!(check_txn(vec![both(), delete("a", "b")]), duplicate);
-    // A delete in a nested transaction meets the puts of this level and of later siblings,
+    // A delete in a nested transaction conflicts with the puts of this level and of later siblings.
     let deleting = || branches(vec![], vec![delete("a", "b")]);
     assert_eq!(check_txn(vec![put("a"), deleting()]), duplicate);
     assert_eq!(check_txn(vec![deleting(), both()]), duplicate);
-    // but not those of earlier siblings, nor those of its own other branch.
+    // It does not conflict with those of earlier siblings, or of its own other branch.
     assert_eq!(check_txn(vec![both(), deleting()]), Ok(()));
     let exclusive = branches(vec![put("a")], vec![delete("a", "")]);
     assert_eq!(check_txn(vec![exclusive]), Ok(()));

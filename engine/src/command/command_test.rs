@@ -1,4 +1,4 @@
-//! Commands survive the way through their encoding; everything else is refused by name.
+//! Tests that commands round-trip through their encoding, and that invalid input is rejected with a specific error.
 
 use super::{
     Access, Alarm, AlarmCause, AlarmChange, AuthCommand, Body, ClusterVersion, Command,
@@ -186,7 +186,7 @@ fn neither_passwords_nor_tokens_are_shown() {
 }
 
 #[test]
-fn every_command_comes_back() {
+fn every_command_round_trips() {
     let mut encoder = Encoder::new();
     let auth = auth_commands().into_iter().map(Body::Auth);
     for body in bodies().into_iter().chain(auth) {
@@ -200,7 +200,7 @@ fn every_command_comes_back() {
 }
 
 #[test]
-fn large_values_come_back_and_leave_the_encoder_small() {
+fn large_values_round_trip_and_leave_the_encoder_small() {
     let mut encoder = Encoder::new();
     for length in [100, 16_000, 17_000, 1 << 20, 200] {
         let value = vec![7; length];
@@ -216,13 +216,13 @@ fn large_values_come_back_and_leave_the_encoder_small() {
 }
 
 #[test]
-fn a_command_cut_short_is_refused() {
+fn a_truncated_command_is_refused() {
     let mut encoder = Encoder::new();
     for body in bodies() {
         let bytes = encoder.encode(&HEADER, &body).unwrap();
         let mut whole = 0;
         for length in 0..bytes.len() {
-            // Alignment may leave a few bytes at the end that hold nothing.
+            // Alignment may leave a few bytes of padding at the end.
             if Command::parse(&bytes[..length]).is_ok() {
                 whole += 1;
             }
@@ -246,7 +246,7 @@ fn flipped_bits_never_panic() {
     assert!(refused > 1000);
 }
 
-/// Finds the one byte that tells two encodings apart and sets it.
+/// Finds the only byte in which two encodings differ, and sets it to `to`.
 fn with_byte_changed(one: &[u8], other: &[u8], to: u8) -> Vec<u8> {
     assert_eq!(one.len(), other.len());
     let differing: Vec<_> = (0..one.len()).filter(|&at| one[at] != other[at]).collect();
@@ -257,7 +257,7 @@ fn with_byte_changed(one: &[u8], other: &[u8], to: u8) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_later_version_wrote_is_named() {
+fn unknown_values_from_a_later_release_are_reported() {
     let mut encoder = Encoder::new();
     let mut encode = |body: Body<'_>| encoder.encode(&HEADER, &body).unwrap();
     let grant = |id| Body::LeaseGrant(LeaseGrant { id, ttl: 1 });
@@ -267,7 +267,7 @@ fn what_a_later_version_wrote_is_named() {
             expired_in_term: 1,
         })
     };
-    // Grant and revoke differ in nothing but the member of the union.
+    // Grant and revoke differ only in the union's type byte.
     let later = with_byte_changed(&encode(grant(5)), &encode(revoke(5)), 200);
     let unknown = |field, value| Err(CommandError::Unknown { field, value });
     assert_eq!(Command::parse(&later), unknown("Command.body", 200));
@@ -324,9 +324,9 @@ fn foreign_bytes_are_not_a_command() {
 }
 
 #[test]
-fn one_table_cannot_stand_for_many() {
-    // A transaction whose branch names the same operation a thousand times, each of which names
-    // one and the same transaction, and so on: a few kilobytes that would unfold without end.
+fn shared_tables_cannot_amplify_a_command() {
+    // A transaction whose branch refers to the same operation a thousand times, which in turn refers to one transaction, and so on.
+    // These few kilobytes would expand exponentially.
     use flatbuffers::FlatBufferBuilder;
     let mut builder = FlatBufferBuilder::new();
     let start = builder.start_table();
@@ -369,7 +369,7 @@ fn nesting_has_a_limit() {
     assert_eq!(Command::parse(&bytes).unwrap().body, deepest);
     let deeper = Body::Txn(nested(MAX_TXN_DEPTH + 1));
     assert_eq!(encoder.encode(&HEADER, &deeper), Err(CommandError::TooDeep));
-    // The encoder is in order after a refusal.
+    // The encoder is still usable after an error.
     let bytes = encoder.encode(&HEADER, &deepest).unwrap();
     assert_eq!(Command::parse(&bytes).unwrap().body, deepest);
 }
@@ -416,7 +416,7 @@ fn request_lengths_are_those_of_the_protobuf_messages() {
     assert_eq!(put(100), 5 + 2 + 100);
     assert_eq!(put(128), 5 + 3 + 128);
     assert_eq!(put(1 << 20), 5 + 4 + (1 << 20));
-    // key 5, value 7, lease -5 in ten bytes behind its tag, three flags of two bytes.
+    // Key 5, value 7, lease -5 as a tag and ten bytes, and three flags of two bytes each.
     assert_eq!(size::message_bytes(&Body::Put(full_put())), 5 + 7 + 11 + 6);
     let body = Body::LeaseGrant(LeaseGrant { id: 128, ttl: 127 });
     assert_eq!(size::message_bytes(&body), 3 + 2);

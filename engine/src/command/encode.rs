@@ -1,4 +1,4 @@
-//! Writing a command.
+//! Encodes commands as flatbuffers.
 
 use bytes::Bytes;
 use flatbuffers::{
@@ -16,25 +16,24 @@ use super::{
 };
 use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
-/// The buffer that an encoder keeps between commands.
+/// The size of the buffer that an encoder keeps between commands.
 const KEPT_BYTES: usize = 4 << 10;
 
-/// A command at least this long is handed out in the buffer it was built in, because copying it
-/// would cost more than a new buffer.
+/// A command of at least this size is returned in the buffer it was built in, because copying it would cost more than allocating a
+/// new buffer.
 const HAND_OUT_BYTES: usize = 16 << 10;
 
-/// What a command takes besides its keys and values, at most, unless it is a transaction.
+/// The maximum overhead of a command other than a transaction, excluding its keys and values.
 const FRAME_BYTES: usize = 192;
 
 type Table = WIPOffset<TableFinishedWIPOffset>;
 type Tables = WIPOffset<Vector<'static, ForwardsUOffset<TableFinishedWIPOffset>>>;
 
-/// Encodes commands, one after the other, with a buffer that it keeps: each command costs one
-/// allocation, its own. Every reactor has one.
+/// Encodes commands in a reusable buffer, so that each command needs only one allocation. Every reactor has one encoder.
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
     packer: Packer,
-    /// Set while a command with packed values is written: the bytes that it may still compress.
+    /// While a command with packed values is being written, the number of bytes that it may still compress.
     allowance: Option<usize>,
 }
 
@@ -51,7 +50,7 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    /// An encoder with its buffer.
+    /// Creates an encoder.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -69,10 +68,10 @@ impl Encoder {
         self.encode_as(header, body, ValueEncoding::Plain)
     }
 
-    /// Encodes one command. One without a large value has plain values whatever `encoding` says.
+    /// Encodes one command. A command without a large value uses plain values regardless of `encoding`.
     ///
     /// # Errors
-    /// As [`Encoder::encode`].
+    /// As for [`Encoder::encode`].
     pub fn encode_as(
         &mut self,
         header: &Header<'_>,
@@ -114,7 +113,7 @@ impl Encoder {
         self.take()
     }
 
-    /// The finished bytes; the encoder is ready for the next command.
+    /// Returns the finished command and resets the encoder.
     fn take(&mut self) -> Bytes {
         let finished = self.builder.finished_data();
         if finished.len() < HAND_OUT_BYTES {
@@ -147,10 +146,9 @@ impl Encoder {
         })
     }
 
-    /// Absent if empty, which reads back as empty.
+    /// An empty string is omitted, and reads back as empty.
     fn write_optional_bytes(&mut self, bytes: &[u8]) -> Option<WIPOffset<&'static [u8]>> {
-        // A byte string is a vector of bytes with one more zero behind it; unlike a vector it is
-        // copied in one piece.
+        // A byte string is a byte vector with a trailing zero. Unlike a vector, the builder copies it in one piece.
         (!bytes.is_empty()).then(|| self.builder.create_byte_string(bytes))
     }
 
@@ -160,7 +158,7 @@ impl Encoder {
             Some(allowance) => self.packer.pack(put.value, allowance),
             None => put.value,
         };
-        // A large first value gets a buffer of its size at once, instead of one that doubles its way up.
+        // Size the buffer for a large first value up front, to avoid repeated doubling.
         let length = put.key.len() + value.len() + FRAME_BYTES;
         if length >= HAND_OUT_BYTES && self.builder.unfinished_data().is_empty() {
             self.builder = FlatBufferBuilder::with_capacity(length);
@@ -404,7 +402,7 @@ fn flag(set: bool, bit: u8) -> u8 {
     if set { bit } else { 0 }
 }
 
-/// An order that etcd does not define is refused by the checks; encoded, it counts as none.
+/// Validation rejects an unknown order. If one is encoded anyway, it becomes `None`.
 fn order_number(order: SortOrder) -> u8 {
     match order {
         SortOrder::None | SortOrder::Unknown => 0,
@@ -413,7 +411,7 @@ fn order_number(order: SortOrder) -> u8 {
     }
 }
 
-/// A target that etcd does not define is refused by the checks; encoded, it counts as the key.
+/// Validation rejects an unknown target. If one is encoded anyway, it becomes `Key`.
 fn target_number(target: SortTarget) -> u8 {
     match target {
         SortTarget::Key | SortTarget::Unknown => 0,

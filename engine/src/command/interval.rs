@@ -1,19 +1,19 @@
-//! Intervals of keys, with etcd's way of writing their end.
+//! Key ranges, with etcd's conventions for `range_end`.
 
-/// The keys that a request covers. Bytewise order.
+/// The keys that a request covers, in bytewise order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interval<'a> {
     /// One key.
     Key(&'a [u8]),
-    /// From the first (included) to the second (excluded). Empty if the second is not greater.
+    /// From the first key (inclusive) to the second (exclusive). Empty unless the second is greater.
     Range(&'a [u8], &'a [u8]),
-    /// From this key (included) on.
+    /// This key and all greater ones.
     From(&'a [u8]),
 }
 
 impl<'a> Interval<'a> {
-    /// Reads `key` and `range_end` as etcd's interface defines them: an empty `range_end` means the
-    /// single key, `"\0"` means everything from `key` on.
+    /// Interprets `key` and `range_end` as etcd's API does: an empty `range_end` means the single key, and `"\0"` means all keys
+    /// from `key` on.
     #[must_use]
     pub fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
@@ -31,7 +31,7 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// Whether the key lies in the interval.
+    /// Whether the interval contains the key.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match *self {
@@ -41,7 +41,7 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// Whether the key lies beyond the interval's end: so does every greater key.
+    /// Whether the key is past the end of the interval, and so is every greater key.
     #[must_use]
     pub fn is_beyond(&self, key: &[u8]) -> bool {
         match *self {
@@ -51,7 +51,7 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// Whether no key at all can lie in the interval.
+    /// Whether the interval cannot contain any key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(*self, Self::Range(from, to) if from >= to)

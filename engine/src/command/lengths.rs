@@ -1,15 +1,15 @@
-//! What a few bytes tell of a command, without verifying it.
+//! Reads the key and value lengths of a command without verifying it.
 //!
-//! Nearly every command takes room in the store by its own length. The others are worth a closer look before they are
-//! proposed; to find them, each command is looked at, so this has to cost next to nothing.
+//! For nearly every command, these lengths bound the space that it needs in the store. The remaining commands need a full estimate
+//! before they are proposed. Every command passes through here, so this must be very cheap.
 
 use super::MAX_TXN_DEPTH;
 use super::schema::{command, delete_range, operation, put, txn};
 
-/// An operation takes at least its place in a vector and the beginning of its table.
+/// An operation takes at least its offset in a vector and the start of its table.
 const MIN_OPERATION_BYTES: usize = 8;
 
-/// A table of a buffer that nobody has verified: every place is looked up with its bounds.
+/// A table in an unverified buffer. Every access is bounds-checked.
 #[derive(Clone, Copy)]
 struct UnverifiedTable<'a> {
     buffer: &'a [u8],
@@ -26,7 +26,7 @@ fn offset(buffer: &[u8], at: usize) -> Option<usize> {
 }
 
 impl<'a> UnverifiedTable<'a> {
-    /// Where a field stands; `None` if it is absent.
+    /// The position of a field, or `None` if it is absent.
     fn field_position(self, slot: u16) -> Option<usize> {
         let back = i32::from_le_bytes(number(self.buffer, self.table)?);
         let fields = self.table.checked_add_signed(-(back as isize))?;
@@ -45,7 +45,7 @@ impl<'a> UnverifiedTable<'a> {
             .map_or(0, |byte| *byte)
     }
 
-    /// What a field refers to.
+    /// The position that an offset field points to.
     fn target(self, slot: u16) -> Option<usize> {
         offset(self.buffer, self.field_position(slot)?)
     }
@@ -55,7 +55,7 @@ impl<'a> UnverifiedTable<'a> {
         Some(UnverifiedTable { table, ..self })
     }
 
-    /// How many elements a vector has, and where they begin.
+    /// The length of a vector, and the position of its first element.
     fn vector(self, slot: u16) -> (usize, usize) {
         let found = self.target(slot).and_then(|start| {
             let count = u32::from_le_bytes(number(self.buffer, start)?);
@@ -65,50 +65,50 @@ impl<'a> UnverifiedTable<'a> {
     }
 }
 
-/// Tells `note` the lengths of all keys and values that a command puts, and of keys that it deletes by name; of what does something
-/// else, its own length. `None` if it may take more room in the store than follows from these, because it deletes keys that it does
-/// not name, or repeats a value that is there; and if it cannot be read.
-pub(crate) fn visit_lengths(buffer: &[u8], note: &mut impl FnMut(usize, usize)) -> Option<()> {
+/// Calls `visit` with the key and value lengths of each put and single-key delete. For other kinds of command, it passes the
+/// command's length. Returns `None` if the command is unreadable, or if the lengths do not bound its space because it deletes a
+/// range, revokes a lease or uses `ignore_value`.
+pub(crate) fn visit_lengths(buffer: &[u8], visit: &mut impl FnMut(usize, usize)) -> Option<()> {
     let table = offset(buffer, 0)?;
     let root = UnverifiedTable { buffer, table };
     let body = root.table(command::BODY)?;
     match root.byte(command::BODY_TYPE) {
-        command::PUT => note_put(body, note),
-        command::DELETE_RANGE => note_deletion(body, note),
+        command::PUT => visit_put(body, visit),
+        command::DELETE_RANGE => visit_deletion(body, visit),
         command::TXN => {
-            // No more operations than there is room for: what is damaged may lead in circles.
+            // Limit the operations to what the buffer can hold, because corrupt offsets may visit a table repeatedly.
             let mut left = buffer.len() / MIN_OPERATION_BYTES;
-            note_txn(body, MAX_TXN_DEPTH, &mut left, note)
+            visit_txn(body, MAX_TXN_DEPTH, &mut left, visit)
         }
         command::LEASE_REVOKE => None,
         _ => {
-            note(buffer.len(), 0);
+            visit(buffer.len(), 0);
             Some(())
         }
     }
 }
 
-fn note_put(body: UnverifiedTable<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
+fn visit_put(body: UnverifiedTable<'_>, visit: &mut impl FnMut(usize, usize)) -> Option<()> {
     if body.byte(put::FLAGS) & put::IGNORE_VALUE != 0 {
         return None;
     }
-    note(body.vector(put::KEY).0, body.vector(put::VALUE).0);
+    visit(body.vector(put::KEY).0, body.vector(put::VALUE).0);
     Some(())
 }
 
-fn note_deletion(body: UnverifiedTable<'_>, note: &mut impl FnMut(usize, usize)) -> Option<()> {
+fn visit_deletion(body: UnverifiedTable<'_>, visit: &mut impl FnMut(usize, usize)) -> Option<()> {
     if body.vector(delete_range::RANGE_END).0 != 0 {
         return None;
     }
-    note(body.vector(delete_range::KEY).0, 0);
+    visit(body.vector(delete_range::KEY).0, 0);
     Some(())
 }
 
-fn note_txn(
+fn visit_txn(
     body: UnverifiedTable<'_>,
     depth: usize,
     left: &mut usize,
-    note: &mut impl FnMut(usize, usize),
+    visit: &mut impl FnMut(usize, usize),
 ) -> Option<()> {
     let depth = depth.checked_sub(1)?;
     for branch in [txn::SUCCESS, txn::FAILURE] {
@@ -121,9 +121,9 @@ fn note_txn(
                 continue;
             };
             match element.byte(operation::BODY_TYPE) {
-                operation::PUT => note_put(inner, note)?,
-                operation::DELETE_RANGE => note_deletion(inner, note)?,
-                operation::TXN => note_txn(inner, depth, left, note)?,
+                operation::PUT => visit_put(inner, visit)?,
+                operation::DELETE_RANGE => visit_deletion(inner, visit)?,
+                operation::TXN => visit_txn(inner, depth, left, visit)?,
                 _ => {}
             }
         }
@@ -139,27 +139,27 @@ mod tests {
     };
 
     fn lengths(command: &[u8]) -> Option<Vec<(usize, usize)>> {
-        let mut noted = Vec::new();
-        visit_lengths(command, &mut |key, value| noted.push((key, value)))?;
-        Some(noted)
+        let mut found = Vec::new();
+        visit_lengths(command, &mut |key, value| found.push((key, value)))?;
+        Some(found)
     }
 
     fn lengths_of(body: &Body<'_>) -> Option<Vec<(usize, usize)>> {
         let command = Encoder::new().encode(&Header::default(), body).unwrap();
-        // Nothing that is cut off or changed leads astray.
+        // Truncated or corrupt input must not cause a panic or a hang.
         for length in 0..command.len() {
             let _ = lengths(&command[..length]);
         }
         for at in 0..command.len() {
-            let mut damaged = command.to_vec();
-            damaged[at] ^= 0xff;
-            let _ = lengths(&damaged);
+            let mut corrupt = command.to_vec();
+            corrupt[at] ^= 0xff;
+            let _ = lengths(&corrupt);
         }
         lengths(&command)
     }
 
     #[test]
-    fn what_may_take_more_than_it_is_long_is_found() {
+    fn commands_that_lengths_do_not_bound_are_detected() {
         let put = Put {
             key: b"key",
             value: b"value",

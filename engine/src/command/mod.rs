@@ -1,16 +1,13 @@
-//! Commands: the form in which a request travels to the sequencer, into the write-ahead log and to
-//! the peers.
+//! Commands: the encoded form in which a write request is passed to the sequencer, written to the WAL and replicated.
 //!
-//! A request is decoded where it arrives, checked ([`check`]), and encoded once into a flatbuffer
-//! ([`Encoder`]); those bytes are what every later stage handles. Apply verifies them and reads
-//! them in place ([`Command::parse`]): for a put nothing is allocated and nothing is copied.
+//! The thread that receives a request validates it ([`check`]) and encodes it once as a flatbuffer ([`Encoder`]). All later stages
+//! handle those same bytes. Apply verifies them and reads them in place ([`Command::parse`]), so parsing a put neither allocates
+//! nor copies.
 //!
-//! The schema is `command.fbs` in this folder. Its reader and writer are written by hand in
-//! `schema`, over the verifier and the builder of the `flatbuffers` crate, because commands come
-//! back from disks and peers: no field is read before its place is checked, a bit or a
-//! union member that this version does not know stops with an error that names it, and the number
-//! of tables is bounded by the length of the buffer, so that a small hostile command cannot expand
-//! into a large structure.
+//! The schema is `command.fbs` in this directory. Because commands are read back from disks and peers, the reader and writer are
+//! handwritten on top of the verifier and builder of the `flatbuffers` crate. No field is read before it is bounds-checked. An
+//! unknown flag or union member causes an error that names it. The number of tables is limited by the length of the buffer, so that
+//! a small malicious command cannot expand into a large structure.
 
 mod alarm;
 mod auth;
@@ -40,29 +37,28 @@ pub use permission::{Access, Permission, Secret};
 
 pub(crate) use lengths::visit_lengths;
 
-/// How deep transactions may lie within transactions.
+/// The maximum nesting depth of transactions.
 ///
-/// The default limit of operations (128) allows no more than 128 levels, because each level uses
-/// up at least one operation of the budget that it hands down.
+/// The default operation limit (128) allows at most 128 levels, because each level uses up at least one operation.
 pub const MAX_TXN_DEPTH: usize = 256;
 
-/// The highest format of commands that this release reads. A command, a field or a flag that an
-/// older release would stop at gets a higher number, and is proposed only when the committed cluster
-/// version covers that number: then every member reads it.
+/// The highest command format that this release can read. A new command, field or flag that an older release would reject gets a
+/// higher number. It is proposed only once the committed cluster version includes that number, which guarantees that every member
+/// can read it.
 ///
-/// 1: everything but what is named below. 2: alarms. 3: authorization. 4: downgrades. 5: packed values.
+/// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades and 5 packed values.
 pub const COMMAND_FORMAT: u64 = 5;
 
-/// The format from which on alarms are proposed.
+/// The first format with alarms.
 pub const ALARM_FORMAT: u64 = 2;
 
-/// The format from which on users, roles and their rights are changed.
+/// The first format with users, roles and permissions.
 pub const AUTH_FORMAT: u64 = 3;
 
-/// The format from which on a downgrade is noted.
+/// The first format with downgrades.
 pub const DOWNGRADE_FORMAT: u64 = 4;
 
-/// The format from which on values may be packed.
+/// The first format with packed values.
 pub const PACKED_VALUE_FORMAT: u64 = 5;
 
 /// How an [`Encoder`] writes large values.
@@ -71,42 +67,42 @@ pub enum ValueEncoding {
     /// As the client sent them. Every release reads this.
     #[default]
     Plain,
-    /// Packed but never compressed. Only where [`PACKED_VALUE_FORMAT`] is agreed.
+    /// Packed but never compressed. Requires cluster support for [`PACKED_VALUE_FORMAT`].
     Packed,
-    /// Packed, and compressed where that pays. Only where [`PACKED_VALUE_FORMAT`] is agreed.
+    /// Packed, and compressed if that saves enough. Requires cluster support for [`PACKED_VALUE_FORMAT`].
     Compressed,
 }
 
-/// Names one request for ever: who proposed it, and which of its requests it was.
+/// The unique ID of a request: the proposing member and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId {
-    /// The proposing member, mixed with a nonce that it draws at each start.
+    /// The ID of the proposing member, mixed with a nonce that it generates at each start.
     pub member: u64,
-    /// Counts the requests of that member since that start.
+    /// The sequence number of the request since that start.
     pub sequence: u64,
 }
 
 /// What every command carries besides its body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Finds the client that waits for the answer.
+    /// Identifies the client that waits for the response.
     pub request: RequestId,
     /// The name of the authenticated user; empty when there is none.
     pub user: &'a [u8],
-    /// The authorization revision that the user's token was judged at; 0 when there is no user.
+    /// The auth revision at which the user's token was validated, or 0 if there is no user.
     pub auth_revision: u64,
 }
 
-/// One decoded command. All byte strings lie in the buffer that it was parsed from.
+/// A decoded command. All byte strings borrow from the buffer that it was parsed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command<'a> {
-    /// Request id and user.
+    /// The request ID and the user.
     pub header: Header<'a>,
-    /// What to do.
+    /// The operation.
     pub body: Body<'a>,
 }
 
-/// What a command does.
+/// The operation of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
     /// Writes one key.
@@ -115,22 +111,21 @@ pub enum Body<'a> {
     DeleteRange(DeleteRange<'a>),
     /// Compares, then runs one of two branches.
     Txn(Txn<'a>),
-    /// Gives up all history before a revision.
+    /// Compacts the history before a revision.
     Compact(Compact),
     /// Creates a lease.
     LeaseGrant(LeaseGrant),
-    /// Ends a lease and deletes the keys attached to it.
+    /// Revokes a lease and deletes the keys attached to it.
     LeaseRevoke(LeaseRevoke),
-    /// A member tells the others its name and where clients reach it.
+    /// Publishes a member's name and client URLs.
     MemberAttributes(MemberAttributes<'a>),
-    /// Settles what all members of the cluster understand.
+    /// Sets the cluster version.
     ClusterVersion(ClusterVersion<'a>),
-    /// Raises or ends an alarm. Proposed only where [`ALARM_FORMAT`] is agreed.
+    /// Raises or clears an alarm. Requires cluster support for [`ALARM_FORMAT`].
     Alarm(AlarmChange),
-    /// Changes users, roles and their rights. Proposed only where [`AUTH_FORMAT`] is agreed.
+    /// Changes users, roles or permissions. Requires cluster support for [`AUTH_FORMAT`].
     Auth(AuthCommand<'a>),
-    /// Notes that the cluster is being downgraded, or that it is not any more. Proposed only where [`DOWNGRADE_FORMAT`] is
-    /// agreed.
+    /// Starts or ends a downgrade. Requires cluster support for [`DOWNGRADE_FORMAT`].
     Downgrade(Downgrade<'a>),
 }
 
@@ -141,13 +136,13 @@ pub struct Put<'a> {
     pub key: &'a [u8],
     /// The new value. In a parsed command for which [`has_packed_values`] holds, it is in packed form (see [`crate::value`]).
     pub value: &'a [u8],
-    /// The lease that the key is attached to from now on; 0 for none.
+    /// The lease to attach the key to, or 0 for none.
     pub lease: i64,
-    /// Whether the answer holds the pair as it was before.
+    /// Whether the response includes the previous key-value.
     pub prev_kv: bool,
-    /// Keep the value that is there; the key must exist.
+    /// Keep the current value. The key must exist.
     pub ignore_value: bool,
-    /// Keep the lease that is there; the key must exist.
+    /// Keep the current lease. The key must exist.
     pub ignore_lease: bool,
 }
 
@@ -156,77 +151,76 @@ pub struct Put<'a> {
 pub struct DeleteRange<'a> {
     /// The key, or the start of the interval.
     pub key: &'a [u8],
-    /// Empty for a single key, `"\0"` for everything from `key` on, else the first key that stays.
+    /// The exclusive end of the range. Empty for a single key, and `"\0"` for all keys from `key` on.
     pub range_end: &'a [u8],
-    /// Whether the answer holds the deleted pairs.
+    /// Whether the response includes the deleted key-values.
     pub prev_kv: bool,
 }
 
-/// Reads a key or an interval. Travels only inside transactions; the same structure drives reads
-/// that do not pass through Raft.
+/// Reads a key or an interval. It is encoded only inside transactions, but also describes reads that bypass the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeRequest<'a> {
     /// The key, or the start of the interval.
     pub key: &'a [u8],
-    /// Empty for a single key, `"\0"` for everything from `key` on, else the first key beyond.
+    /// The exclusive end of the range. Empty for a single key, and `"\0"` for all keys from `key` on.
     pub range_end: &'a [u8],
-    /// The most pairs to answer; 0 or less for all.
+    /// The maximum number of key-values to return. 0 or less means no limit.
     pub limit: i64,
     /// The revision to read at; 0 or less for the current one.
     pub revision: i64,
-    /// The order of the answer.
+    /// The sort order of the response.
     pub sort_order: SortOrder,
-    /// What the answer is sorted by.
+    /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Answer from local state, without asking the quorum. Not looked at by the engine.
+    /// Serve the read from local state, without consulting a quorum. The engine ignores this field.
     pub serializable: bool,
     /// Leave the values out.
     pub keys_only: bool,
-    /// Answer the number of keys alone.
+    /// Return only the number of keys.
     pub count_only: bool,
-    /// Drop pairs modified before this revision; 0 for no filter.
+    /// Omit keys last modified before this revision. 0 disables the filter.
     pub min_mod_revision: i64,
-    /// Drop pairs modified after this revision; 0 for no filter.
+    /// Omit keys last modified after this revision. 0 disables the filter.
     pub max_mod_revision: i64,
-    /// Drop pairs created before this revision; 0 for no filter.
+    /// Omit keys created before this revision. 0 disables the filter.
     pub min_create_revision: i64,
-    /// Drop pairs created after this revision; 0 for no filter.
+    /// Omit keys created after this revision. 0 disables the filter.
     pub max_create_revision: i64,
 }
 
-/// The order of a range's answer.
+/// The sort order of a range response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// By key, unless the target says otherwise (see [`RangeRequest::is_default_order`]).
+    /// No order was requested. See [`RangeRequest::is_default_order`].
     #[default]
     None,
     /// Smallest first.
     Ascend,
     /// Largest first.
     Descend,
-    /// A number that etcd's interface does not define; checks refuse it.
+    /// A value that etcd's API does not define. Validation rejects it.
     Unknown,
 }
 
-/// What a range's answer is sorted by.
+/// The field that a range response is sorted by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key, bytewise.
     #[default]
     Key,
-    /// How often the key was put since its creation.
+    /// The key's version.
     Version,
-    /// The revision of the creation.
+    /// The key's create revision.
     Create,
-    /// The revision of the last put.
+    /// The key's mod revision.
     Mod,
     /// The value, bytewise.
     Value,
-    /// A number that etcd's interface does not define; checks refuse it.
+    /// A value that etcd's API does not define. Validation rejects it.
     Unknown,
 }
 
-/// Compares, then runs one of two branches; all of it is one revision.
+/// Evaluates compares, then runs one of two branches. All its changes share one main revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn<'a> {
     /// `success` runs if all of these hold, else `failure`.
@@ -240,15 +234,15 @@ pub struct Txn<'a> {
 /// One operation of a transaction's branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation<'a> {
-    /// Reads.
+    /// Reads a key or an interval.
     Range(RangeRequest<'a>),
     /// Writes one key.
     Put(Put<'a>),
-    /// Deletes.
+    /// Deletes a key or an interval.
     DeleteRange(DeleteRange<'a>),
     /// A nested transaction.
     Txn(Txn<'a>),
-    /// A client sent an operation with nothing in it; checks refuse it.
+    /// An operation without a request. Validation rejects it.
     Unset,
 }
 
@@ -259,112 +253,112 @@ pub struct Compare<'a> {
     pub key: &'a [u8],
     /// As in [`RangeRequest::range_end`]; the condition must hold for every key of the interval.
     pub range_end: &'a [u8],
-    /// What is compared, and with what.
+    /// The field to compare, and the operand.
     pub target: CompareTarget<'a>,
-    /// How.
+    /// The comparison operator.
     pub relation: Relation,
 }
 
-/// What a condition compares, with the given operand. An operand that the client left out, or gave
-/// for another target, is 0 or empty.
+/// The field that a compare tests, with its operand. The operand is 0 or empty if the client omitted it or set it for a different
+/// target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareTarget<'a> {
-    /// How often the key was put since its creation.
+    /// The key's version.
     Version(i64),
-    /// The revision of the creation.
+    /// The key's create revision.
     Create(i64),
-    /// The revision of the last put.
+    /// The key's mod revision.
     Mod(i64),
     /// The value. False for an absent key, whatever the relation.
     Value(&'a [u8]),
     /// The lease id.
     Lease(i64),
-    /// A number that etcd's interface does not define: counts as equal.
+    /// A target that etcd's API does not define. It compares as equal.
     Unknown,
 }
 
-/// The relation that a condition asks for: left is the store, right the operand.
+/// The operator of a compare. The stored field is on its left and the operand on its right.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Relation {
-    /// Equal.
+    /// The stored field equals the operand.
     #[default]
     Equal,
-    /// The store's is greater.
+    /// The stored field is greater than the operand.
     Greater,
-    /// The store's is less.
+    /// The stored field is less than the operand.
     Less,
-    /// Not equal.
+    /// The stored field differs from the operand.
     NotEqual,
-    /// A number that etcd's interface does not define: always holds.
+    /// An operator that etcd's API does not define. It always holds.
     Unknown,
 }
 
-/// Gives up all history before a revision.
+/// Compacts the history before a revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compact {
     /// The oldest revision that stays readable.
     pub revision: i64,
-    /// Whether the client waits until the space is given back.
+    /// Whether the client waits until the space has been reclaimed.
     pub physical: bool,
 }
 
 /// Creates a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseGrant {
-    /// The lease's id; not 0 (the proposer draws one).
+    /// The lease ID. Never 0: the proposer generates one if the client did not.
     pub id: i64,
-    /// Seconds; already raised to the proposer's minimum (see `lease::clamp_ttl`), so that
-    /// members with other settings store the same.
+    /// The TTL in seconds. The proposer has already raised it to its minimum (see `lease::clamp_ttl`), so that members with
+    /// different settings store the same value.
     pub ttl: i64,
 }
 
-/// Ends a lease and deletes the keys attached to it.
+/// Revokes a lease and deletes the keys attached to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRevoke {
     /// The lease's id.
     pub id: i64,
-    /// Not 0 when a leader proposes this because the lease expired: its term. The command does
-    /// nothing if its entry has another term, because then a later leader has extended the lease.
+    /// The leader's term if the leader proposes this because the lease expired, otherwise 0. The command does nothing if its entry
+    /// has a different term, because a later leader has then extended the lease.
     pub expired_in_term: u64,
 }
 
-/// What a member tells of itself after each start.
+/// The attributes that a member publishes after each start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberAttributes<'a> {
-    /// Whom it is about.
+    /// The member's ID.
     pub member: u64,
     /// Its name.
     pub name: &'a [u8],
-    /// Where clients reach it, separated by line feeds.
+    /// Its client URLs, separated by newlines.
     pub client_urls: &'a [u8],
-    /// The highest format of commands that it reads ([`COMMAND_FORMAT`] of its release).
+    /// The highest command format that it can read: its release's [`COMMAND_FORMAT`].
     pub format: u64,
 }
 
-/// What all members of the cluster understand.
+/// The version that all members of the cluster support.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterVersion<'a> {
-    /// etcd's version of the cluster, such as `3.7.0`.
+    /// The cluster version as etcd reports it, such as `3.7.0`.
     pub version: &'a [u8],
-    /// The highest format of commands that may be proposed from now on.
+    /// The highest command format that may be proposed from now on.
     pub format: u64,
 }
 
-/// Notes to which version the cluster is being downgraded.
+/// Sets or clears the target version of a downgrade.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Downgrade<'a> {
-    /// etcd's version of the cluster, such as `3.6.0`; empty if no downgrade is under way any more.
+    /// The target cluster version, such as `3.6.0`. Empty if the downgrade has ended.
     pub target: &'a [u8],
 }
 
-/// Raises or ends an alarm.
+/// Raises or clears an alarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlarmChange {
-    /// Which.
+    /// The alarm's type and member.
     pub alarm: Alarm,
-    /// Who wants it so.
+    /// Whether a client or a corruption check requests the change.
     pub cause: AlarmCause,
-    /// Whether it ends.
+    /// Whether to clear the alarm instead of raising it.
     pub ends: bool,
 }
 
@@ -375,17 +369,17 @@ impl<'a> RangeRequest<'a> {
         Interval::new(self.key, self.range_end)
     }
 
-    /// Whether the answer is in ascending order of keys.
+    /// Whether the request uses the default order, which is ascending by key.
     ///
-    /// As in etcd, an order of `None` counts as the default even with another target: the limit is
-    /// then applied before the sorting.
+    /// As in etcd, the sort order `None` counts as the default even with another sort target. The limit is then applied before
+    /// sorting.
     #[must_use]
     pub fn is_default_order(&self) -> bool {
         self.sort_order == SortOrder::None
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
     }
 
-    /// Whether pairs are filtered by a revision.
+    /// Whether any revision filter is set.
     #[must_use]
     pub fn has_revision_filters(&self) -> bool {
         self.min_mod_revision != 0
@@ -394,7 +388,7 @@ impl<'a> RangeRequest<'a> {
             || self.max_create_revision != 0
     }
 
-    /// Whether a pair with these revisions passes the filters.
+    /// Whether a key with these revisions passes the filters.
     #[must_use]
     pub fn passes_filters(&self, create_revision: i64, mod_revision: i64) -> bool {
         (self.max_mod_revision == 0 || mod_revision <= self.max_mod_revision)
@@ -441,15 +435,15 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Whether both branches hold ranges alone. Such a transaction does not pass through Raft; a
-    /// nested transaction, even one that only reads, makes it a write (as in etcd).
+    /// Whether both branches contain only ranges. Such a transaction bypasses the Raft log. As in etcd, a nested transaction makes
+    /// it a write, even if that one only reads.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         let mut all = self.success.iter().chain(&self.failure);
         all.all(|operation| matches!(operation, Operation::Range(_)))
     }
 
-    /// Whether a read-only transaction may be answered from local state: all its ranges say so.
+    /// Whether all its operations are serializable ranges, so that it can be served from local state.
     #[must_use]
     pub fn is_serializable(&self) -> bool {
         let mut all = self.success.iter().chain(&self.failure);
@@ -458,7 +452,7 @@ impl<'a> Txn<'a> {
 }
 
 impl SortOrder {
-    /// From the number in etcd's interface.
+    /// Converts the enum value of etcd's API.
     #[must_use]
     pub fn from_number(number: i32) -> Self {
         match number {
@@ -471,7 +465,7 @@ impl SortOrder {
 }
 
 impl SortTarget {
-    /// From the number in etcd's interface.
+    /// Converts the enum value of etcd's API.
     #[must_use]
     pub fn from_number(number: i32) -> Self {
         match number {
@@ -486,7 +480,7 @@ impl SortTarget {
 }
 
 impl Relation {
-    /// From the number in etcd's interface (`Compare.CompareResult`).
+    /// Converts a `Compare.CompareResult` value of etcd's API.
     #[must_use]
     pub fn from_number(number: i32) -> Self {
         match number {

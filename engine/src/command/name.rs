@@ -1,9 +1,9 @@
-//! What a command is called where operators see it.
+//! The names of commands in metrics and logs.
 
 use super::{AuthCommand, Body};
 
 impl Body<'_> {
-    /// etcd's name for what it does, as its metrics have it.
+    /// The name that etcd's metrics use for this operation.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! Reading a command back.
+//! Verifies and decodes commands.
 
 use flatbuffers::InvalidFlatbuffer;
 
@@ -17,45 +17,45 @@ use super::{
 /// The must-understand bits that this version understands.
 const UNDERSTOOD: u64 = command::PACKED_VALUES;
 
-/// Why bytes are not a command that this version can carry out.
+/// Why the bytes are not a command that this release can apply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The bytes do not begin as a command of this format.
+    /// The bytes do not start with this format's identifier.
     #[error(
         "not a command: {length} bytes without the mark {:?}",
         schema::IDENTIFIER
     )]
     NotACommand {
-        /// How many bytes there are.
+        /// The length of the input.
         length: usize,
     },
-    /// The bytes are damaged.
+    /// The bytes are corrupt.
     #[error("malformed command: {0}")]
     Malformed(#[from] InvalidFlatbuffer),
-    /// A later version wrote something that must not be overlooked.
+    /// A later release set must-understand bits that this one does not know.
     #[error("command of a later version: must-understand bits {bits:#x}")]
     MustUnderstand {
         /// The bits that are not understood.
         bits: u64,
     },
-    /// A later version wrote a kind, an enumeration value or a flag that is not known here.
+    /// A later release wrote an unknown union member, enum value or flag.
     #[error("command of a later version: {field} is {value}")]
     Unknown {
         /// The field of the schema.
         field: &'static str,
-        /// What stands in it.
+        /// The unknown value.
         value: u8,
     },
-    /// Transactions lie in transactions more than [`MAX_TXN_DEPTH`] deep.
+    /// Transactions are nested more than [`MAX_TXN_DEPTH`] deep.
     #[error("transactions nested more than {MAX_TXN_DEPTH} deep")]
     TooDeep,
 }
 
 impl<'a> Command<'a> {
-    /// Verifies the bytes and reads them.
+    /// Verifies and decodes a command. Never panics.
     ///
     /// # Errors
-    /// Every kind of [`CommandError`]; damage, or a later version's work. Never panics.
+    /// Any [`CommandError`], if the bytes are corrupt or come from a later release.
     pub fn parse(buffer: &'a [u8]) -> Result<Self, CommandError> {
         match super::quick_put::read(buffer) {
             Some(put) => Ok(put),
@@ -275,7 +275,7 @@ fn read_operation(node: Node<'_>, depth: usize) -> Result<Operation<'_>, Command
     if member > operation::TXN {
         return Err(unknown("Operation.body", member));
     }
-    // A body without a member was not verified, so it must not be followed.
+    // The verifier skips the body of an empty union, so it must not be read.
     if member == 0 {
         return Ok(Operation::Unset);
     }

@@ -1,6 +1,6 @@
-//! What commands about users and roles speak of.
+//! The types used in auth commands.
 
-/// What a permission allows.
+/// The access type of a permission.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Access {
     /// Reading.
@@ -8,12 +8,12 @@ pub enum Access {
     Read,
     /// Writing and deleting.
     Write,
-    /// Both.
+    /// Reading, writing and deleting.
     ReadWrite,
 }
 
 impl Access {
-    /// The number that etcd's interface gives it.
+    /// The enum value in etcd's API.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -23,7 +23,7 @@ impl Access {
         }
     }
 
-    /// What has this number there.
+    /// Converts the enum value of etcd's API.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         [Access::Read, Access::Write, Access::ReadWrite]
@@ -31,31 +31,31 @@ impl Access {
             .find(|access| access.number() == number)
     }
 
-    /// Whether reading is part of it.
+    /// Whether it allows reading.
     #[must_use]
     pub fn reads(self) -> bool {
         self != Access::Write
     }
 
-    /// Whether writing is part of it.
+    /// Whether it allows writing.
     #[must_use]
     pub fn writes(self) -> bool {
         self != Access::Read
     }
 }
 
-/// A right on an interval of keys.
+/// A permission on a key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Permission<T> {
-    /// What is allowed.
+    /// The access type.
     pub access: Access,
-    /// The key, or the first key.
+    /// The key, or the start of the range.
     pub key: T,
-    /// Empty for a single key, `"\0"` for everything from `key` on, else the first key beyond.
+    /// The exclusive end of the range. Empty for a single key, and `"\0"` for all keys from `key` on.
     pub range_end: T,
 }
 
-/// Something that no log and no error may show: the hash of a password, or a token.
+/// A value that must never appear in logs or errors, such as a password hash or a token.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Secret<T>(pub T);
 

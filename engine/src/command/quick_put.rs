@@ -1,24 +1,24 @@
-//! Reading a put without the verifier, which takes a twentieth of the sequencer's time for it.
+//! A fast path that parses a put without the flatbuffer verifier, which would take 5% of the sequencer's time.
 //!
-//! Each place is checked here as the verifier would, when it is read. Whatever is in any way amiss is left to the verifier, which
-//! says what it is.
+//! Each field is checked as it is read, by the same rules as in the verifier. Anything irregular falls back to the verifier, which
+//! reports the error.
 
 use super::schema::{IDENTIFIER, command, put};
 use super::{Body, Command, Header, Put, RequestId};
 use crate::value::StoredValue;
 
-/// The verifier allows a table for so many bytes, and a put has two.
+/// The verifier allows one table per 8 bytes, and a put has two tables.
 const MIN_PUT_BYTES: usize = 16;
 
 #[derive(Clone, Copy)]
 struct Table<'a> {
     buffer: &'a [u8],
     start: usize,
-    /// Its vtable: where each field lies.
+    /// The vtable, which holds the position of each field.
     vtable: &'a [u8],
 }
 
-/// The bytes of a number, which lies at a multiple of its size.
+/// Reads a scalar, which must be aligned to its size.
 fn number<const N: usize>(buffer: &[u8], at: usize) -> Option<[u8; N]> {
     let bytes = buffer.get(at..)?.first_chunk()?;
     at.is_multiple_of(N).then_some(*bytes)
@@ -29,7 +29,7 @@ fn follow(buffer: &[u8], at: usize) -> Option<usize> {
 }
 
 impl<'a> Table<'a> {
-    /// The one that the offset at `at` leads to.
+    /// Opens the table that the offset at `at` points to.
     fn open(buffer: &'a [u8], at: usize) -> Option<Self> {
         let start = follow(buffer, at)?;
         let back = i32::from_le_bytes(number(buffer, start)?).checked_neg()?;
@@ -73,7 +73,7 @@ pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
     Table::open(buffer, 0)?.unsigned(command::MUST_UNDERSTAND)
 }
 
-/// The command, if it is a put that nothing is wrong with.
+/// Parses the command if it is a valid put.
 #[inline]
 pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
     if buffer.len() < MIN_PUT_BYTES || buffer[4..8] != *IDENTIFIER.as_bytes() {
@@ -156,21 +156,21 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_just_the_puts_that_the_verifier_lets_pass_and_reads_the_same() {
+    fn the_fast_path_agrees_with_the_verifier() {
         let mut random = SplitMix64::new(1);
         for (number, command) in puts().enumerate() {
             assert!(read(&command).is_some());
             (0..=command.len()).for_each(|length| compare(&command[..length]));
             for at in 0..command.len() {
-                let mut damaged = command.clone();
+                let mut corrupt = command.clone();
                 for byte in (number as u8 % 4..=u8::MAX).step_by(4) {
-                    damaged[at] = byte;
-                    compare(&damaged);
+                    corrupt[at] = byte;
+                    compare(&corrupt);
                 }
-                // Small numbers lead to other places in the buffer.
+                // Small values act as offsets to other positions in the buffer.
                 for _ in 0..8 {
-                    damaged[random.draw() as usize % command.len()] = random.draw() as u8 % 64;
-                    compare(&damaged);
+                    corrupt[random.draw() as usize % command.len()] = random.draw() as u8 % 64;
+                    compare(&corrupt);
                 }
             }
         }

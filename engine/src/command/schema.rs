@@ -1,9 +1,7 @@
-//! The tables of `command.fbs`: their fields, their verification, and typed access to what has
-//! been verified.
+//! The tables of `command.fbs`: their fields, their verification, and typed access to verified data.
 //!
-//! The shape of every table is stated once, in its [`Verifiable`] implementation. A [`Node`] is
-//! only made by [`verified_root`] and by following a verified field, so that each accessor reads a
-//! slot whose presence, type and bounds the verifier has checked.
+//! Each table's layout is stated once, in its [`Verifiable`] implementation. A [`Node`] can only come from [`verified_root`] or
+//! from following a verified field, so each accessor reads a slot whose presence, type and bounds the verifier has checked.
 #![allow(unsafe_code)]
 
 use flatbuffers::{
@@ -13,16 +11,16 @@ use flatbuffers::{
 
 use super::MAX_TXN_DEPTH;
 
-/// Stands at offset 4 of every command: format "RVC", version 1.
+/// The file identifier at offset 4 of every command: format "RVC", version 1.
 pub(super) const IDENTIFIER: &str = "RVC1";
 
 /// The shortest buffer that can hold the root offset and the identifier.
 const MIN_BYTES: usize = 8;
 
-/// Command, one table for the operation and one for its body at each level, and some room.
+/// Two tables per nesting level (the operation and its body), plus the command and a margin.
 const MAX_TABLE_DEPTH: usize = 2 * MAX_TXN_DEPTH + 8;
 
-/// A table takes at least its own offset to the vtable and one offset that leads to it.
+/// A table takes at least its vtable offset and one offset that points to it.
 const MIN_BYTES_PER_TABLE: usize = 8;
 
 /// The byte position of a field's entry in a vtable.
@@ -297,7 +295,7 @@ impl Verifiable for OperationTable {
     }
 }
 
-/// A member that is not known here is not looked into; reading it is an error later.
+/// An unknown union member is not verified. Reading it fails later.
 fn verify_operation_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
     match member {
         operation::RANGE => v.verify_union_variant::<ForwardsUOffset<RangeTable>>("Range", pos),
@@ -430,7 +428,7 @@ impl Verifiable for CommandTable {
     }
 }
 
-/// A member that is not known here is not looked into; reading it is an error later.
+/// An unknown union member is not verified. Reading it fails later.
 fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
     match member {
         command::PUT => v.verify_union_variant::<ForwardsUOffset<PutTable>>("Put", pos),
@@ -462,7 +460,7 @@ fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Verd
     }
 }
 
-/// A table that the verifier has been through, fields and all.
+/// A table that has been verified, including all its fields.
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a>(Table<'a>);
 
@@ -470,13 +468,12 @@ impl<'a> Follow<'a> for Node<'a> {
     type Inner = Node<'a>;
 
     unsafe fn follow(buffer: &'a [u8], position: usize) -> Self::Inner {
-        // SAFETY: the caller promises that a valid table lies at `position`.
+        // SAFETY: the caller guarantees that there is a valid table at `position`.
         Node(unsafe { Table::new(buffer, position) })
     }
 }
 
-/// Verifies the buffer as a command and gives its root table; `None` if the buffer does not begin
-/// as a command of this format.
+/// Verifies the buffer as a command and returns its root table. Returns `None` if the buffer lacks this format's identifier.
 pub(super) fn verified_root(buffer: &[u8]) -> Result<Option<Node<'_>>, InvalidFlatbuffer> {
     if buffer.len() < MIN_BYTES || !flatbuffers::buffer_has_identifier(buffer, IDENTIFIER, false) {
         return Ok(None);
@@ -494,9 +491,8 @@ pub(super) fn verified_root(buffer: &[u8]) -> Result<Option<Node<'_>>, InvalidFl
     }))
 }
 
-// Each accessor below must be called with a slot of the table that the node is, and for the type
-// that this table's `Verifiable` implementation names for it. The slots are used in `parse.rs`
-// alone, in one function per table.
+// Each accessor below must be called with a slot of this node's table, and must match the type that the table's `Verifiable`
+// implementation declares for that slot. Only `parse.rs` and `auth.rs` call them, in one function per table.
 impl<'a> Node<'a> {
     /// A field of one byte; 0 if absent.
     pub(super) fn byte(self, slot: VOffsetT) -> u8 {
@@ -522,7 +518,7 @@ impl<'a> Node<'a> {
         unsafe { self.0.get::<Bytes<'a>>(slot, None) }.map_or(&[], |vector| vector.bytes())
     }
 
-    /// The table that an offset or a union of known member leads to.
+    /// The table that an offset field or a known union member points to.
     pub(super) fn node(self, slot: VOffsetT) -> Option<Node<'a>> {
         // SAFETY: the verifier has checked this slot as an offset to a table.
         unsafe { self.0.get::<ForwardsUOffset<Node<'a>>>(slot, None) }

@@ -1,7 +1,7 @@
-//! How large a request counts, in etcd's accounting.
+//! The size of a request according to etcd's accounting.
 //!
-//! Two figures matter to clients: what a request costs against the space quota, and the length that
-//! is held against `--max-request-bytes`. Both must fall the same way as etcd's, to the byte.
+//! Two sizes affect clients: a request's cost against the space quota, and the length that is compared with `--max-request-bytes`.
+//! Both must match etcd's exactly.
 
 use super::{Body, Compare, CompareTarget, DeleteRange, Operation, Put, RangeRequest, Txn};
 
@@ -11,8 +11,8 @@ pub const PUT_OVERHEAD: u64 = 256;
 /// What a lease costs against the quota.
 pub const LEASE_COST: u64 = 64;
 
-/// What etcd's envelope adds to a request when it is measured against `--max-request-bytes`: the
-/// header field with a request id of ten bytes. (The id's length varies there; this is its most.)
+/// The bytes that etcd's request header adds to the length compared with `--max-request-bytes`. In etcd the request ID has a
+/// variable length. This assumes its maximum of ten bytes.
 const ENVELOPE_HEADER: usize = 14;
 
 /// What a request costs against the space quota, in bytes. Requests that cost nothing pass even
@@ -38,7 +38,7 @@ fn put_cost(put: &Put<'_>) -> u64 {
     PUT_OVERHEAD + put.key.len() as u64 + put.value.len() as u64
 }
 
-/// The dearer branch; nested transactions count.
+/// The cost of the more expensive branch, including nested transactions.
 fn txn_cost(txn: &Txn<'_>) -> u64 {
     branch_cost(&txn.success).max(branch_cost(&txn.failure))
 }
@@ -52,9 +52,8 @@ fn branch_cost(operations: &[Operation<'_>]) -> u64 {
     operations.iter().map(cost).sum()
 }
 
-/// Whether the request holds a put anywhere; such requests are refused while the NOSPACE alarm is
-/// raised, and so are lease grants. They are refused when they are applied, so what this says of a command is the same in
-/// every release: another answer needs another command format.
+/// Whether the request is a lease grant or contains a put. The NOSPACE alarm blocks such requests when they are applied, so the
+/// result must be the same in every release. Changing it requires a new command format.
 #[must_use]
 pub fn needs_space(body: &Body<'_>) -> bool {
     fn txn_puts(txn: &Txn<'_>) -> bool {
@@ -105,7 +104,7 @@ pub fn message_bytes(body: &Body<'_>) -> usize {
                 + number_field(change.alarm.member.cast_signed())
                 + number_field(change.alarm.kind)
         }
-        // Each text has a tag and its length before it; nobody comes near the limit with them.
+        // This ignores the tag and length of each string, since auth requests are far below the limit.
         Body::Auth(command) => command.text_bytes(),
         Body::Downgrade(downgrade) => bytes_field(downgrade.target) + flag_field(true),
     }
@@ -179,7 +178,7 @@ fn operation_bytes(operation: &Operation<'_>) -> usize {
     })
 }
 
-/// A field of a one-byte tag that holds a message or byte string of this length.
+/// The size of a length-delimited field with a one-byte tag.
 fn message_field(length: usize) -> usize {
     1 + varint_bytes(i64::try_from(length).unwrap_or(i64::MAX)) + length
 }

@@ -1,12 +1,11 @@
-//! When leases run out: one entry for each lease with a deadline, in order of time.
+//! The expiry queue: one entry for each lease with a deadline, ordered by time.
 //!
-//! Renewing a lease does not touch them (keepalives are by far the most frequent thing that happens
-//! to leases): the entry still names the old deadline, and when that comes up, the entry is put back
-//! with the one that holds by then. So a lease remembers under which time its entry stands.
+//! Keepalives are by far the most frequent lease operation, so they do not update the queue. When an entry with an outdated
+//! deadline comes due, it is reinserted with the current one. Each lease therefore records the time under which it is queued.
 
 use std::collections::BTreeSet;
 
-/// Lease ids by time in milliseconds.
+/// Lease IDs ordered by time in milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
     entries: BTreeSet<(u64, i64)>,
@@ -21,12 +20,12 @@ impl Deadlines {
         self.entries.insert((time_ms, id));
     }
 
-    /// Takes out the entry of a lease that is gone.
+    /// Removes the entry of a lease.
     pub(super) fn remove(&mut self, time_ms: u64, id: i64) {
         self.entries.remove(&(time_ms, id));
     }
 
-    /// Takes out the next entry whose time has come.
+    /// Removes and returns the next entry that is due.
     pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<i64> {
         let &(time_ms, _) = self.entries.first()?;
         if time_ms > now_ms {
@@ -35,7 +34,7 @@ impl Deadlines {
         self.entries.pop_first().map(|(_, id)| id)
     }
 
-    /// The earliest time at which anything can come due.
+    /// The time of the earliest entry.
     pub(super) fn next(&self) -> Option<u64> {
         self.entries.first().map(|&(time_ms, _)| time_ms)
     }

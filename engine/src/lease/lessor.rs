@@ -1,4 +1,4 @@
-//! The leader's judgement of when leases run out.
+//! The lessor, with which the leader decides when leases expire.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use crate::rows::{Budget, Step};
 /// No deadline.
 const FOREVER: u64 = u64::MAX;
 
-/// How a lessor behaves. Times are in milliseconds unless they say seconds.
+/// The settings of a lessor.
 #[derive(Clone, Copy, Debug)]
 pub struct LessorOptions {
-    /// The shortest time to live in seconds (see [`super::minimum_ttl`]).
+    /// The minimum TTL in seconds (see [`super::minimum_ttl`]).
     pub minimum_ttl: i64,
-    /// After so long, a revoke that was proposed and has not happened is proposed again.
+    /// Milliseconds after which a revocation that has not been applied is proposed again.
     pub retry_ms: u64,
 }
 
@@ -30,32 +30,32 @@ impl Default for LessorOptions {
     }
 }
 
-/// What a keepalive came to.
+/// The result of a keepalive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease lives on for so many seconds: its granted time to live.
+    /// The lease was renewed for its granted TTL, in seconds.
     Renewed(i64),
-    /// There is no such lease; the client is told a time to live of 0.
+    /// The lease does not exist. The client gets a TTL of 0.
     Unknown,
-    /// The lease has run out and its revoke is under way. The client waits until that has happened
-    /// and is told 0; if leadership is lost before, it is asked again of the next leader.
+    /// The lease has expired and is being revoked. The client waits for the revocation and then gets a TTL of 0. If leadership
+    /// changes first, the keepalive is retried on the new leader.
     Expired,
-    /// This member does not lead, so it cannot tell.
+    /// This member is not the leader and cannot decide.
     NotPrimary,
 }
 
-/// One lease: its times, nothing of its keys.
+/// The timing state of one lease. Its keys are only in the store.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     ttl: i64,
     remaining: i64,
     deadline_ms: u64,
-    /// Under which time it stands among the deadlines, if it does.
+    /// The time under which it is queued in `deadlines`, or [`FOREVER`] if it is not queued.
     listed_ms: u64,
 }
 
 impl Lease {
-    /// How long it lives when it is armed anew: what a checkpoint left it, or all.
+    /// The lifetime from a fresh start: the checkpointed remaining TTL if there is one, otherwise the full TTL.
     fn lifetime_ms(&self) -> u64 {
         let seconds = if self.remaining > 0 {
             self.remaining
@@ -66,10 +66,9 @@ impl Lease {
     }
 }
 
-/// All leases of a member. While it leads it is *primary*: leases have deadlines. Otherwise they
-/// have none.
+/// All leases known to a member. On the leader the lessor is *primary*, and only then do leases have deadlines.
 ///
-/// Time is given in milliseconds of a clock that never goes back.
+/// Times are milliseconds of a monotonic clock.
 #[derive(Debug)]
 pub struct Lessor {
     options: LessorOptions,
@@ -79,7 +78,7 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// A lessor without leases that does not lead.
+    /// Creates an empty lessor that is not primary.
     #[must_use]
     pub fn new(options: LessorOptions) -> Self {
         Self {
@@ -90,7 +89,7 @@ impl Lessor {
         }
     }
 
-    /// Whether this member leads, as far as leases go.
+    /// Whether this lessor is primary.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.primary
@@ -108,7 +107,7 @@ impl Lessor {
         self.leases.is_empty()
     }
 
-    /// Whether the lease exists (it may have run out).
+    /// Whether the lease exists. It may have expired.
     #[must_use]
     pub fn contains(&self, id: i64) -> bool {
         self.leases.contains_key(&id)
@@ -119,19 +118,19 @@ impl Lessor {
         self.leases.keys().copied()
     }
 
-    /// Takes note of a lease that was granted (applied).
+    /// Records an applied lease grant.
     pub fn granted(&mut self, id: i64, ttl: i64, now_ms: u64) {
         self.insert(id, LeaseRow { ttl, remaining: 0 }, now_ms);
     }
 
-    /// Takes note that a lease was revoked (applied).
+    /// Records an applied lease revocation.
     pub fn revoked(&mut self, id: i64) {
         if let Some(lease) = self.leases.remove(&id) {
             self.deadlines.remove(lease.listed_ms, id);
         }
     }
 
-    /// Takes note of a checkpoint (applied): what the lease has left if leadership changes.
+    /// Records an applied lease checkpoint: the TTL that the lease will have left after a leader change.
     pub fn checkpointed(&mut self, id: i64, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.remaining = remaining;
@@ -157,7 +156,7 @@ impl Lessor {
         }
     }
 
-    /// Keeps a lease alive: its deadline is its whole time to live from now.
+    /// Renews a lease, setting its deadline to its full TTL from now.
     pub fn renew(&mut self, id: i64, now_ms: u64) -> Renewal {
         if !self.primary {
             return Renewal::NotPrimary;
@@ -173,14 +172,14 @@ impl Lessor {
         Renewal::Renewed(lease.ttl)
     }
 
-    /// The granted time to live in seconds.
+    /// The granted TTL in seconds.
     #[must_use]
     pub fn granted_ttl(&self, id: i64) -> Option<i64> {
         self.leases.get(&id).map(|lease| lease.ttl)
     }
 
-    /// Seconds that the lease has left, in whole ones towards zero; negative when it has run out and
-    /// still waits for its revoke. [`FOREVER_SECONDS`] while this member does not lead.
+    /// The remaining TTL in seconds, rounded towards zero. It is negative if the lease has expired and awaits revocation, and
+    /// [`FOREVER_SECONDS`] if this lessor is not primary.
     #[must_use]
     pub fn remaining_ttl(&self, id: i64, now_ms: u64) -> Option<i64> {
         let lease = self.leases.get(&id)?;
@@ -205,7 +204,7 @@ impl Lessor {
         }
     }
 
-    /// Stops being primary: no lease runs out any more on this member's word.
+    /// Stops being primary, so that this member no longer expires leases.
     pub fn demote(&mut self) {
         self.primary = false;
         self.deadlines.clear();
@@ -214,11 +213,11 @@ impl Lessor {
         }
     }
 
-    /// Names up to `limit` leases that have run out, for which a revoke is to be proposed. Each is
-    /// named again after the retry time, until its revoke was applied.
+    /// Appends up to `limit` expired leases, whose revocation the caller should propose. Each is returned again after the retry
+    /// interval until its revocation has been applied.
     pub fn expired(&mut self, now_ms: u64, limit: usize, into: &mut Vec<i64>) {
-        let mut named = 0;
-        while named < limit
+        let mut found = 0;
+        while found < limit
             && let Some(id) = self.deadlines.pop_due(now_ms)
         {
             let Some(lease) = self.leases.get_mut(&id) else {
@@ -233,12 +232,13 @@ impl Lessor {
             self.deadlines.insert(lease.listed_ms, id);
             if !is_renewed {
                 into.push(id);
-                named += 1;
+                found += 1;
             }
         }
     }
 
-    /// No revoke could be proposed for a lease that was named: it is named again at the next call, behind those that wait longer.
+    /// Requeues an expired lease whose revocation could not be proposed. The next call of [`Lessor::expired`] returns it again,
+    /// after those that have waited longer.
     pub fn retry_later(&mut self, id: i64, now_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             self.deadlines.remove(lease.listed_ms, id);
@@ -247,21 +247,21 @@ impl Lessor {
         }
     }
 
-    /// Before this time [`Lessor::expired`] has nothing to name.
+    /// The earliest time at which [`Lessor::expired`] can return a lease.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.deadlines.next()
     }
 }
 
-/// Loads all leases from a store at start, in slices.
+/// Loads all leases from a store at startup, in slices.
 #[derive(Debug, Default)]
 pub struct LessorLoad {
     resume: Vec<u8>,
 }
 
 impl LessorLoad {
-    /// Goes on; done when all leases are in the lessor.
+    /// Runs one slice. The task is done when all leases are in the lessor.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -281,7 +281,7 @@ impl LessorLoad {
             }
             let row = rows::decode(key, here.record().inline())?;
             let Ok(id) = key.try_into().map(i64::from_be_bytes) else {
-                return crate::rows::bad_record(TreeId::Leases, key, "the key is no lease id");
+                return crate::rows::bad_record(TreeId::Leases, key, "the key is not a lease ID");
             };
             lessor.insert(id, row, now_ms);
             self.resume.clear();

@@ -1,4 +1,4 @@
-//! The lessor against etcd's rules, with made-up times.
+//! Tests the lessor against etcd's rules, using simulated time.
 
 use super::{Lessor, LessorOptions, Renewal, clamp_ttl, minimum_ttl};
 
@@ -28,7 +28,7 @@ fn the_minimum_follows_the_election_timeout() {
 }
 
 #[test]
-fn a_lease_runs_out_at_its_deadline_and_is_named_until_it_is_revoked() {
+fn a_lease_expires_at_its_deadline_and_is_reported_until_revoked() {
     let mut lessor = primary();
     lessor.granted(7, 10, START);
     assert_eq!(expired(&mut lessor, START + 9_999), []);
@@ -44,7 +44,7 @@ fn a_lease_runs_out_at_its_deadline_and_is_named_until_it_is_revoked() {
 }
 
 #[test]
-fn a_lease_whose_revoke_could_not_be_proposed_is_named_again_at_once() {
+fn a_failed_revocation_proposal_is_retried_immediately() {
     let mut lessor = primary();
     for id in [7, 8] {
         lessor.granted(id, 10, START);
@@ -59,7 +59,7 @@ fn a_lease_whose_revoke_could_not_be_proposed_is_named_again_at_once() {
 }
 
 #[test]
-fn keeping_alive_puts_the_deadline_off() {
+fn a_keepalive_extends_the_deadline() {
     let mut lessor = primary();
     lessor.granted(7, 10, START);
     for second in 1..100 {
@@ -78,7 +78,7 @@ fn keeping_alive_puts_the_deadline_off() {
 fn a_revoked_lease_leaves_nothing_behind() {
     let mut lessor = primary();
     for (id, now) in (1..1000).flat_map(|id| [(id, START), (id, START + 1)]) {
-        // Again and again, perhaps renewed or named meanwhile, and long before its deadline.
+        // Repeatedly grant and revoke a lease long before its deadline, sometimes renewing it or polling for expiry in between.
         lessor.granted(id, 1_000_000, now);
         lessor.renew(id, now + 1);
         lessor.revoked(id);
@@ -110,13 +110,13 @@ fn the_longest_lease_does_not_overflow() {
 }
 
 #[test]
-fn without_leadership_nothing_runs_out() {
+fn leases_expire_only_on_the_leader() {
     let mut lessor = Lessor::new(LessorOptions::default());
     lessor.granted(7, 10, START);
     assert_eq!(expired(&mut lessor, START + 1_000_000), []);
     assert_eq!(lessor.renew(7, START), Renewal::NotPrimary);
     assert_eq!(lessor.remaining_ttl(7, START), Some(super::FOREVER_SECONDS));
-    // A new leader gives all leases their whole life, and one election timeout.
+    // A new leader gives every lease its full TTL plus one election timeout.
     let led = START + 1_000_000;
     lessor.promote(1_000, led);
     assert_eq!(expired(&mut lessor, led + 10_999), []);
@@ -126,7 +126,7 @@ fn without_leadership_nothing_runs_out() {
 }
 
 #[test]
-fn a_checkpoint_shortens_the_life_after_a_change_of_leaders() {
+fn a_checkpoint_shortens_the_ttl_after_a_leader_change() {
     let mut lessor = primary();
     lessor.granted(7, 100, START);
     lessor.checkpointed(7, 30);
@@ -138,7 +138,7 @@ fn a_checkpoint_shortens_the_life_after_a_change_of_leaders() {
 }
 
 #[test]
-fn a_pass_names_no_more_than_its_limit_and_the_rest_the_next_time() {
+fn expired_leases_are_reported_in_limited_batches() {
     let mut lessor = primary();
     for id in 1..=1200 {
         lessor.granted(id, 5, START);

@@ -1,13 +1,13 @@
-//! The durable side of leases.
+//! How leases are stored.
 //!
 //! ```text
 //! tree        key                                         inline part
-//! leases      lease id (8 bytes big-endian)               time to live, remaining time to live
+//! leases      lease ID (8 bytes big-endian)               granted TTL, remaining TTL
 //!                                                         (seconds, 8 bytes little-endian each)
-//! lease_keys  lease id (8 bytes big-endian), user key     nothing
+//! lease_keys  lease ID (8 bytes big-endian), user key     empty
 //! ```
 //!
-//! Every row is live in its tree's counts.
+//! All rows count as live.
 
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
@@ -16,13 +16,13 @@ use crate::rows::{Budget, RowReader, Step, Writer, bad_record};
 /// A lease as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRow {
-    /// The time to live that was granted, in seconds.
+    /// The granted TTL in seconds.
     pub ttl: i64,
-    /// Seconds that were left at the last checkpoint; 0 if there was none.
+    /// The remaining TTL in seconds at the last lease checkpoint, or 0 if there was none.
     pub remaining: i64,
 }
 
-/// The key of a lease's row, and the beginning of the keys of its attachments.
+/// The key of a lease's row, which is also the prefix of its rows in `lease_keys`.
 #[must_use]
 pub fn lease_row_key(id: i64) -> [u8; 8] {
     id.to_be_bytes()
@@ -75,7 +75,7 @@ pub struct LeaseKeysTask {
 }
 
 impl LeaseKeysTask {
-    /// The keys of this lease.
+    /// Creates a task that lists the keys of this lease.
     #[must_use]
     pub fn new(id: i64) -> Self {
         let prefix = lease_row_key(id);
@@ -85,8 +85,8 @@ impl LeaseKeysTask {
         }
     }
 
-    /// Goes on, and hands keys to `sink`, each once. Views may get newer from slice to slice; the
-    /// list is then that of no single moment.
+    /// Runs one slice and passes each key to `sink` once. Later slices may use newer views, but the list is then not a consistent
+    /// snapshot.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).

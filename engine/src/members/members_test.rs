@@ -1,4 +1,4 @@
-//! Rows come back as they were written, and damage is refused.
+//! Tests that membership rows round-trip, and that corrupt ones are rejected.
 
 use super::{
     AgreedVersion, MemberRecord, MemberTable, load_downgrade, remove_member, save_member,
@@ -27,7 +27,7 @@ fn store() -> Store {
 }
 
 #[test]
-fn rows_come_back() {
+fn rows_round_trip() {
     let mut store = store();
     assert_eq!(MemberTable::load(&store).unwrap(), MemberTable::default());
     for id in [1, 2, u64::MAX] {
@@ -50,7 +50,7 @@ fn rows_come_back() {
 }
 
 #[test]
-fn attributes_change_what_a_member_says_of_itself_and_nothing_else() {
+fn publishing_attributes_leaves_other_fields_unchanged() {
     let mut store = store();
     save_member(&mut store, &record(2)).unwrap();
     let mut attributes = MemberAttributes {
@@ -87,7 +87,7 @@ fn the_cluster_version_is_never_lowered() {
 }
 
 #[test]
-fn a_downgrade_is_noted_until_it_ends() {
+fn a_downgrade_is_stored_until_it_ends() {
     let mut store = store();
     let before = MemberTable::load(&store).unwrap();
     for target in ["", "3.6.0", "3.6.0", "", ""] {
@@ -97,13 +97,13 @@ fn a_downgrade_is_noted_until_it_ends() {
         };
         assert_eq!(set_downgrade(&mut store, &downgrade).unwrap(), noted);
         assert_eq!(load_downgrade(&store).unwrap(), noted);
-        // Whoever looks for members passes over it.
+        // Loading the member table skips the downgrade row.
         assert_eq!(MemberTable::load(&store).unwrap(), before);
     }
 }
 
 #[test]
-fn damaged_records_are_refused_and_never_panic() {
+fn corrupt_records_are_rejected_without_a_panic() {
     let bytes = record(7).to_bytes();
     assert_eq!(MemberRecord::from_bytes(7, &bytes), Some(record(7)));
     for length in 0..bytes.len() {

@@ -1,18 +1,16 @@
-//! The members of the cluster, as rows of the `members` tree.
+//! Cluster membership, stored as rows of the `members` tree.
 //!
 //! ```text
-//! row key                          row (blob)                              written by
-//! "configuration"                  voters and learners, as the consensus   the node
-//!                                  core encodes them
-//! "member/" id (8 bytes b.-e.)     record of a member                      changes of the members,
-//!                                                                          attributes
-//! "removed/" id (8 bytes b.-e.)    nothing                                 removals
-//! "version"                        the cluster version                     itself
-//! "downgrade"                      the version that it is downgraded to    downgrades
+//! row key                             blob                                   written by
+//! "configuration"                     voters and learners, encoded by Raft   the node
+//! "member/" ID (8 bytes big-endian)   the member's record                    membership changes, attribute commands
+//! "removed/" ID (8 bytes big-endian)  none                                   member removals
+//! "version"                           the cluster version                    cluster version commands
+//! "downgrade"                         the downgrade's target version         downgrade commands
 //! ```
 //!
-//! All of them are written by applied entries alone, so that every member has the same; and as they
-//! are rows, a reactor reads them from the published root like anything else.
+//! Only applied entries write these rows, so all members have the same ones. Reactors read them from the published root like any
+//! other row.
 
 mod record;
 mod table;
@@ -28,8 +26,7 @@ use crate::command::{ClusterVersion, Downgrade, MemberAttributes};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Writer};
 
-/// Carries out what a member tells of itself. `None` in the answer if the member was removed, or never
-/// was one: nothing is changed then.
+/// Applies a member's published attributes. If the member does not exist, changes nothing and returns [`Refusal::MemberNotFound`].
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -52,7 +49,7 @@ pub(crate) fn set_attributes(
     Ok(Ok(record))
 }
 
-/// Settles the cluster version, which is never lowered. Gives what holds from now on.
+/// Sets the cluster version, unless that would lower the command format. Returns the resulting version.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -73,7 +70,7 @@ pub(crate) fn set_version(
     }
 }
 
-/// Notes that the cluster is being downgraded, or that it is not. Gives the version that it is downgraded to.
+/// Starts or ends a downgrade, and returns its target version, if any.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop), having changed nothing.
@@ -86,7 +83,7 @@ pub(crate) fn set_downgrade(
     Ok(target)
 }
 
-/// The version that the cluster is being downgraded to, if it is.
+/// The target version of the downgrade in progress, if any.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop).
@@ -94,7 +91,7 @@ pub fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
     table::load_downgrade(view)
 }
 
-/// The committed cluster version, if it is settled.
+/// The committed cluster version, if one has been set.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop).
@@ -102,8 +99,7 @@ pub fn load_version(view: &impl View) -> Outcome<Option<AgreedVersion>> {
     table::load_version(view)
 }
 
-/// Names and URLs come as bytes from whoever proposed them; what is no text is made one, alike on all
-/// members.
+/// Names and URLs are proposed as bytes. Invalid UTF-8 is replaced in the same way on all members.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,32 +1,32 @@
-//! The records and their bytes.
+//! Member and cluster version records, and their encoding.
 
 use crate::rows::{RowReader, put_varint};
 
-/// First byte of a record; another value is refused.
+/// The format version in the first byte of a record. Other values are rejected.
 const FORMAT: u8 = 1;
 
-/// Bit of the flags of a record: the member has no vote.
+/// The flag bit for a learner.
 const LEARNER: u8 = 1;
 
-/// What the cluster knows of a member.
+/// The replicated information about a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRecord {
-    /// Its id; not 0.
+    /// The member ID, which is never 0.
     pub id: u64,
-    /// Its name; empty until it has started, unless it is part of the cluster from the beginning.
+    /// Its name. Empty until the member has started, unless it is a founding member.
     pub name: String,
-    /// Where the other members reach it.
+    /// Its advertised peer URLs.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it; empty until it has started.
+    /// Its advertised client URLs. Empty until it has started.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether it is a learner, which does not vote.
     pub learner: bool,
-    /// The highest format of commands that it reads; 0 until it has started.
+    /// The highest command format that it can read, or 0 until it has started.
     pub format: u64,
 }
 
 impl MemberRecord {
-    /// A member of which nothing but the id is known.
+    /// A record with only the ID set.
     #[must_use]
     pub fn bare(id: u64) -> Self {
         Self {
@@ -41,8 +41,8 @@ impl MemberRecord {
         !self.name.is_empty()
     }
 
-    /// The record's bytes, without the id: format, flags, then name, peer URLs and client URLs, each
-    /// text behind its length and each list behind its count (LEB128), and the format of commands.
+    /// Encodes the record without the ID: format version, flags, name, peer URLs, client URLs and command format. Each string is
+    /// prefixed with its length and each list with its count (varints).
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = vec![FORMAT, if self.learner { LEARNER } else { 0 }];
@@ -57,8 +57,7 @@ impl MemberRecord {
         out
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote; `None` if the bytes are damaged or a later
-    /// release's.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). Returns `None` if the bytes are corrupt or come from a later release.
     #[must_use]
     pub fn from_bytes(id: u64, bytes: &[u8]) -> Option<Self> {
         let mut reader = RowReader::new(bytes);
@@ -78,12 +77,12 @@ impl MemberRecord {
     }
 }
 
-/// What the members have agreed that all of them understand.
+/// The cluster version, which all members support.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgreedVersion {
-    /// The highest format of commands that may be proposed.
+    /// The highest command format that may be proposed.
     pub format: u64,
-    /// etcd's version of the cluster, such as `3.7.0`.
+    /// The cluster version as etcd reports it, such as `3.7.0`.
     pub text: String,
 }
 
@@ -120,7 +119,7 @@ fn take_text(reader: &mut RowReader<'_>) -> Option<String> {
 }
 
 fn take_list(reader: &mut RowReader<'_>) -> Option<Vec<String>> {
-    // Each text takes a byte at least, so damage cannot ask for more than there is.
+    // Each string takes at least one byte, so a corrupt count cannot cause a large allocation.
     let count = reader.length()?;
     let mut list = Vec::new();
     for _ in 0..count {

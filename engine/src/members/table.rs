@@ -1,4 +1,4 @@
-//! The rows, one by one and all together.
+//! Reads and writes the rows of the `members` tree.
 
 use super::record::{AgreedVersion, MemberRecord};
 use crate::btree::{Record, TreeId, View};
@@ -11,14 +11,14 @@ const REMOVED: &[u8] = b"removed/";
 const VERSION: &[u8] = b"version";
 const DOWNGRADE: &[u8] = b"downgrade";
 
-/// All that is known of the members. There are few: it is held in memory as a whole.
+/// The cluster's membership. It is small, so the whole table is kept in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberTable {
     /// The members, by id.
     pub members: BTreeMap<u64, MemberRecord>,
-    /// The ids of members that were removed. They never return.
+    /// The IDs of removed members, which are never reused.
     pub removed: BTreeSet<u64>,
-    /// What all members understand, once it is settled.
+    /// The cluster version, once it has been set.
     pub version: Option<AgreedVersion>,
 }
 
@@ -36,9 +36,9 @@ impl MemberTable {
         let mut entry = cursor.seek(MEMBER)?;
         while let Some(here) = entry {
             let key = &*here.key()?;
-            if let Some(id) = id_behind(MEMBER, key) {
+            if let Some(id) = id_after_prefix(MEMBER, key) {
                 table.members.insert(id, decode(id, key, &here.record())?);
-            } else if let Some(id) = id_behind(REMOVED, key) {
+            } else if let Some(id) = id_after_prefix(REMOVED, key) {
                 table.removed.insert(id);
             } else if key > VERSION {
                 break;
@@ -58,10 +58,10 @@ pub fn save_member(store: &mut impl Writer, record: &MemberRecord) -> Outcome<()
     store.insert(TreeId::Members, &key, &[], Some(&row), true)
 }
 
-/// Takes the record of a member away and notes that its id is used up. May be repeated.
+/// Deletes a member's record and marks its ID as removed. Idempotent.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop); repeat it then.
+/// [`Stop`](crate::pages::Stop). The call can be retried.
 pub fn remove_member(store: &mut impl Writer, id: u64) -> Outcome<()> {
     store.insert(TreeId::Members, &key(REMOVED, id), &[], None, true)?;
     store.remove(TreeId::Members, &key(MEMBER, id))?;
@@ -142,7 +142,7 @@ fn key(prefix: &[u8], id: u64) -> Vec<u8> {
     [prefix, &id.to_be_bytes()].concat()
 }
 
-fn id_behind(prefix: &[u8], key: &[u8]) -> Option<u64> {
+fn id_after_prefix(prefix: &[u8], key: &[u8]) -> Option<u64> {
     let id = key.strip_prefix(prefix)?;
     Some(u64::from_be_bytes(id.try_into().ok()?))
 }

@@ -249,7 +249,7 @@ fn malformed_version_trees_are_detected() {
     for damaged in [&[0, 1][..], &[64, 1], &[1], &[0x81, 1], &[1, 11]] {
         let mut trees = OlderTrees::new(damaged, 10);
         while trees.next().is_some() {}
-        assert!(trees.is_damaged(), "{damaged:?}");
+        assert!(trees.is_malformed(), "{damaged:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The small encodings that rows are made of: LEB128 numbers and little-endian words.
+//! The primitive encodings used in rows: varints (LEB128) and little-endian words.
 
 /// Appends a number in LEB128: seven bits a byte, lowest first, the high bit set on all but the
 /// last. Protobuf calls it a varint.
@@ -17,8 +17,7 @@ pub(crate) fn varint_length(number: u64) -> usize {
     (64 - number.leading_zeros() as usize).div_ceil(7).max(1)
 }
 
-/// Reads a row from its front. Every method gives `None` when the bytes do not hold what is asked
-/// for; the caller names the row.
+/// Decodes a row field by field. Each method returns `None` if the bytes are malformed, and the caller reports which row it was.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RowReader<'a> {
     rest: &'a [u8],
@@ -43,7 +42,7 @@ impl<'a> RowReader<'a> {
             let bits = u64::from(byte & 0x7f);
             number |= bits << (7 * index);
             if byte < 0x80 {
-                // The tenth byte holds one bit; a longer or padded form has no writer.
+                // The tenth byte holds only one bit. Anything more would overflow 64 bits.
                 if index == 9 && byte > 1 {
                     return None;
                 }
@@ -54,19 +53,19 @@ impl<'a> RowReader<'a> {
         None
     }
 
-    /// A varint that a length or a count was written as.
+    /// Reads a varint that holds a length or a count.
     #[inline]
     pub(crate) fn length(&mut self) -> Option<usize> {
         usize::try_from(self.varint()?).ok()
     }
 
-    /// A varint that a number which is never negative was written as.
+    /// Reads a varint that holds a non-negative `i64`.
     #[inline]
     pub(crate) fn number(&mut self) -> Option<i64> {
         i64::try_from(self.varint()?).ok()
     }
 
-    /// Eight bytes, little-endian.
+    /// Reads eight bytes as a little-endian number.
     #[inline]
     pub(crate) fn word(&mut self) -> Option<i64> {
         let (word, rest) = self.rest.split_first_chunk::<8>()?;
@@ -81,7 +80,7 @@ impl<'a> RowReader<'a> {
         Some(taken)
     }
 
-    /// What has not been read yet.
+    /// The unread bytes.
     #[inline]
     pub(crate) fn rest(self) -> &'a [u8] {
         self.rest

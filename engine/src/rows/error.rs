@@ -1,12 +1,12 @@
-//! Naming damage above the pages.
+//! Errors for records that are corrupt although their pages are valid.
 
 use crate::btree::TreeId;
 use crate::pages::{BadRecord, Outcome, Stop};
 
-/// So much of a long key goes into an error.
+/// Longer keys are truncated in errors.
 const MAX_KEY_BYTES_IN_ERROR: usize = 64;
 
-/// Stops with an error that names the record.
+/// Returns an error that identifies the corrupt record.
 pub(crate) fn bad_record<T>(tree: TreeId, key: &[u8], what: &'static str) -> Outcome<T> {
     Err(bad_record_error(tree, key, what))
 }

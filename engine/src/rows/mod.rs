@@ -1,5 +1,4 @@
-//! What everything that is stored in the trees is made of: writing and reading rows, work in slices, and the answers that
-//! say no.
+//! Building blocks for everything stored in the trees: row encoding, work in slices, and the reasons for refusing a request.
 
 mod codec;
 mod error;
@@ -15,8 +14,7 @@ pub(crate) use error::{bad_record, bad_record_error};
 use crate::btree::{Store, TreeId, View};
 use crate::pages::Outcome;
 
-/// A view that can be written to. [`Store`] is the one there is; tests put a wrapper around it that
-/// stops operations for pages.
+/// A writable view. [`Store`] is the only production implementation. Tests wrap it to inject page faults.
 pub trait Writer: View {
     /// As [`Store::insert`].
     ///

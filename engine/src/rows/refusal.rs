@@ -1,13 +1,13 @@
-//! Answers that say no.
+//! The reasons for refusing a request.
 
-/// Why a request is refused. A refusal is an answer, not a failure of the server: it is the same on
-/// every member, and it changes nothing. The texts that clients see are the business of the wire.
+/// Why a request is refused. A refusal is a normal response rather than a server failure: it is the same on every member and
+/// changes nothing. The network layer defines the messages that clients see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A key is empty.
     #[error("key is not provided")]
     KeyNotProvided,
-    /// `ignore_value` or `ignore_lease` on an absent key, or an operation with nothing in it.
+    /// `ignore_value` or `ignore_lease` on an absent key, or an empty operation in a transaction.
     #[error("key not found")]
     KeyNotFound,
     /// `ignore_value` together with a value.
@@ -19,22 +19,22 @@ pub enum Refusal {
     /// A transaction with more operations than the server allows, or nested too deep.
     #[error("too many operations in txn request")]
     TooManyOperations,
-    /// Two puts of one key, or a put inside a delete, in one transaction.
+    /// One transaction puts a key twice, or puts a key in a range that it deletes.
     #[error("duplicate key given in txn request")]
     DuplicateKey,
-    /// A sort order or target that does not exist.
+    /// An unknown sort order or sort target.
     #[error("invalid sort option")]
     InvalidSortOption,
     /// The lease does not exist.
     #[error("requested lease not found")]
     LeaseNotFound,
-    /// The lease exists already.
+    /// The lease already exists.
     #[error("lease already exists")]
     LeaseExists,
-    /// The time to live is above `lease::MAX_TTL`.
+    /// The TTL exceeds `lease::MAX_TTL`.
     #[error("too large lease TTL")]
     LeaseTtlTooLarge,
-    /// The revision lies before the compacted one (or, for a compaction, not after it).
+    /// The revision is less than the compacted revision. For a compaction, an equal revision is refused too.
     #[error("required revision has been compacted (compacted at {compacted})")]
     Compacted {
         /// The oldest revision that can still be read; -1 if nothing was ever compacted.
@@ -46,62 +46,61 @@ pub enum Refusal {
         /// The newest revision that exists.
         current: i64,
     },
-    /// A revoke by expiry whose leader was succeeded before its entry was proposed. No client waits
-    /// for it.
+    /// A leader proposed this revocation of an expired lease, but the entry was appended in another term. No client waits for it.
     #[error("lease expiry was proposed in another term")]
     StaleTerm,
-    /// No such member, or one that was removed.
+    /// The member does not exist or was removed.
     #[error("member not found")]
     MemberNotFound,
-    /// The member is there already.
+    /// The member already exists.
     #[error("member ID already exist")]
     MemberExists,
     /// A peer URL belongs to another member.
     #[error("Peer URLs already exists")]
     PeerUrlExists,
-    /// Only a learner is promoted.
+    /// Only a learner can be promoted.
     #[error("can only promote a learner member")]
     MemberNotLearner,
-    /// `--max-learners` learners are there already.
+    /// The cluster already has `--max-learners` learners.
     #[error("too many learner members in cluster")]
     TooManyLearners,
-    /// Nobody would be left to vote.
+    /// The change would leave no voting member.
     #[error("the last voter cannot be removed")]
     LastVoter,
-    /// An alarm says that the members' states differ, and not which of them are right.
+    /// A `CORRUPT` alarm blocks writes.
     #[error("corrupt cluster")]
     Corrupt,
-    /// What a transaction reads is more than an answer may hold.
-    #[error("the answer is too large")]
+    /// The response to a transaction would exceed the size limit.
+    #[error("the response is too large")]
     AnswerTooLarge,
-    /// An alarm says that there is no space.
+    /// A `NOSPACE` alarm is active.
     #[error("database space exceeded")]
     NoSpace,
-    /// Whoever asks may not, or a change of users and roles does not fit.
+    /// The caller lacks permission, or a change to users or roles is invalid.
     #[error(transparent)]
     Auth(#[from] AuthRefusal),
 }
 
-/// Why authorization says no.
+/// Why authentication, authorization or a change to users and roles is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthRefusal {
-    /// Nobody has logged in, or a user is to have no name.
+    /// The caller is not authenticated, or a new user has an empty name.
     #[error("user name is empty")]
     UserEmpty,
-    /// No such user, or one without this right.
+    /// The user does not exist or lacks the permission.
     #[error("permission denied")]
     Denied,
-    /// Users or roles have changed since the credentials were given out.
+    /// Users or roles have changed since the credentials were issued.
     #[error("revision of auth store is old")]
     OldRevision,
-    /// A token that the member does not know, or that is not signed by the cluster. Found where it is shown, never when a
+    /// The token is unknown to the member or not signed by the cluster. This is detected when the token is presented, never when a
     /// command is applied.
     #[error("invalid auth token")]
     InvalidToken,
-    /// Nobody has to log in.
+    /// Authentication is not enabled.
     #[error("authentication is not enabled")]
     NotEnabled,
-    /// No such user, or one that does not log in with a password.
+    /// The user does not exist or has no password.
     #[error("authentication failed, invalid user ID or password")]
     Failed,
     /// There is no user `root`.
@@ -110,31 +109,31 @@ pub enum AuthRefusal {
     /// The user `root` lacks the role `root`.
     #[error("root user does not have root role")]
     NoRootRole,
-    /// The user exists already.
+    /// The user already exists.
     #[error("user name already exists")]
     UserExists,
     /// No such user.
     #[error("user name not found")]
     UserNotFound,
-    /// A role is to have no name.
+    /// A new role has an empty name.
     #[error("role name is empty")]
     RoleEmpty,
-    /// The role exists already.
+    /// The role already exists.
     #[error("role name already exists")]
     RoleExists,
     /// No such role.
     #[error("role name not found")]
     RoleNotFound,
-    /// The user has not got the role.
+    /// The user does not have the role.
     #[error("role is not granted to the user")]
     RoleNotGranted,
-    /// The role has not got the permission.
+    /// The role does not have the permission.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
-    /// Against the rules: a permission without a key or on no key at all, or `root` would lose its power.
+    /// A permission has an empty key or an empty range, or the change would take root access away from `root`.
     #[error("invalid auth management")]
     InvalidManagement,
-    /// The roles of a user, or the permissions of a role, would take more than a record may.
+    /// A user's roles or a role's permissions would exceed the record size limit.
     #[error("the record of a user or role would be too large")]
     TooLarge,
 }

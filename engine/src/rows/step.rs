@@ -1,26 +1,26 @@
-//! Work in slices.
+//! Types for running long operations in bounded slices.
 
 use super::Refusal;
 use crate::pages::{Outcome, PageSpace};
 
-/// What a slice of work came to.
+/// The result of one slice of a task.
 ///
-/// Besides, a slice may stop with [`Stop::NeedPages`](crate::pages::Stop::NeedPages): then the pages
-/// are brought in and the same task is stepped again; it goes on where it was.
+/// A slice may also fail with [`Stop::NeedPages`](crate::pages::Stop::NeedPages). The caller then loads those pages and steps the
+/// same task again, which resumes the work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<T> {
-    /// The work is done; the task is used up.
+    /// The task has finished and must not be stepped again.
     Done(T),
-    /// The answer is no; the task is used up and has changed nothing.
+    /// The request is refused. The task has changed nothing and must not be stepped again.
     Refused(Refusal),
-    /// The budget is spent: step again when others have had their turn.
+    /// The budget is spent. Step the task again after other work has had a turn.
     Yield,
 }
 
-/// Steps a task until it is done or refused. Blocks while pages are brought in.
+/// Steps a task until it is done or refused. Blocks while missing pages are loaded.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), but for missing pages.
+/// Any [`Stop`](crate::pages::Stop) other than missing pages.
 pub fn run_to_end<T>(
     space: &PageSpace,
     mut step: impl FnMut() -> Outcome<Step<T>>,
@@ -34,18 +34,18 @@ pub fn run_to_end<T>(
     }
 }
 
-/// How much a slice may do. One unit is about one record visited or changed, which takes between
-/// 50 nanoseconds and 2 microseconds.
+/// The amount of work allowed in one slice. One unit is roughly one record read or changed, which takes between 50 nanoseconds and
+/// 2 microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     left: u32,
 }
 
 impl Budget {
-    /// Bytes of keys and values that count as one more unit when they are read.
+    /// Reading this many bytes of keys and values costs one additional unit.
     pub const BYTES_PER_UNIT: usize = 512;
 
-    /// A budget of so many units; at least one, so that every slice gets on.
+    /// A budget of `units` units, but at least one, so that every slice makes progress.
     #[must_use]
     pub fn new(units: u32) -> Self {
         Self { left: units.max(1) }
@@ -57,18 +57,18 @@ impl Budget {
         Self { left: u32::MAX }
     }
 
-    /// Takes one unit; false if none is left.
+    /// Spends one unit. Returns false if none was left.
     #[inline]
     pub fn take(&mut self) -> bool {
         let left = self.left > 0;
-        // An unlimited budget stays one.
+        // An unlimited budget never decreases.
         if self.left != u32::MAX {
             self.left = self.left.saturating_sub(1);
         }
         left
     }
 
-    /// Takes so many units, or all that are left; false if none is left after it.
+    /// Spends up to `units` units. Returns false if none is left afterwards.
     pub(crate) fn take_all(&mut self, units: u32) -> bool {
         if self.left != u32::MAX {
             self.left = self.left.saturating_sub(units);
@@ -76,7 +76,7 @@ impl Budget {
         self.left > 0
     }
 
-    /// Takes the units for reading this many bytes.
+    /// Spends the units for reading this many bytes.
     #[inline]
     pub(crate) fn take_bytes(&mut self, bytes: u64) {
         let units = bytes / Self::BYTES_PER_UNIT as u64;

@@ -1,4 +1,4 @@
-//! From a stream to a page file.
+//! Builds a page file from a snapshot stream.
 
 use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
@@ -13,89 +13,91 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Records that one step puts into the trees.
+/// The number of records that one step inserts.
 const RECORDS_PER_STEP: usize = 256;
 
-/// Checkpoints at the end, so that both meta pages describe the whole snapshot.
+/// The number of final checkpoints. Two make both meta pages describe the whole snapshot.
 const LAST_CHECKPOINTS: u8 = 2;
 
-/// How a file is built.
+/// The settings of a [`SnapshotBuilder`].
 #[derive(Clone, Debug)]
 pub struct BuilderOptions {
-    /// Sizes of the store that comes of it.
+    /// The options of the resulting store.
     pub store: StoreOptions,
-    /// Cluster and member whose file it is.
+    /// The IDs of the cluster and the member that own the file.
     pub identity: [u64; 2],
-    /// Changed pages are written out when they take so many bytes.
+    /// Dirty pages are written out when they reach this size.
     pub dirty_bytes: u64,
-    /// Bytes written in one step, about.
+    /// The approximate number of bytes written per step.
     pub slice_bytes: u64,
-    /// Bytes after which the file is flushed.
+    /// The number of bytes written between fsyncs.
     pub sync_bytes: u64,
-    /// Bytes of the stream that may wait to be put into the trees; one record may always.
+    /// The maximum number of buffered stream bytes. A single record may exceed it.
     pub input_bytes: usize,
 }
 
-/// Why there will be no file.
+/// Why building the file failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The disk refuses.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The new file cannot be read back.
+    /// The new file cannot be memory-mapped.
     #[error("cannot map {}: {source}", path.display())]
     Unmappable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system answered.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The trees cannot take a record, or a page of the new file is damaged already.
+    /// A record cannot be inserted, or a page of the new file is corrupt.
     #[error("{}: {stop}", path.display())]
     Stopped {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The store's error.
         stop: Stop,
     },
-    /// The stream is none.
-    #[error("the snapshot makes no sense at byte {at}: {what}")]
+    /// The stream is malformed.
+    #[error("the snapshot is malformed at byte {at}: {what}")]
     Malformed {
-        /// Bytes of the stream before.
+        /// The offset of the error in the stream.
         at: u64,
-        /// What is wrong.
+        /// A description of the error.
         what: &'static str,
     },
-    /// The stream is not what its sender has summed up.
-    #[error("the snapshot is not what its sender says: {found:?} instead of {expected:?}")]
+    /// The stream does not match the sender's summary.
+    #[error(
+        "the snapshot does not match the sender's summary: found {found:?}, expected {expected:?}"
+    )]
     Differs {
-        /// What has come.
+        /// The summary of the received stream.
         found: Box<StreamSummary>,
-        /// What the sender says.
+        /// The sender's summary.
         expected: Box<StreamSummary>,
     },
-    /// It is the snapshot of another moment.
-    #[error("the snapshot stands at entry {found}, its sender says {expected}")]
+    /// The snapshot has a different applied index or term than the sender announced.
+    #[error("the snapshot has applied index {found}, but the sender announced {expected}")]
     OtherMoment {
-        /// The last entry applied, according to the records.
+        /// The applied index according to the records.
         found: u64,
-        /// According to the sender.
+        /// The applied index according to the sender.
         expected: u64,
     },
 }
 
-/// How a builder is doing.
+/// The status of a builder after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Building {
     /// It waits for the disk.
     Waiting,
-    /// Call it again.
+    /// It has more work. Step it again.
     Busy,
     /// It waits for more of the stream, or for its end.
     Hungry,
     /// The file is complete and durable.
     Durable,
-    /// It was abandoned, and nothing is left of it.
+    /// The build was abandoned, and the file has been removed.
     Gone,
 }
 
@@ -108,7 +110,7 @@ enum Phase {
     FirstPage(usize),
     FirstSync,
     Build,
-    /// So many of the last checkpoints are still to be made.
+    /// The number of final checkpoints that remain.
     Finish(u8),
     Directory,
     Durable,
@@ -117,10 +119,10 @@ enum Phase {
     Gone,
 }
 
-/// Builds a page file from a stream, beside the one in use, through a disk that others use too.
+/// Builds a new page file from a stream, next to the file in use and on a shared disk.
 ///
-/// Call [`SnapshotBuilder::step`] until it is [`Building::Hungry`], feed it, and in the end say what the stream
-/// should have been. Memory is bounded by the options.
+/// Call [`SnapshotBuilder::step`] until it returns [`Building::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the stream,
+/// call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     path: PathBuf,
@@ -131,21 +133,21 @@ pub struct SnapshotBuilder {
     file: Option<FileHandle>,
     store: Option<Store>,
     job: Option<CheckpointJob>,
-    /// An operation, or the job, has to end first.
+    /// Whether a disk operation or the job must complete first.
     waits: bool,
-    /// Room that the disk was asked for.
-    room: Option<SpaceRequest>,
+    /// The space allocation in flight.
+    allocation: Option<SpaceRequest>,
     input: BytesMut,
     /// Tree and key of the last record.
     last: Option<(TreeId, Vec<u8>)>,
     stream_hasher: StreamHasher,
-    /// What the sender says, and index and term of the last entry in it.
+    /// The sender's summary, and the index and term of the snapshot's last entry.
     expected: Option<(StreamSummary, (u64, u64))>,
     failure: Option<DiskError>,
 }
 
 impl SnapshotBuilder {
-    /// Builds at `path`; a file of that name is removed first. `token` goes with all operations.
+    /// Creates a builder for `path`, replacing any existing file. All its disk operations carry `token`.
     #[must_use]
     pub fn new(path: PathBuf, token: u64, options: BuilderOptions) -> Self {
         SnapshotBuilder {
@@ -158,7 +160,7 @@ impl SnapshotBuilder {
             store: None,
             job: None,
             waits: false,
-            room: None,
+            allocation: None,
             input: BytesMut::new(),
             last: None,
             stream_hasher: StreamHasher::default(),
@@ -167,19 +169,19 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The file.
+    /// The path of the new file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What has been built so far, once the file is there.
+    /// The store built so far, once the file exists.
     #[must_use]
     pub fn store(&self) -> Option<&Store> {
         self.store.as_ref()
     }
 
-    /// Takes the next bytes of the stream. How many wait is bounded by who feeds: only when hungry.
+    /// Buffers the next bytes of the stream. To bound memory, call this only while [`Self::needs_input`] is true.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
@@ -195,13 +197,13 @@ impl SnapshotBuilder {
         matches!(StreamRecord::decode(&self.input), Ok(None))
     }
 
-    /// The stream is complete, and should be this; `applied` are index and term of the last entry in it.
+    /// Marks the end of the stream, which must match `expected`. `applied` is the index and term of its last entry.
     pub fn finish(&mut self, expected: StreamSummary, applied: (u64, u64)) {
         self.expected = Some((expected, applied));
     }
 
-    /// Nothing shall come of it: the file goes, once what is under way has ended. Go on with
-    /// [`SnapshotBuilder::step`] until it is [`Building::Gone`].
+    /// Abandons the build. The file is removed once pending operations have completed. Keep calling [`SnapshotBuilder::step`] until
+    /// it returns [`Building::Gone`].
     pub fn abandon(&mut self) {
         if let Some(job) = &mut self.job {
             job.abandon();
@@ -211,14 +213,14 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The store and its file, once they are [`Building::Durable`]; else nothing.
+    /// Returns the store and its file if the build is [`Building::Durable`].
     #[must_use]
     pub fn into_store(self) -> Option<(Store, FileHandle)> {
         (self.phase == Phase::Durable).then_some(())?;
         self.store.zip(self.file)
     }
 
-    /// Takes the end of an operation with this builder's token.
+    /// Handles the completion of a disk operation with this builder's token.
     pub fn on_completion(&mut self, completion: Completion) {
         self.waits = false;
         if let Some(job) = &mut self.job {
@@ -228,7 +230,7 @@ impl SnapshotBuilder {
         match completion.result {
             Ok(Outcome::Opened { file, .. }) => self.file = Some(file),
             Ok(_) => {
-                if let (Some(request), Some(store)) = (self.room.take(), &mut self.store) {
+                if let (Some(request), Some(store)) = (self.allocation.take(), &mut self.store) {
                     store.space_granted(request);
                 }
             }
@@ -237,10 +239,10 @@ impl SnapshotBuilder {
         }
     }
 
-    /// Goes on. `source` opens the new file for reading.
+    /// Runs one step. `source` opens the new file for reading.
     ///
     /// # Errors
-    /// [`BuildError`]: abandon it.
+    /// [`BuildError`]. The caller should then abandon the build.
     pub fn step(
         &mut self,
         disk: &mut impl Disk,
@@ -255,7 +257,7 @@ impl SnapshotBuilder {
         let failure = self.failure.take();
         match self.phase {
             Phase::Gone => return Ok(Building::Gone),
-            // What an abandoned file leaves behind is removed at the next start.
+            // Ignore cleanup errors. A leftover file is removed at the next start.
             Phase::Close | Phase::Discard => {}
             _ => failure.map_or(Ok(()), Err)?,
         }
@@ -279,7 +281,7 @@ impl SnapshotBuilder {
         Ok(Building::Busy)
     }
 
-    /// The operation of the present phase; the next one follows when it has ended.
+    /// Returns the operation of the current phase, and advances to the phase that follows its completion.
     fn next_operation(
         &mut self,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
@@ -298,7 +300,7 @@ impl SnapshotBuilder {
             Phase::Discard => (Operation::Remove { path }, Phase::Gone),
             Phase::Close => {
                 self.phase = Phase::Discard;
-                // The store goes before its file.
+                // Drop the store before closing its file.
                 self.store = None;
                 return Ok(self.file.take().map(|file| Operation::Close { file }));
             }
@@ -311,7 +313,7 @@ impl SnapshotBuilder {
         Ok(Some(operation))
     }
 
-    /// The pages of an empty file.
+    /// Returns the next operation that initializes the empty file.
     fn next_first_page(
         &mut self,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
@@ -321,7 +323,7 @@ impl SnapshotBuilder {
         };
         if self.phase == Phase::Length {
             self.phase = Phase::FirstPage(0);
-            // Not a hole: checkpoints write to places that are left out here.
+            // Allocate rather than leave a hole, because checkpoints later write to the pages that are skipped here.
             let (offset, length) = (0, empty.bytes());
             return Ok(Some(Operation::Allocate {
                 file,
@@ -355,7 +357,7 @@ impl SnapshotBuilder {
         Ok(None)
     }
 
-    /// Puts records into the trees.
+    /// Inserts buffered records into the trees.
     fn build(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
             unreachable!("the file is there")
@@ -373,7 +375,7 @@ impl SnapshotBuilder {
                     offset,
                     length,
                 };
-                (self.room, self.waits) = (Some(request), true);
+                (self.allocation, self.waits) = (Some(request), true);
                 disk.submit(self.token, operation);
                 return Ok(Building::Waiting);
             }
@@ -417,7 +419,7 @@ impl SnapshotBuilder {
         Ok(Building::Busy)
     }
 
-    /// The stream has come to an end, or will go on.
+    /// Handles an input buffer without a complete record: asks for more, or verifies the finished stream.
     fn end_of_input(&mut self) -> Result<Building, BuildError> {
         let Some((expected, applied)) = self.expected else {
             return Ok(Building::Hungry);
@@ -458,7 +460,7 @@ impl SnapshotBuilder {
         Ok(Building::Busy)
     }
 
-    /// Only the last checkpoints say where the snapshot stands: before, the file is of no use to anybody.
+    /// Only the final checkpoints record the applied index, because the file is unusable before then.
     fn begin_checkpoint(&mut self) {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
             unreachable!("the file is there")
@@ -499,7 +501,8 @@ impl SnapshotBuilder {
     }
 }
 
-/// Removes the reason for which an operation on the new store stopped. What it asks for was written moments ago.
+/// Resolves the reason why an operation on the new store stopped. Blocking is acceptable, because any missing page was written
+/// moments ago.
 fn resolve(store: &mut Store, stop: Stop) -> Result<(), Stop> {
     match stop {
         Stop::NeedPages(faults) => {

@@ -1,12 +1,11 @@
-//! Snapshots between members: everything that the trees hold, as one ordered stream of records.
+//! Snapshots between members: the replicated contents of the trees as one ordered stream of records.
 //!
-//! A [`SnapshotReader`] walks over all trees of one pinned root and gives the stream out in pieces; a
-//! [`SnapshotBuilder`] makes a new page file of it, and refuses a stream that is not what a reader has given
-//! out: out of order, cut short, or with another checksum. How the pieces travel is not their business.
+//! A [`SnapshotReader`] scans the trees of one pinned root and produces the stream in chunks. A [`SnapshotBuilder`] builds a new
+//! page file from it, and rejects a stream that is out of order, truncated or has the wrong checksum. Neither is concerned with
+//! transport.
 //!
-//! The stream is logical: it says nothing of pages, so the two members may lay theirs out in different ways. What a
-//! compaction has given up is left out, whether or not its space was given back.
-//! What a record looks like is drawn in `record`.
+//! The stream is logical and does not mention pages, so two members may use different page layouts. Rows that are listed as dead
+//! are omitted. The record format is described in `record`.
 
 mod builder;
 mod reader;
@@ -20,19 +19,18 @@ pub use reader::SnapshotReader;
 use crate::btree::TreeId;
 use xxhash_rust::xxh3::Xxh3;
 
-/// What a whole stream amounts to. It travels behind the stream, so that whoever has taken all of it can tell that
-/// nothing is missing.
+/// The summary of a whole stream. It is sent after the stream, so that the receiver can verify that nothing is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamSummary {
-    /// Records of each tree that travels, in the order of [`TreeId::ALL`].
+    /// The number of records in each tree that snapshots include, in the order of [`TreeId::ALL`].
     pub records: [u64; TreeId::TRAVELLING],
-    /// Bytes of the stream.
+    /// The length of the stream in bytes.
     pub bytes: u64,
-    /// xxh3-64 over all of them.
+    /// The xxh3-64 hash of the stream.
     pub checksum: u64,
 }
 
-/// Sums a stream up as it goes by.
+/// Computes a [`StreamSummary`] incrementally.
 #[derive(Clone, Default)]
 struct StreamHasher {
     records: [u64; TreeId::TRAVELLING],
@@ -43,7 +41,7 @@ struct StreamHasher {
 impl std::fmt::Debug for StreamHasher {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
-            .debug_struct("Tally")
+            .debug_struct("StreamHasher")
             .field("records", &self.records)
             .field("bytes", &self.bytes)
             .finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! From a pinned root to a stream.
+//! Produces a snapshot stream from a pinned root.
 
 use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
@@ -6,31 +6,31 @@ use crate::btree::{TreeId, View};
 use crate::mvcc::{DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob};
 use crate::pages::Outcome;
 
-/// Walks over all trees of one root, in slices.
+/// Scans all trees of one root, in slices.
 ///
-/// All slices must be given views of the same root: pin it.
+/// All slices must use views of the same root, so pin it.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
-    /// Place of the present tree in [`TreeId::ALL`].
+    /// The index of the current tree in [`TreeId::ALL`].
     tree: usize,
-    /// The lowest key that has not been looked at.
+    /// The key at which the scan resumes.
     resume: Vec<u8>,
     dead: DeadRowLookup,
     stream_hasher: StreamHasher,
 }
 
 impl SnapshotReader {
-    /// A walk that has not begun.
+    /// Creates a reader at the start of the stream.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends whole records to `into` until that has `limit` bytes or more, which it exceeds by one record at
-    /// most. True when the stream is complete.
+    /// Appends whole records to `into` until it holds at least `limit` bytes, overshooting by at most one record. Returns true when
+    /// the stream is complete.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); what was appended before is part of the stream all the same.
+    /// [`Stop`](crate::pages::Stop). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
         while let Some(&tree) = TreeId::ALL[..TreeId::TRAVELLING].get(self.tree) {
             let mut cursor = view.cursor(tree);
@@ -41,7 +41,7 @@ impl SnapshotReader {
                 }
                 let (key, record) = (&*here.key()?, here.record());
                 let is_included = match tree {
-                    // The receiver would never learn that they are dead.
+                    // Omit dead rows. The `dead` tree is not sent, so the receiver would never remove them.
                     TreeId::Revisions => !is_piece(key) && !self.dead.contains(view, key)?,
                     TreeId::Meta => !LayoutMigrationTask::is_progress(key),
                     _ => true,
@@ -77,7 +77,7 @@ impl SnapshotReader {
         Ok(true)
     }
 
-    /// What has been given out so far; once the stream is complete, what has to follow it.
+    /// The summary of the stream so far. Send it once the stream is complete.
     #[must_use]
     pub fn summary(&self) -> StreamSummary {
         self.stream_hasher.summary()

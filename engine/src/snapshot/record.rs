@@ -1,15 +1,15 @@
-//! One record of a tree, as it travels.
+//! The encoding of one record in a snapshot stream.
 //!
 //! ```text
-//!  0  u8   number of the tree
+//!  0  u8   tree number
 //!  1  u8   bit 0: counts as live; bit 1: has a blob
-//!  2  u16  bytes of the inline part
-//!  4  u32  bytes of the key
-//!  8  u32  bytes of the blob; 0 if there is none
+//!  2  u16  length of the inline part
+//!  4  u32  length of the key
+//!  8  u32  length of the blob; 0 if there is none
 //! 12       key, inline part, blob
 //! ```
 //!
-//! Numbers are little-endian. Records come in the order of their trees' numbers, within a tree in that of their keys.
+//! Numbers are little-endian. Records are ordered by tree number, then by key.
 
 use crate::btree::{RECORD_INLINE_LIMIT, RUN_LIMIT, TreeId};
 
@@ -41,10 +41,10 @@ impl<'a> StreamRecord<'a> {
         }
     }
 
-    /// The record at the beginning of `bytes` and its length; `None` if it is not all there.
+    /// Decodes the record at the start of `bytes`, and returns it with its length. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// What no reader has written.
+    /// The record is malformed.
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Option<(Self, usize)>, &'static str> {
         let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
@@ -59,10 +59,10 @@ impl<'a> StreamRecord<'a> {
         let blob = u32::from_le_bytes([b0, b1, b2, b3]) as usize;
         let has_blob = flags & BLOB != 0;
         if flags & !(LIVE | BLOB) != 0 || (blob > 0 && !has_blob) {
-            return Err("a record that contradicts itself");
+            return Err("a record with invalid flags");
         }
         if inline > RECORD_INLINE_LIMIT || key > RUN_LIMIT || blob > RUN_LIMIT {
-            return Err("a record longer than any can be");
+            return Err("a record that exceeds the size limits");
         }
         let body = key + inline + blob;
         let Some(body) = rest.get(..body) else {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_comes_back_once_all_of_it_is_there() {
+    fn a_record_decodes_only_when_complete() {
         for blob in [None, Some(&b""[..]), Some(b"blob")] {
             let record = StreamRecord {
                 tree: TreeId::Leases,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_reader_writes_is_refused() {
+    fn malformed_records_are_rejected() {
         let header = |tree, flags, blob: u32| {
             let mut header = vec![tree, flags, 0, 0, 0, 0, 0, 0];
             header.extend_from_slice(&blob.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Streams that are as they should be, and others.
+//! Tests of building page files from valid and invalid snapshot streams.
 
 use super::*;
 use crate::btree::{Reader, Store, StoreOptions, View};
@@ -42,7 +42,7 @@ fn store(rows: u64) -> Store {
             rest => Some(vec![8; rest as usize]),
         };
         let mut inline = key[..(number % 8) as usize].to_vec();
-        // In the rows of keys this bit means that there is more elsewhere.
+        // In a row of `keys`, this bit would refer to a metadata slot.
         inline.iter_mut().for_each(|byte| *byte &= !32);
         store
             .insert(tree, key, &inline, blob.as_deref(), number % 3 > 0)
@@ -56,7 +56,7 @@ fn store(rows: u64) -> Store {
     store
 }
 
-/// The stream of a store, in pieces of about so many bytes.
+/// The stream of a store, in chunks of about `piece` bytes.
 fn stream(reader: &Reader, piece: usize) -> (Vec<Vec<u8>>, StreamSummary) {
     let pin = reader.pin();
     let mut walk = SnapshotReader::new();
@@ -96,7 +96,7 @@ fn build(
 ) -> Result<(), BuildError> {
     let mut pieces = pieces.chunks(777);
     loop {
-        match go_on(medium, disk, builder)? {
+        match run_builder(medium, disk, builder)? {
             Building::Hungry => match pieces.next() {
                 Some(piece) => builder.feed(piece),
                 None => builder.finish(summary, (STATE.applied_index, STATE.applied_term)),
@@ -107,7 +107,7 @@ fn build(
     }
 }
 
-fn go_on(
+fn run_builder(
     medium: &SimulatedMedium,
     disk: &mut SimulatedDisk,
     builder: &mut SnapshotBuilder,
@@ -164,7 +164,7 @@ fn rows(view: &impl View, space: &crate::pages::PageSpace) -> Vec<Row> {
 type Row = (TreeId, Vec<u8>, Vec<u8>, Option<Vec<u8>>, bool);
 
 #[test]
-fn what_is_built_holds_what_was_read_and_survives_a_loss_of_power() {
+fn a_built_file_matches_its_source_and_survives_power_loss() {
     for (count, piece) in [(0, 100), (1, 1), (300, 1), (3000, 50_000)] {
         let original = store(count);
         let (pieces, summary) = stream(&original.reader(), piece);
@@ -199,21 +199,21 @@ fn what_is_built_holds_what_was_read_and_survives_a_loss_of_power() {
     }
 }
 
-/// What comes of a stream and a sum that are not what a reader gives.
+/// The error for an invalid stream or summary.
 fn refusal(bytes: &[u8], summary: StreamSummary) -> BuildError {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
     let refusal = build(&medium, &mut disk, &mut builder, bytes, summary).unwrap_err();
     builder.abandon();
-    while go_on(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
     assert_eq!(disk.outstanding(), 0);
     assert!(medium.files().is_empty(), "nothing is left");
     refusal
 }
 
 #[test]
-fn a_stream_that_is_not_what_was_read_is_refused() {
+fn a_corrupt_stream_is_rejected() {
     let original = store(200);
     let (pieces, summary) = stream(&original.reader(), 100);
     let bytes = pieces.concat();
@@ -247,7 +247,7 @@ fn a_stream_that_is_not_what_was_read_is_refused() {
 }
 
 #[test]
-fn a_stream_of_another_moment_is_refused() {
+fn a_stream_with_the_wrong_applied_index_is_rejected() {
     let mut other = store(3);
     let later = State {
         applied_index: 41,
@@ -257,12 +257,12 @@ fn a_stream_of_another_moment_is_refused() {
     other.publish();
     let (pieces, summary) = stream(&other.reader(), 100);
     let refusal = refusal(&pieces.concat(), summary);
-    let expected = "the snapshot stands at entry 41, its sender says 40";
+    let expected = "the snapshot has applied index 41, but the sender announced 40";
     assert_eq!(refusal.to_string(), expected);
 }
 
 #[test]
-fn a_full_disk_ends_it_and_nothing_is_left() {
+fn a_full_disk_fails_the_build_and_leaves_no_file() {
     let original = store(2000);
     let (pieces, summary) = stream(&original.reader(), 1000);
     let medium = SimulatedMedium::new();
@@ -276,12 +276,12 @@ fn a_full_disk_ends_it_and_nothing_is_left() {
         BuildError::Disk(DiskError::NoSpace { .. })
     ));
     builder.abandon();
-    while go_on(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
     assert_eq!(medium.used(), 0);
 }
 
 #[test]
-fn it_may_be_abandoned_at_any_moment() {
+fn a_build_can_be_abandoned_at_any_step() {
     let original = store(400);
     let (pieces, _) = stream(&original.reader(), 1000);
     let bytes = pieces.concat();
@@ -291,12 +291,12 @@ fn it_may_be_abandoned_at_any_moment() {
         let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
         let mut pieces = bytes.chunks(2000);
         for _ in 0..moment {
-            if go_on(&medium, &mut disk, &mut builder).unwrap() == Building::Hungry {
+            if run_builder(&medium, &mut disk, &mut builder).unwrap() == Building::Hungry {
                 builder.feed(pieces.next().unwrap_or_default());
             }
         }
         builder.abandon();
-        while go_on(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
+        while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
         assert!(medium.files().is_empty(), "after {moment} steps");
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of users, roles and permissions, etcd's one by one; and the holes that etcd has had, each by its number.
+//! Tests of etcd's rules for users, roles and permissions, and regression tests for etcd's authorization CVEs.
 
 use super::Server;
 use super::oracle::Principal;
@@ -37,8 +37,8 @@ fn grant<'a>(
     }
 }
 
-/// With authorization on, and a user `ann` who may do this with these keys.
-fn server_with_ann(rights: &[(Access, &[u8], &[u8])]) -> Server {
+/// A server with authentication enabled and a user `ann` who has these permissions.
+fn server_with_ann(permissions: &[(Access, &[u8], &[u8])]) -> Server {
     let mut server = Server::new();
     server.enable();
     let (user, role) = (&b"ann"[..], &b"r"[..]);
@@ -47,8 +47,8 @@ fn server_with_ann(rights: &[(Access, &[u8], &[u8])]) -> Server {
         AuthCommand::RoleAdd { role },
         AuthCommand::UserGrantRole { user, role },
     ];
-    let rights = rights.iter();
-    commands.extend(rights.map(|(access, key, end)| grant(role, *access, key, end)));
+    let permissions = permissions.iter();
+    commands.extend(permissions.map(|(access, key, end)| grant(role, *access, key, end)));
     for command in commands {
         let root = server.root();
         server.change(&root, command).unwrap();
@@ -185,7 +185,7 @@ fn the_revision_counts_changes_and_nothing_else() {
 }
 
 #[test]
-fn a_permission_is_granted_again_with_other_rights() {
+fn granting_a_permission_again_changes_its_access_type() {
     let mut server = server_with_ann(&[
         (Access::ReadWrite, b"a", b"b"),
         (Access::ReadWrite, b"a", b"c"),
@@ -213,7 +213,7 @@ fn a_permission_is_granted_again_with_other_rights() {
 }
 
 #[test]
-fn a_deleted_role_is_taken_from_everybody() {
+fn a_deleted_role_is_revoked_from_all_users() {
     let mut server = server_with_ann(&[(Access::ReadWrite, b"a", b"b")]);
     let root = server.root();
     for number in 0..50 {
@@ -233,7 +233,7 @@ fn a_deleted_role_is_taken_from_everybody() {
         assert!(record.roles.is_empty());
     }
     assert_eq!(load_role(&server.store, b"r").unwrap(), None);
-    // Made anew, it is nobody's.
+    // A recreated role is not granted to any user.
     server
         .change(&root, AuthCommand::RoleAdd { role: b"r" })
         .unwrap();
@@ -248,13 +248,13 @@ fn a_deleted_role_is_taken_from_everybody() {
 #[test]
 fn tokens_are_issued_and_revoked_with_their_users() {
     let mut server = server_with_ann(&[]);
-    let nobody = Principal {
+    let anonymous = Principal {
         name: Vec::new(),
         ..server.root()
     };
     let early = Principal {
         name: Vec::new(),
-        revision: nobody.revision - 1,
+        revision: anonymous.revision - 1,
     };
     let mut tokens = |who: &Principal, command| match server.apply(who, &Body::Auth(command)) {
         Ok(Applied::Auth { tokens, .. }) => Ok(tokens),
@@ -268,19 +268,19 @@ fn tokens_are_issued_and_revoked_with_their_users() {
     // The password may have changed since it was checked.
     let refused = tokens(&early, log_in(b"ann"));
     assert_eq!(refused, Err(Refusal::Auth(AuthRefusal::OldRevision)));
-    let issued = tokens(&nobody, log_in(b"ann")).unwrap();
+    let issued = tokens(&anonymous, log_in(b"ann")).unwrap();
     let Some(TokenChange::Issued { user, token }) = issued else {
         panic!("{issued:?}");
     };
     assert_eq!(user, b"ann");
     assert!(token.0.starts_with("abcdefgh."));
-    let again = tokens(&nobody, log_in(b"ann")).unwrap();
+    let again = tokens(&anonymous, log_in(b"ann")).unwrap();
     assert_ne!(
         again,
         Some(TokenChange::Issued { user, token }),
-        "each is another one"
+        "tokens must be unique"
     );
-    let refused = tokens(&nobody, log_in(b"bob"));
+    let refused = tokens(&anonymous, log_in(b"bob"));
     assert_eq!(refused, Err(Refusal::Auth(AuthRefusal::Failed)));
     let root = Principal {
         name: b"root".to_vec(),
@@ -298,14 +298,14 @@ fn tokens_are_issued_and_revoked_with_their_users() {
         tokens(&root, AuthCommand::Disable),
         Ok(Some(TokenChange::AllRevoked))
     );
-    let refused = tokens(&nobody, log_in(b"root"));
+    let refused = tokens(&anonymous, log_in(b"root"));
     assert_eq!(refused, Err(Refusal::Auth(AuthRefusal::NotEnabled)));
 }
 
 #[test]
-fn rights_outlive_a_start_and_count_in_the_digest() {
-    let rights = [(Access::ReadWrite, &b"a"[..], &b"b"[..])];
-    let mut server = server_with_ann(&rights);
+fn permissions_survive_a_restart_and_affect_the_digest() {
+    let permissions = [(Access::ReadWrite, &b"a"[..], &b"b"[..])];
+    let mut server = server_with_ann(&permissions);
     server.applier.save(&mut server.store).unwrap();
     let digest = server.applier.state().digest;
     server.applier = Applier::open(&server.store).unwrap();
@@ -315,8 +315,8 @@ fn rights_outlive_a_start_and_count_in_the_digest() {
         ..Put::default()
     });
     assert_eq!(server.apply(&ann, &put), Err(DENIED));
-    let digest_of = |rights: &[_]| server_with_ann(rights).applier.state().digest;
-    assert_eq!(digest_of(&rights), digest);
+    let digest_of = |permissions: &[_]| server_with_ann(permissions).applier.state().digest;
+    assert_eq!(digest_of(&permissions), digest);
     assert_ne!(digest_of(&[(Access::Read, &b"a"[..], &b"b"[..])]), digest);
 }
 
@@ -342,7 +342,7 @@ fn txn(success: Vec<Operation<'_>>) -> Txn<'_> {
 }
 
 #[test]
-fn cve_2026_33343_ranges_in_nested_transactions_need_rights() {
+fn cve_2026_33343_ranges_in_nested_transactions_need_permission() {
     let mut server = server_with_ann(&[(Access::ReadWrite, b"a", b"b")]);
     let ann = ann(&server);
     let range = |key| {
@@ -374,7 +374,7 @@ fn cve_2026_33343_ranges_in_nested_transactions_need_rights() {
 }
 
 #[test]
-fn cve_2026_44283_previous_pairs_and_leases_in_transactions_need_rights() {
+fn cve_2026_44283_prev_kv_and_leases_in_transactions_need_permission() {
     let mut server = server_with_ann(&[(Access::Write, b"a", b"b")]);
     let (root, ann) = (server.root(), ann(&server));
     for id in [1, 2] {
@@ -415,7 +415,7 @@ fn cve_2026_44283_previous_pairs_and_leases_in_transactions_need_rights() {
 }
 
 #[test]
-fn cve_2026_33413_a_lease_is_ended_only_with_rights_on_its_keys() {
+fn cve_2026_33413_revoking_a_lease_needs_permission_on_its_keys() {
     let mut server = server_with_ann(&[(Access::Write, b"a", b"b")]);
     let (root, ann) = (server.root(), ann(&server));
     for (id, key) in [(1, b"a"), (2, b"x")] {
@@ -437,10 +437,10 @@ fn cve_2026_33413_a_lease_is_ended_only_with_rights_on_its_keys() {
     };
     assert_eq!(server.apply(&ann, &revoke(1, 0)).err(), None);
     assert_eq!(server.apply(&ann, &revoke(2, 0)), Err(DENIED));
-    // One that has run out ends whatever is attached to it.
-    let nobody = Principal {
+    // An expired lease is revoked regardless of permissions on its keys.
+    let anonymous = Principal {
         name: Vec::new(),
         revision: 0,
     };
-    assert_eq!(server.apply(&nobody, &revoke(2, 1)).err(), None);
+    assert_eq!(server.apply(&anonymous, &revoke(2, 1)).err(), None);
 }

@@ -1,4 +1,4 @@
-//! Random users, grants and requests over a few keys, so that many of them meet.
+//! Random users, grants and requests. They use only a few keys, so that they often overlap.
 
 use super::oracle::{LETTERS, Principal, Reading};
 use reeve_engine::auth::{Access, Permission, Secret};
@@ -8,13 +8,13 @@ use reeve_engine::command::{
 };
 use reeve_random::SplitMix64;
 
-/// Leases that exist.
+/// The number of leases that exist.
 pub(crate) const LEASES: i64 = 3;
 
 pub(crate) const USERS: [&[u8]; 6] = [b"root", b"ann", b"bob", b"cid", b"dan", b"eve"];
 pub(crate) const ROLES: [&[u8]; 5] = [b"root", b"r1", b"r2", b"r3", b"r4"];
 
-/// The choices of one run.
+/// The source of a run's random choices.
 pub(crate) struct Random(SplitMix64);
 
 impl Random {
@@ -35,7 +35,7 @@ impl Random {
     }
 }
 
-/// Keys and ends to borrow from.
+/// A pool of keys and range ends.
 pub(crate) struct Keys(Vec<Vec<u8>>);
 
 impl Default for Keys {
@@ -48,7 +48,7 @@ impl Default for Keys {
     }
 }
 
-/// A request, and how it is asked.
+/// A command or a read request.
 pub(crate) enum Request<'a> {
     Command(Body<'a>),
     Reading(Reading, &'a [u8], &'a [u8]),
@@ -139,7 +139,7 @@ impl Keys {
         })
     }
 
-    /// Something that changes who may do what.
+    /// A random change to users, roles or permissions.
     pub(crate) fn change(&self, random: &mut Random) -> AuthCommand<'_> {
         let (user, role) = (random.of(&USERS), random.of(&ROLES));
         match random.below(12) {
@@ -170,7 +170,7 @@ impl Keys {
     }
 }
 
-/// Somebody: a user, one who is none, or nobody at all; mostly with fresh credentials.
+/// A random caller: an existing user, an unknown user or an anonymous client. The credentials are usually current.
 pub(crate) fn principal(random: &mut Random, revision: u64) -> Principal {
     if random.chance(20) {
         return Principal {

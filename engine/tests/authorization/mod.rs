@@ -1,6 +1,6 @@
-//! A million decisions about random users, grants and requests, each beside an oracle that knows nothing of the engine.
+//! Compares a million authorization decisions for random users, grants and requests with an independent oracle.
 //!
-//! `REEVE_SEED` repeats a run, `REEVE_AUTH_DECISIONS` sets how many are made.
+//! `REEVE_SEED` repeats a run, and `REEVE_AUTH_DECISIONS` sets the number of decisions.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
@@ -21,7 +21,7 @@ use reeve_engine::command::{AuthCommand, Body, Encoder, Header, Interval, LeaseG
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{Answer, Budget, Events, Step};
 
-/// A store with authorization, and what it takes to carry out commands.
+/// A store and its applier.
 pub(crate) struct Server {
     pub store: Store,
     pub applier: Applier,
@@ -51,7 +51,7 @@ impl Server {
         let mut task = ApplyTask::new(self.index, 1, &command, Answer::Unwanted).unwrap();
         let mut events = Events::new();
         loop {
-            // Small slices: wherever it pauses, it goes on as if it had not.
+            // Small slices check that pausing does not affect the result.
             let budget = &mut Budget::new(2);
             match task.step(&mut self.applier, &mut self.store, budget, &mut events) {
                 Ok(Step::Done(applied)) => return Ok(applied),
@@ -78,7 +78,7 @@ impl Server {
         AuthState::load(&self.store).unwrap()
     }
 
-    /// The user `root`, with fresh credentials.
+    /// The user `root`, with current credentials.
     pub(crate) fn root(&self) -> Principal {
         Principal {
             name: b"root".to_vec(),
@@ -86,9 +86,9 @@ impl Server {
         }
     }
 
-    /// Switches authorization on.
+    /// Enables authentication.
     pub(crate) fn enable(&mut self) {
-        let nobody = Principal {
+        let who = Principal {
             name: Vec::new(),
             revision: 0,
         };
@@ -104,7 +104,7 @@ impl Server {
             },
             AuthCommand::Enable,
         ] {
-            self.change(&nobody, command).unwrap();
+            self.change(&who, command).unwrap();
         }
     }
 
@@ -117,7 +117,7 @@ impl Server {
         keys
     }
 
-    /// What the oracle has to know, read row by row.
+    /// Builds the oracle from the store's rows.
     fn known(&self) -> Oracle {
         let (mut users, mut roles) = (Vec::new(), Vec::new());
         user_names(&self.store, &mut users, &mut Budget::unlimited()).unwrap();
@@ -138,10 +138,10 @@ impl Server {
         }
     }
 
-    /// What the engine says to a request that is not carried out.
+    /// The engine's decision on a request, without applying it.
     fn authorize(
         &self,
-        permission_cache: &mut PermissionCache,
+        cache: &mut PermissionCache,
         who: &Principal,
         needs: &[Need<'_>],
     ) -> Option<AuthRefusal> {
@@ -152,14 +152,7 @@ impl Server {
         let mut check = PermissionCheck::default();
         loop {
             let budget = &mut Budget::new(3);
-            match check.step(
-                &self.store,
-                permission_cache,
-                &self.state(),
-                &caller,
-                needs,
-                budget,
-            ) {
+            match check.step(&self.store, cache, &self.state(), &caller, needs, budget) {
                 Ok(Step::Done(())) => return None,
                 Ok(Step::Refused(Refusal::Auth(refusal))) => return Some(refusal),
                 Ok(Step::Yield) => {}
@@ -174,19 +167,19 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn decisions_are_the_oracles() {
+fn decisions_match_the_oracle() {
     let seed = number("REEVE_SEED", 7);
     let decisions = number("REEVE_AUTH_DECISIONS", effort::amount(200_000, 1_000_000));
     eprintln!("REEVE_SEED={seed}");
     let (mut random, keys) = (Random::new(seed), Keys::default());
     let mut server = Server::new();
     for id in 1..=LEASES {
-        let nobody = principal(&mut Random::new(0), 1);
+        let who = principal(&mut Random::new(0), 1);
         let grant = Body::LeaseGrant(LeaseGrant { id, ttl: 60 });
-        server.apply(&nobody, &grant).unwrap();
+        server.apply(&who, &grant).unwrap();
     }
     server.enable();
-    let (mut permission_cache, mut oracle) = (PermissionCache::default(), server.known());
+    let (mut cache, mut oracle) = (PermissionCache::default(), server.known());
     let (mut allowed, mut refused) = (0_u64, 0_u64);
     for decision in 0..decisions {
         if random.chance(200) {
@@ -195,35 +188,33 @@ fn decisions_are_the_oracles() {
             oracle = server.known();
         }
         let who = principal(&mut random, oracle.revision);
-        let (expected, said, shown) = match keys.request(&mut random) {
+        let (expected, actual, shown) = match keys.request(&mut random) {
             Request::Reading(reading, key, end) => {
                 let needs = match reading {
                     Reading::Keys => [Need::Read(Interval::new(key, end))],
                     Reading::LeaseKeys(id) => [Need::ReadLease(id)],
                     Reading::KeepAlive(id) => [Need::WriteLease(id)],
                 };
-                let said = server.authorize(&mut permission_cache, &who, &needs);
+                let actual = server.authorize(&mut cache, &who, &needs);
                 let expected = oracle.authorize_read(&who, reading, key, end);
-                (expected, said, format!("{reading:?} {key:?} {end:?}"))
+                (expected, actual, format!("{reading:?} {key:?} {end:?}"))
             }
             Request::Command(body) => {
                 let expected = oracle.authorize(&who, &body);
-                // A few are really carried out, with the keys of leases that come of it.
-                let said = if random.chance(8) {
+                // Some commands are really applied, which also attaches keys to leases.
+                let actual = if random.chance(8) {
                     match server.apply(&who, &body) {
                         Err(Refusal::Auth(AuthRefusal::UserNotFound))
                             if expected != Some(AuthRefusal::UserNotFound) =>
                         {
-                            // The user that is to be deleted, not the one who asks.
+                            // This error is about the user to be deleted rather than the caller.
                             None
                         }
                         Err(Refusal::Auth(refusal)) => Some(refusal),
                         Ok(_) | Err(_) => {
                             if let Body::LeaseRevoke(revoke) = body {
-                                let grant = LeaseGrant {
-                                    id: revoke.id,
-                                    ttl: 60,
-                                };
+                                let id = revoke.id;
+                                let grant = LeaseGrant { id, ttl: 60 };
                                 server.apply(&who, &Body::LeaseGrant(grant)).unwrap();
                             }
                             oracle.attached =
@@ -232,16 +223,16 @@ fn decisions_are_the_oracles() {
                         }
                     }
                 } else {
-                    server.authorize(&mut permission_cache, &who, &Need::of(&body))
+                    server.authorize(&mut cache, &who, &Need::of(&body))
                 };
-                (expected, said, format!("{body:?}"))
+                (expected, actual, format!("{body:?}"))
             }
         };
         assert_eq!(
-            said, expected,
+            actual, expected,
             "decision {decision}: {who:?}: {shown}\n{oracle:#?}"
         );
-        match said {
+        match actual {
             None => allowed += 1,
             Some(_) => refused += 1,
         }

@@ -1,7 +1,7 @@
-//! Who may do what, in the plainest words: sets of keys are looked at key by key.
+//! A reference implementation of authorization, which checks key ranges one key at a time.
 //!
-//! It shares no code with the engine but the types of requests. All keys and ends of the test begin in [`LETTERS`], so a
-//! few [`landmarks`] tell whether an interval lies within others.
+//! It shares only the request types with the engine. All keys and range ends in the test start with one of [`LETTERS`], so checking
+//! a few [`landmarks`] is enough to decide whether a range is covered.
 
 use reeve_engine::auth::{Access, AuthRefusal, Permission};
 use reeve_engine::command::{Body, Operation, Put, Txn};
@@ -21,25 +21,25 @@ pub(crate) struct Oracle {
     pub revision: u64,
 }
 
-/// Who asks, with credentials of this revision.
+/// A caller, and the auth revision of its credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct Principal {
     pub name: Key,
     pub revision: u64,
 }
 
-/// What is asked of the server besides commands.
+/// A request that is not a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reading {
     /// Range or Watch.
     Keys,
-    /// The keys of a lease.
+    /// A request for the keys of a lease.
     LeaseKeys(i64),
-    /// A lease is kept alive.
+    /// A lease keepalive.
     KeepAlive(i64),
 }
 
-/// Between two of these that follow each other, no interval of the test begins or ends.
+/// Sample keys, chosen so that no range of the test starts or ends between two consecutive ones.
 fn landmarks() -> Vec<Key> {
     let mut all = vec![vec![0], vec![0, 0]];
     for &first in LETTERS {
@@ -62,15 +62,21 @@ fn holds(key: &[u8], end: &[u8], one: &[u8]) -> bool {
 }
 
 impl Oracle {
-    /// What speaks against this, if anything.
-    fn access(&self, who: &Principal, writes: bool, key: &[u8], end: &[u8]) -> Option<AuthRefusal> {
-        if who.revision == 0 {
+    /// The reason to deny this access, if any.
+    fn access(
+        &self,
+        principal: &Principal,
+        writes: bool,
+        key: &[u8],
+        end: &[u8],
+    ) -> Option<AuthRefusal> {
+        if principal.revision == 0 {
             return Some(AuthRefusal::UserEmpty);
         }
-        if who.revision < self.revision {
+        if principal.revision < self.revision {
             return Some(AuthRefusal::OldRevision);
         }
-        let Some(roles) = self.users.get(&who.name) else {
+        let Some(roles) = self.users.get(&principal.name) else {
             return Some(AuthRefusal::Denied);
         };
         if roles.contains(&b"root"[..]) {
@@ -95,70 +101,80 @@ impl Oracle {
         (!may).then_some(AuthRefusal::Denied)
     }
 
-    fn lease(&self, who: &Principal, writes: bool, id: i64) -> Option<AuthRefusal> {
+    fn lease(&self, principal: &Principal, writes: bool, id: i64) -> Option<AuthRefusal> {
         let is_root = |roles: &BTreeSet<Key>| roles.contains(&b"root"[..]);
-        if self.users.get(&who.name).is_some_and(is_root) {
+        if self.users.get(&principal.name).is_some_and(is_root) {
             return None;
         }
         let mut keys = self.attached.get(&id).into_iter().flatten();
-        keys.find_map(|key| self.access(who, writes, key, b""))
+        keys.find_map(|key| self.access(principal, writes, key, b""))
     }
 
-    fn put(&self, who: &Principal, put: &Put<'_>) -> Option<AuthRefusal> {
+    fn put(&self, principal: &Principal, put: &Put<'_>) -> Option<AuthRefusal> {
         let reads = || {
             put.prev_kv
-                .then(|| self.access(who, false, put.key, b""))
+                .then(|| self.access(principal, false, put.key, b""))
                 .flatten()
         };
-        let lease = || self.lease(who, true, put.lease);
-        self.access(who, true, put.key, b"")
+        let lease = || self.lease(principal, true, put.lease);
+        self.access(principal, true, put.key, b"")
             .or_else(lease)
             .or_else(reads)
     }
 
-    fn txn(&self, who: &Principal, txn: &Txn<'_>) -> Option<AuthRefusal> {
+    fn txn(&self, principal: &Principal, txn: &Txn<'_>) -> Option<AuthRefusal> {
         let mut compares = txn.compares.iter();
-        let refused =
-            compares.find_map(|compare| self.access(who, false, compare.key, compare.range_end));
+        let refused = compares
+            .find_map(|compare| self.access(principal, false, compare.key, compare.range_end));
         let operations = || {
             let mut all = txn.success.iter().chain(&txn.failure);
             all.find_map(|operation| match operation {
                 Operation::Range(permission) => {
-                    self.access(who, false, permission.key, permission.range_end)
+                    self.access(principal, false, permission.key, permission.range_end)
                 }
-                Operation::Put(put) => self.put(who, put),
+                Operation::Put(put) => self.put(principal, put),
                 Operation::DeleteRange(permission) => self.delete(
-                    who,
+                    principal,
                     permission.key,
                     permission.range_end,
                     permission.prev_kv,
                 ),
-                Operation::Txn(nested) => self.txn(who, nested),
+                Operation::Txn(nested) => self.txn(principal, nested),
                 Operation::Unset => None,
             })
         };
         refused.or_else(operations)
     }
 
-    fn delete(&self, who: &Principal, key: &[u8], end: &[u8], reads: bool) -> Option<AuthRefusal> {
-        let reading = || reads.then(|| self.access(who, false, key, end)).flatten();
-        self.access(who, true, key, end).or_else(reading)
+    fn delete(
+        &self,
+        principal: &Principal,
+        key: &[u8],
+        end: &[u8],
+        reads: bool,
+    ) -> Option<AuthRefusal> {
+        let reading = || {
+            reads
+                .then(|| self.access(principal, false, key, end))
+                .flatten()
+        };
+        self.access(principal, true, key, end).or_else(reading)
     }
 
-    /// What speaks against a command.
-    pub(crate) fn authorize(&self, who: &Principal, body: &Body<'_>) -> Option<AuthRefusal> {
+    /// The reason to deny a command, if any.
+    pub(crate) fn authorize(&self, principal: &Principal, body: &Body<'_>) -> Option<AuthRefusal> {
         match body {
-            Body::Put(put) => self.put(who, put),
+            Body::Put(put) => self.put(principal, put),
             Body::DeleteRange(permission) => self.delete(
-                who,
+                principal,
                 permission.key,
                 permission.range_end,
                 permission.prev_kv,
             ),
-            Body::Txn(txn) => self.txn(who, txn),
-            Body::LeaseRevoke(revoke) => self.lease(who, true, revoke.id),
-            Body::Auth(_) if who.name.is_empty() => Some(AuthRefusal::UserEmpty),
-            Body::Auth(_) => match self.users.get(&who.name) {
+            Body::Txn(txn) => self.txn(principal, txn),
+            Body::LeaseRevoke(revoke) => self.lease(principal, true, revoke.id),
+            Body::Auth(_) if principal.name.is_empty() => Some(AuthRefusal::UserEmpty),
+            Body::Auth(_) => match self.users.get(&principal.name) {
                 None => Some(AuthRefusal::UserNotFound),
                 Some(roles) if roles.contains(&b"root"[..]) => None,
                 Some(_) => Some(AuthRefusal::Denied),
@@ -167,18 +183,18 @@ impl Oracle {
         }
     }
 
-    /// What speaks against a request that does not pass through the log.
+    /// The reason to deny a request that bypasses the Raft log, if any.
     pub(crate) fn authorize_read(
         &self,
-        who: &Principal,
+        principal: &Principal,
         reading: Reading,
         key: &[u8],
         end: &[u8],
     ) -> Option<AuthRefusal> {
         match reading {
-            Reading::Keys => self.access(who, false, key, end),
-            Reading::LeaseKeys(id) => self.lease(who, false, id),
-            Reading::KeepAlive(id) => self.lease(who, true, id),
+            Reading::Keys => self.access(principal, false, key, end),
+            Reading::LeaseKeys(id) => self.lease(principal, false, id),
+            Reading::KeepAlive(id) => self.lease(principal, true, id),
         }
     }
 }

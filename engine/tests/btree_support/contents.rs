@@ -1,4 +1,4 @@
-//! Everything that a store holds, read page by page, with damage as an answer.
+//! Reads the whole contents of a store, and returns corruption as an error.
 
 use super::{Value, value_of};
 use reeve_engine::btree::{Store, TreeId, View};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The records of all trees.
 pub type Contents = BTreeMap<(u8, Vec<u8>), Value>;
 
-/// Repeats a look, with the same view, until the pages that it needs are there or one of them is damaged.
+/// Retries a read with the same view until its pages are loaded or one of them proves corrupt.
 pub fn try_blocking_read<T>(
     space: &PageSpace,
     mut look: impl FnMut() -> Outcome<T>,
@@ -26,7 +26,7 @@ pub fn try_blocking_read<T>(
     }
 }
 
-/// Walks over a tree, and gives each record to `each`.
+/// Scans a tree and passes each record to `each`.
 fn walk_tree(
     view: &impl View,
     space: &PageSpace,
@@ -44,7 +44,7 @@ fn walk_tree(
     Ok(())
 }
 
-/// Walks over the tree of keys.
+/// Scans the `keys` tree.
 pub fn walk_keys(
     view: &impl View,
     space: &PageSpace,
@@ -53,7 +53,7 @@ pub fn walk_keys(
     walk_tree(view, space, TreeId::Keys, each)
 }
 
-/// Walks over all trees.
+/// Scans all trees.
 fn walk(
     view: &impl View,
     space: &PageSpace,
@@ -65,7 +65,7 @@ fn walk(
     Ok(())
 }
 
-/// Everything in a store that is not damaged.
+/// The contents of a store, which must not be corrupt.
 pub fn contents_of(view: &impl View, space: &PageSpace) -> Contents {
     let mut contents = Contents::new();
     walk(view, space, |tree, key, value| {
@@ -75,11 +75,12 @@ pub fn contents_of(view: &impl View, space: &PageSpace) -> Contents {
     contents
 }
 
-/// Walks over all trees, which must hold what is expected as far as they can be read.
+/// Scans all trees and checks that everything up to the first corruption matches `expected`.
 pub fn read_all(view: &impl View, space: &PageSpace, expected: &Contents) -> Result<(), Damage> {
     let mut next = expected.iter();
     walk(view, space, |tree, key, value| {
-        let ((expected_tree, expected_key), expected) = next.next().expect("a record too many");
+        let ((expected_tree, expected_key), expected) =
+            next.next().expect("unexpected extra record");
         assert_eq!((tree, key), (*expected_tree, &expected_key[..]));
         assert_eq!(value, *expected);
     })?;
@@ -87,7 +88,7 @@ pub fn read_all(view: &impl View, space: &PageSpace, expected: &Contents) -> Res
     Ok(())
 }
 
-/// Looks each key up on its own: its record is what is expected, or a damaged page is named.
+/// Looks up each key. Every lookup must return the expected record or report a corrupt page.
 pub fn get_each(store: &Store, space: &PageSpace, expected: &Contents) {
     for ((tree, key), expected) in expected {
         let tree = TreeId::from_number(*tree).unwrap();

@@ -1,4 +1,4 @@
-//! What the tests of trees and pages share: a seeded generator, a model, and a store on a simulated disk.
+//! Shared support for the tests of trees and pages: a seeded generator, a model, and a store on a simulated disk.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -39,7 +39,7 @@ pub struct Value {
     pub live: bool,
 }
 
-/// What a tree has to hold. Cheap to copy.
+/// The expected contents of a tree. Cheap to clone.
 pub type Model = BTreeMap<Rc<[u8]>, Rc<Value>>;
 
 /// The kinds of keys that a run draws from.
@@ -61,7 +61,7 @@ pub fn key(random: &mut Random, shape: Shape) -> Vec<u8> {
             .into_bytes()
             .repeat(1 + (number % 9) as usize),
         5 if shape.long_keys => {
-            // Same first kilobyte, different ends.
+            // Keys with the same first kilobyte and different endings.
             let mut key = vec![b'L'; 1000 + (number % 600) as usize];
             key.extend_from_slice(&number.to_be_bytes());
             key
@@ -106,12 +106,12 @@ pub fn value(random: &mut Random, shape: Shape) -> Value {
     }
 }
 
-/// Makes a store one of those whose leaves have stems.
-pub fn begin_stems(store: &mut reeve_engine::btree::Store) -> Outcome<()> {
+/// Enables prefix compression in a store.
+pub fn enable_prefix_compression(store: &mut reeve_engine::btree::Store) -> Outcome<()> {
     store.insert(TreeId::Facts, b"any", b"", None, true)
 }
 
-/// What a view says of one key is what the model says.
+/// Checks that a lookup of one key matches the model.
 pub fn check_get(view: &impl View, model: &Model, key: &[u8]) -> Outcome<()> {
     let found = match view.get(TreeId::Keys, key)? {
         Some(record) => Some(value_of(&record)?),
@@ -158,7 +158,7 @@ fn same_key(entry: Option<Entry<'_>>, expected: Option<&Rc<[u8]>>) -> Outcome<()
     Ok(())
 }
 
-/// Walks of some steps from `from`: forward and backward, over all records and over live ones.
+/// Checks short scans from `from`: forward and backward, over all records and over live ones.
 pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) -> Outcome<()> {
     let mut cursor = view.cursor(TreeId::Keys);
     let mut expected = model.range(Rc::from(from)..);
@@ -193,7 +193,7 @@ pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) ->
     Ok(())
 }
 
-/// Repeats a look until the pages it needs are there, with the same view.
+/// Retries a read with the same view until its pages are loaded.
 pub fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
     loop {
         match look() {
@@ -206,7 +206,7 @@ pub fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>)
     }
 }
 
-/// The whole tree is the whole model, forward and backward.
+/// Checks that the whole tree matches the model, forward and backward.
 pub fn check_all(view: &impl View, model: &Model, space: &PageSpace) {
     let mut cursor = view.cursor(TreeId::Keys);
     let mut entry = blocking_read(space, || cursor.first());

@@ -1,4 +1,4 @@
-//! A store on a simulated disk, with a host that does what it asks for.
+//! A store on a simulated disk, with a host that loads pages and allocates space for it.
 
 use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
 use reeve_engine::disk::{FileHandle, Operation, SimulatedDisk, SimulatedMedium};
@@ -10,18 +10,18 @@ use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-/// Where the page file lies.
+/// The path of the page file.
 pub fn path() -> PathBuf {
     PathBuf::from("/data/pages")
 }
 
-/// Bytes that the page file of a test may have.
+/// The maximum size of a test's page file.
 const RANGE_BYTES: u64 = 256 << 20;
 
-/// How often an operation may ask for pages before it is taken to ask for ever.
+/// The number of retries after which an operation is considered stuck.
 const ATTEMPTS: u64 = 2000;
 
-/// A view that has just been made knows what to expect of every page.
+/// Checks that each fault from a fresh view says what the page must contain.
 pub fn check_known(faults: &[PageFault]) {
     for fault in faults {
         assert!(
@@ -31,7 +31,7 @@ pub fn check_known(faults: &[PageFault]) {
     }
 }
 
-/// A store and all around it.
+/// A store with its simulated disk and page file.
 pub struct Rig {
     pub medium: SimulatedMedium,
     pub disk: SimulatedDisk,
@@ -39,9 +39,9 @@ pub struct Rig {
     pub reader: Reader,
     pub file: FileHandle,
     pub space: Arc<PageSpace>,
-    /// Where pages of the file lie in memory.
+    /// The address at which the file's pages are mapped.
     memory: NonNull<u8>,
-    /// How often pages had to be brought in.
+    /// The number of times that pages had to be loaded.
     pub page_ins: u64,
     /// The applied index of the checkpoint with which the store was opened.
     pub opened_at: u64,
@@ -76,7 +76,7 @@ impl Rig {
         })
     }
 
-    /// Opens whatever is there, of whomever it is.
+    /// Opens the page file without checking which member it belongs to.
     pub fn open_any(medium: &SimulatedMedium) -> Result<Rig, OpenError> {
         Rig::open_where(medium, u64::MAX, |_| true)
     }
@@ -109,10 +109,10 @@ impl Rig {
         Rig::open(&new_medium(), cache_bytes, |_| true).unwrap()
     }
 
-    /// Repeats an operation of the store until it does not ask for pages or room any more.
+    /// Retries a write until it no longer needs pages or space.
     pub fn write<T>(&mut self, mut act: impl FnMut(&mut Store) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
-            assert!(attempt < ATTEMPTS, "an operation does not get on");
+            assert!(attempt < ATTEMPTS, "a write makes no progress");
             match act(&mut self.store) {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
@@ -131,7 +131,7 @@ impl Rig {
         unreachable!("attempts are bounded")
     }
 
-    /// Has room allocated if the store wants some; whether it got any.
+    /// Allocates space if the store requests any. Returns whether it got some.
     pub fn allocate(&mut self) -> bool {
         let Some(request) = self.store.space_wanted() else {
             return false;
@@ -149,10 +149,10 @@ impl Rig {
         granted
     }
 
-    /// Repeats a look at a published root until it does not ask for pages any more.
+    /// Retries a read of the published root until it no longer needs pages.
     pub fn look<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
-            assert!(attempt < ATTEMPTS, "a look does not get on");
+            assert!(attempt < ATTEMPTS, "a read makes no progress");
             match act(&self.reader) {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
@@ -189,44 +189,48 @@ impl Rig {
         }
     }
 
-    /// All pages out to the file, without a checkpoint.
+    /// Writes all dirty pages to the file without a checkpoint.
     pub fn spill(&mut self) {
         let plan = self.plan();
-        let mut job = self.store.begin_spill(plan).expect("one may begin");
+        let mut job = self
+            .store
+            .begin_spill(plan)
+            .expect("the write-out should start");
         drive::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 
-    /// The pages out to the file that will hardly change again.
+    /// Writes the dirty pages that are unlikely to change again.
     pub fn write_in_advance(&mut self) {
         let plan = self.plan();
-        let mut job = self.store.begin_advance(plan).expect("one may begin");
+        let mut job = self
+            .store
+            .begin_advance(plan)
+            .expect("the write-out should start");
         drive::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 
-    /// Changes a byte of the file in memory, as when the operating system has dropped its page and read it again from a
-    /// disk that has lost a bit.
+    /// Flips a bit in the file's mapping, as if the operating system had evicted the page and reread it from a disk with bit rot.
     #[allow(unsafe_code)]
     pub fn rot(&mut self, offset: usize) {
         assert!((offset as u64) < RANGE_BYTES);
-        // SAFETY: inside the range of the source, which lives as long as the store, and no view is alive.
+        // SAFETY: the offset is within the source's range, which lives as long as the store, and no view is alive.
         unsafe { *self.memory.as_ptr().add(offset) ^= 1 }
     }
 
-    /// A whole checkpoint.
+    /// Runs a checkpoint to completion.
     pub fn checkpoint(&mut self, applied: u64) {
         let plan = self.plan();
         let mut job = self
             .store
             .begin_checkpoint((applied, 1), plan)
-            .expect("one may begin");
+            .expect("the write-out should start");
         drive::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 
-    /// Some further steps of a job; gives it back to the store when it is finished, and then answers
-    /// `None`.
+    /// Advances a job by a few steps. Once it has finished, passes it to the store and returns `None`.
     pub fn advance(&mut self, mut job: CheckpointJob, bytes: u64) -> Option<CheckpointJob> {
         use reeve_engine::disk::Disk;
         use reeve_engine::pages::Progress;

@@ -1,5 +1,4 @@
-//! A script for a store and its file: random changes, checkpoints, write-outs without one, and what the
-//! file must hold at each moment.
+//! A random workload for a file-backed store: changes, checkpoints and spills. It tracks what the file must contain at each moment.
 
 use super::contents::{try_blocking_read, walk_keys};
 use super::rig::Rig;
@@ -11,20 +10,20 @@ use reeve_engine::pages::{
 };
 use std::collections::BTreeMap;
 
-/// Small, so that a script's pages come in and go out.
+/// A small cache, so that pages are loaded and evicted.
 pub const CACHE_BYTES: u64 = 256 << 10;
 
 const JOB: u64 = 99;
 const ALLOCATION: u64 = 7;
 
-/// Why a script cannot go on.
+/// Why a script cannot continue.
 #[derive(Debug)]
 pub enum End {
     /// A write-out has failed.
     WriteOut,
-    /// There is no more room.
+    /// The disk is full.
     NoRoom,
-    /// A page of the file is damaged.
+    /// A page of the file is corrupt.
     Damage(Damage),
 }
 
@@ -33,15 +32,15 @@ pub struct Script {
     pub rig: Rig,
     pub random: Random,
     shape: Shape,
-    /// Its leaves are yet to get stems.
-    wants_stems: bool,
+    /// Whether prefix compression is still to be enabled.
+    wants_prefix_compression: bool,
     pub model: Model,
     published: Model,
     /// Contents of all checkpoints begun so far, by applied index.
     pub states: BTreeMap<u64, Model>,
     /// The newest complete checkpoint.
     pub newest: u64,
-    /// A write-out under way; with the applied index, if it is a checkpoint.
+    /// The write-out in progress, with its applied index if it is a checkpoint.
     pub job: Option<(CheckpointJob, Option<u64>)>,
     /// A checkpoint whose meta page may or may not have been written before it failed.
     doubtful: Option<u64>,
@@ -53,13 +52,13 @@ impl Script {
     pub fn new(rig: Rig, states: BTreeMap<u64, Model>, seed: u64, shape: Shape) -> Script {
         let newest = rig.opened_at;
         let model = states[&newest].clone();
-        // Each checkpoint has an index of its own, also after one that is given up.
+        // Each checkpoint gets a unique index, even after an abandoned one.
         let applied = states.keys().next_back().copied().unwrap_or(0);
         Script {
             rig,
             random: Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             shape,
-            wants_stems: seed % 2 == 1,
+            wants_prefix_compression: seed % 2 == 1,
             published: model.clone(),
             states,
             model,
@@ -70,7 +69,7 @@ impl Script {
         }
     }
 
-    /// The applied index of the checkpoint whose meta page is on its way to the disk.
+    /// The applied index of the checkpoint whose meta page is being written.
     pub fn in_flight(&self) -> Option<u64> {
         let under_way = self
             .job
@@ -79,7 +78,7 @@ impl Script {
         under_way.or(self.doubtful)
     }
 
-    /// One step: some changes, and some progress of what is written.
+    /// Makes some changes and advances the write-out.
     pub fn step(&mut self, look: &mut dyn FnMut(&Script)) -> Result<(), End> {
         for _ in 0..self.random.below(6) {
             self.change()?;
@@ -96,8 +95,8 @@ impl Script {
     }
 
     fn change(&mut self) -> Result<(), End> {
-        if std::mem::take(&mut self.wants_stems) {
-            self.act(|rig| super::begin_stems(&mut rig.store))?;
+        if std::mem::take(&mut self.wants_prefix_compression) {
+            self.act(|rig| super::enable_prefix_compression(&mut rig.store))?;
         }
         let key = key(&mut self.random, self.shape);
         if self.random.below(10) < 4 {
@@ -115,7 +114,7 @@ impl Script {
         Ok(())
     }
 
-    /// Repeats an operation until it has the pages and the room that it needs.
+    /// Retries an operation until it has the pages and space that it needs.
     fn act<T>(&mut self, mut act: impl FnMut(&mut Rig) -> Outcome<T>) -> Result<T, End> {
         loop {
             match act(&mut self.rig) {
@@ -132,7 +131,11 @@ impl Script {
     }
 
     fn allocate(&mut self) -> Result<(), End> {
-        let request = self.rig.store.space_wanted().expect("room that is missing");
+        let request = self
+            .rig
+            .store
+            .space_wanted()
+            .expect("the store should request space");
         let (file, offset, length) = (self.rig.file, request.offset, request.length);
         let operation = Operation::Allocate {
             file,
@@ -151,13 +154,13 @@ impl Script {
                         return Ok(());
                     }
                     (_, Some((job, _))) => job.on_completion(completion),
-                    (token, None) => panic!("a completion of nobody's: {token}"),
+                    (token, None) => panic!("completion with an unknown token: {token}"),
                 }
             }
         }
     }
 
-    /// Begins a write-out, if none is under way.
+    /// Starts a write-out, unless one is in progress.
     fn begin(&mut self) {
         if self.job.is_some() || self.random.below(3) > 0 {
             return;
@@ -176,7 +179,7 @@ impl Script {
         }
     }
 
-    /// Lets the write-out under way go on by one completion.
+    /// Advances the write-out by one completion.
     fn advance(&mut self, look: &mut dyn FnMut(&Script)) -> Result<(), End> {
         let bytes = 8192 * self.random.below(20);
         let Some((job, _)) = &mut self.job else {
@@ -218,21 +221,20 @@ impl Script {
         Ok(())
     }
 
-    /// Looks at the working state through whatever is in memory and in the file.
+    /// Checks the working state against the model, reading from memory and the file.
     pub fn check_working_state(&self) -> Result<(), Damage> {
         compare(&self.rig, &self.model)
     }
 
-    /// Opens the file as `medium` has it. It must hold a checkpoint of this script as it was, the newest
-    /// or the one whose meta page is on its way; and if it is asked to, it also opens at the one before.
-    /// Answers the index of the checkpoint.
+    /// Opens the file on `medium` and returns the index of its checkpoint. That must be this script's newest complete checkpoint or
+    /// the one in flight, with the expected contents. The previous checkpoint must also be usable.
     pub fn check_image(&self, medium: &SimulatedMedium) -> u64 {
         let in_flight = self.in_flight();
         let (index, copy) = (self.open_as_it_was(medium, u64::MAX), medium.copy());
         let index = index.expect("the newest checkpoint opens");
         assert!(
             index == self.newest || Some(index) == in_flight,
-            "{} was complete, {in_flight:?} on its way, and {index} is found",
+            "{} was complete, {in_flight:?} in flight, and {index} is found",
             self.newest
         );
         let Some(limit) = index.checked_sub(1) else {
@@ -242,14 +244,13 @@ impl Script {
         match self.open_as_it_was(&copy, limit) {
             Some(before) if index == self.newest => assert_eq!(before, oldest),
             Some(before) => assert_eq!(before, self.newest),
-            // The next one takes its place, or there was none.
+            // The previous checkpoint is being overwritten, or there was none.
             None => assert!(index == self.newest && (oldest == index || in_flight.is_some())),
         }
         index
     }
 
-    /// Opens the file at the newest checkpoint up to `limit`, if there is one, and compares everything
-    /// with what it held.
+    /// Opens the file at the newest checkpoint up to `limit`, if there is one, and checks its contents.
     pub fn open_as_it_was(&self, medium: &SimulatedMedium, limit: u64) -> Option<u64> {
         let rig = match Rig::open(medium, u64::MAX, |applied| applied <= limit) {
             Ok(rig) => rig,
@@ -266,7 +267,7 @@ impl Script {
 pub fn compare(rig: &Rig, model: &Model) -> Result<(), Damage> {
     let mut expected = model.iter();
     walk_keys(&rig.store, &rig.space, |key, found| {
-        let (expected_key, value) = expected.next().expect("a record too many");
+        let (expected_key, value) = expected.next().expect("unexpected extra record");
         assert_eq!(key, &expected_key[..]);
         assert_eq!(found, **value);
     })?;

@@ -1,4 +1,4 @@
-//! What alarms forbid, and that they outlive a start.
+//! Tests which commands alarms block, and that alarms survive a restart.
 
 use super::server::Server;
 use reeve_engine::alarms::{Alarm, AlarmCause, AlarmTable, CORRUPT, NOSPACE};
@@ -28,7 +28,7 @@ fn put() -> Body<'static> {
     })
 }
 
-/// What etcd refuses while the alarm CORRUPT is raised.
+/// The commands that etcd refuses while a CORRUPT alarm is active.
 fn writes() -> [Body<'static>; 6] {
     [
         put(),
@@ -50,7 +50,7 @@ fn writes() -> [Body<'static>; 6] {
 }
 
 #[test]
-fn nothing_is_written_while_a_client_calls_the_cluster_corrupt() {
+fn a_corrupt_alarm_from_a_client_blocks_all_writes() {
     let mut server = Server::new();
     server.put("k", "v");
     let alarm = Alarm {
@@ -61,7 +61,7 @@ fn nothing_is_written_while_a_client_calls_the_cluster_corrupt() {
         let raised = server.apply(&raise(CORRUPT, 5));
         assert_eq!(raised, Ok(Applied::AlarmRaised(alarm)));
     }
-    // It is in the store: whoever starts from there refuses the same.
+    // The alarm is stored, so a restarted applier refuses the same commands.
     server.applier = Applier::open(&server.store).unwrap();
     let revision = server.applier.state().revision;
     for write in writes() {
@@ -82,7 +82,7 @@ fn nothing_is_written_while_a_client_calls_the_cluster_corrupt() {
 }
 
 #[test]
-fn a_member_that_a_comparison_has_named_stops_nobody_else() {
+fn a_member_identified_by_a_corruption_check_does_not_block_writes() {
     let mut server = Server::new();
     let found = |member, ends| change(CORRUPT, member, AlarmCause::Comparison, ends);
     server.apply(&found(5, false)).unwrap();
@@ -101,7 +101,7 @@ fn a_member_that_a_comparison_has_named_stops_nobody_else() {
 }
 
 #[test]
-fn what_grows_the_store_is_refused_while_a_client_says_that_there_is_no_space() {
+fn a_nospace_alarm_blocks_commands_that_add_data() {
     let mut server = Server::new();
     server.apply(&raise(NOSPACE, 5)).unwrap();
     assert_eq!(server.apply(&put()), Err(Refusal::NoSpace));

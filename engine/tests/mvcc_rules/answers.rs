@@ -1,11 +1,11 @@
-//! Answers larger than one may be.
+//! Tests of responses that exceed the size limit.
 
 use super::server::{Server, get, put};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, DeleteRange, Refusal, Txn};
 use reeve_engine::mvcc::{ANSWER_BYTES, Budget, ReadTxnTask, Step};
 
-/// A store whose key `large` holds a megabyte, and how many of them no answer holds.
+/// A store whose key `large` holds a megabyte, and the number of such values that exceeds the response limit.
 fn with_a_megabyte() -> (Server, usize) {
     let mut server = Server::new();
     let value = "x".repeat(1 << 20);
@@ -14,7 +14,7 @@ fn with_a_megabyte() -> (Server, usize) {
 }
 
 #[test]
-fn a_transaction_whose_answer_is_too_large_is_carried_out_all_the_same() {
+fn a_transaction_is_applied_even_if_its_response_is_too_large() {
     let (mut server, too_many) = with_a_megabyte();
     let mut success = vec![get("large", ""); too_many];
     success.push(put("after", "1"));
@@ -43,7 +43,7 @@ fn a_transaction_that_reads_too_much_is_refused() {
 }
 
 #[test]
-fn pairs_that_are_too_many_to_answer_are_deleted_all_the_same() {
+fn keys_are_deleted_even_if_the_response_is_too_large() {
     let (mut server, too_many) = with_a_megabyte();
     let value = "x".repeat(1 << 20);
     for number in 0..too_many {

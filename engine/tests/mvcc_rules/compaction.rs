@@ -5,7 +5,7 @@ use reeve_engine::apply::Applied;
 use reeve_engine::command::{Put, RangeRequest, Refusal};
 
 #[test]
-fn what_can_be_compacted() {
+fn compaction_validates_its_revision() {
     let mut server = Server::new();
     let compacted = |revision, compacted| {
         Ok(Applied::Compacted {
@@ -100,7 +100,7 @@ fn hashes_are_those_of_etcd() {
     );
     server.then(vec![put("q", "1"), delete("q", "\0")]).unwrap();
     assert_eq!(server.hash_kv(10), Ok((3_254_795_444, -1)));
-    // Compacted at the very revision of a tombstone.
+    // Compact exactly at the revision of a tombstone.
     server.compact(8).unwrap();
     assert_eq!(server.hash_kv(7), Err(Refusal::Compacted { compacted: 8 }));
     assert_eq!(server.hash_kv(8), Ok((978_314_955, 8)));

@@ -1,4 +1,4 @@
-//! What is not a rule of etcd, but of this interface.
+//! Tests of the engine's own interface, as opposed to etcd's rules.
 
 use super::server::*;
 use reeve_engine::apply::{Applied, ApplyTask};
@@ -65,7 +65,7 @@ fn a_delete_of_everything_yields_and_is_one_revision() {
             Step::Refused(refusal) => panic!("{refusal}"),
             Step::Yield => slices += 1,
         }
-        // What is not published is not seen.
+        // Readers do not see unpublished changes.
         let reader = server.store.reader();
         let mut range = RangeTask::new(key_range("0500", ""));
         let step = range.step(&reader.view(), &mut Budget::unlimited(), &mut |_| {});

@@ -1,4 +1,4 @@
-//! Leases.
+//! Tests of granting, revoking and loading leases.
 
 use super::server::*;
 use reeve_engine::apply::Applied;
@@ -7,7 +7,7 @@ use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions, load_lease};
 use reeve_engine::mvcc::{Budget, Step};
 
 #[test]
-fn what_can_be_granted() {
+fn grants_are_validated() {
     let mut server = Server::new();
     let granted = |id, ttl| {
         Ok(Applied::LeaseGranted {

@@ -1,6 +1,6 @@
-//! The rules of revisions, requests, transactions, compaction and leases, one by one.
+//! Tests of etcd's rules for revisions, requests, transactions, compaction and leases.
 //!
-//! Where a number or an odd behaviour is asserted, it was seen on etcd 3.7.3 with the same requests.
+//! The expected numbers and quirks were observed on etcd 3.7.3 with the same requests.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod alarms;

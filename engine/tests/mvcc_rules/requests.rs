@@ -5,7 +5,7 @@ use reeve_engine::command::{Put, RangeRequest, Refusal, SortOrder, SortTarget};
 use reeve_engine::mvcc::{Budget, KeyValues, OperationResult, RangeTask};
 
 #[test]
-fn range_ends_mean_what_etcd_says() {
+fn range_ends_follow_etcd() {
     let mut server = Server::new();
     for key in ["a", "b", "c", "ca", "d"] {
         server.put(key, key);
@@ -52,7 +52,7 @@ fn revisions_that_can_and_cannot_be_read() {
 }
 
 #[test]
-fn counts_regard_neither_limit_nor_filters() {
+fn counts_ignore_limit_and_filters() {
     let mut server = Server::new();
     for key in ["a", "b", "c", "d"] {
         server.put(key, "");
@@ -182,7 +182,7 @@ fn puts_can_keep_the_value_or_the_lease() {
 }
 
 #[test]
-fn deleted_pairs_come_in_the_order_of_keys() {
+fn deleted_key_values_are_returned_in_key_order() {
     let mut server = Server::new();
     for key in ["c", "a", "b"] {
         server.put(key, key);
@@ -201,9 +201,9 @@ fn deleted_pairs_come_in_the_order_of_keys() {
     assert_eq!(keys_of(previous), "a b c");
 }
 
-/// What `WithLastKey` of etcd's client asks, where many keys with the prefix were deleted.
+/// The request that `WithLastKey` in etcd's client sends, after many keys with the prefix were deleted.
 #[test]
-fn the_last_key_of_a_prefix_is_found_without_looking_at_those_that_are_gone() {
+fn finding_the_last_key_of_a_prefix_skips_tombstones() {
     let mut server = Server::new();
     server.put("p/0", "stays");
     for number in 0..3000 {
@@ -226,9 +226,9 @@ fn the_last_key_of_a_prefix_is_found_without_looking_at_those_that_are_gone() {
     assert_eq!(keys_of(&found), "p/0");
 }
 
-/// What clients that list page by page ask, while others go on writing.
+/// The requests of a client that paginates a list while others keep writing.
 #[test]
-fn a_page_in_the_past_costs_no_more_for_values_that_changed_since() {
+fn later_updates_do_not_slow_down_a_paginated_list() {
     let mut server = Server::new();
     let keys = 1000;
     for number in 0..keys {

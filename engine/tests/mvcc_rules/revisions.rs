@@ -1,4 +1,4 @@
-//! Which revision a change gets, and what gets none.
+//! Tests of how revisions are assigned to changes.
 
 use super::server::*;
 use reeve_engine::apply::Applied;
@@ -14,7 +14,7 @@ fn the_first_write_makes_revision_two() {
 }
 
 #[test]
-fn a_transaction_is_one_revision_and_ranges_take_no_place_in_it() {
+fn a_transaction_is_one_revision_and_ranges_use_no_sub_revision() {
     let mut server = Server::new();
     server.put("d", "");
     let operations = vec![put("a", ""), get("a", "z"), put("b", ""), delete("d", "")];
@@ -33,7 +33,7 @@ fn a_transaction_is_one_revision_and_ranges_take_no_place_in_it() {
 }
 
 #[test]
-fn what_changes_nothing_makes_no_revision() {
+fn a_request_without_changes_creates_no_revision() {
     let mut server = Server::new();
     server.put("a", "");
     assert_eq!(server.delete("b", "z"), (2, 0));
@@ -65,7 +65,7 @@ fn what_changes_nothing_makes_no_revision() {
 }
 
 #[test]
-fn version_and_create_revision_begin_anew_after_a_delete() {
+fn version_and_create_revision_restart_after_a_delete() {
     let mut server = Server::new();
     server.put("a", "");
     assert_eq!(server.numbers("a"), (2, 2, 1, 0));

@@ -1,4 +1,4 @@
-//! A store, and requests in a few words.
+//! A test store with shorthand methods for requests.
 
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
 use reeve_engine::btree::{Store, StoreOptions};
@@ -13,7 +13,7 @@ use reeve_engine::mvcc::{
 };
 use reeve_engine::pages::Outcome;
 
-/// A store, and what it takes to carry out requests one after the other.
+/// A store that applies requests one at a time.
 pub(crate) struct Server {
     pub(crate) store: Store,
     pub(crate) applier: Applier,
@@ -149,7 +149,7 @@ impl Server {
         response(step).map(|summary| (summary, pairs))
     }
 
-    /// The keys of an answer, joined.
+    /// The keys of a range response, joined by spaces.
     pub(crate) fn keys(&self, request: RangeRequest<'_>) -> String {
         keys_of(&self.range(request).unwrap().1)
     }

@@ -162,8 +162,8 @@ fn one_bad_operation_refuses_the_whole_transaction() {
             success: vec![bad.clone()],
             ..Txn::default()
         });
-        // Checked before anything is written, and against the state before: that the transaction
-        // itself puts the key, or makes the revision, does not help.
+        // Operations are validated against the state before the transaction. It does not help that the transaction itself would
+        // create the key or the revision.
         for bad in [bad, nested] {
             let operations = vec![put("c", ""), delete("a", ""), bad];
             assert_eq!(server.then(operations), Err(refusal));
@@ -185,7 +185,7 @@ fn one_bad_operation_refuses_the_whole_transaction() {
 }
 
 #[test]
-fn ranges_in_transactions_take_negative_revisions_until_something_is_compacted() {
+fn ranges_in_transactions_accept_negative_revisions_until_a_compaction() {
     let mut server = Server::new();
     server.put("a", "");
     let at = |revision| {
@@ -246,7 +246,7 @@ fn headers_in_transactions_count_what_has_been_written_so_far() {
 
 #[test]
 fn a_key_can_change_twice_in_one_revision() {
-    // etcd lets a put go with a delete of everything from a key on.
+    // etcd allows a put together with an open-ended delete.
     let mut server = Server::new();
     server.put("a", "1");
     server.put("q", "0");
@@ -256,7 +256,7 @@ fn a_key_can_change_twice_in_one_revision() {
     assert_eq!(range_result(&result.results[2]), (4, 0, String::new()));
     let reader = server.store.reader();
     let (view, state) = (reader.view(), server.applier.state());
-    // Both events have the pair of the revision before.
+    // Both events have the key-value of the previous revision as `prev_kv`.
     for event in server.events.iter() {
         let previous = with_previous_pair(&view, &state, &event, |pair| {
             (pair.value.to_vec(), pair.mod_revision)

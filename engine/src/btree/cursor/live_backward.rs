@@ -1,4 +1,4 @@
-//! Walks over live records from the greatest key to the smallest: subtrees without one are skipped by their counts.
+//! Backward iteration over live records, which skips subtrees whose live count is 0.
 
 use super::{Cursor, Level, Levels, Side};
 use crate::btree::descent::child;
@@ -18,10 +18,10 @@ impl<'v> Cursor<'v> {
         self.live_before(levels, end)
     }
 
-    /// Moves back to the next live entry; from nowhere, to the last.
+    /// Moves to the previous live entry, or to the last if the cursor is not positioned yet.
     ///
     /// # Errors
-    /// As [`Cursor::seek`].
+    /// As for [`Cursor::seek`].
     pub fn previous_live(&mut self) -> Outcome<Option<Entry<'v>>> {
         if self.is_before_start || self.root.is_empty() {
             return Ok(None);
@@ -36,7 +36,7 @@ impl<'v> Cursor<'v> {
         self.live_before(levels, end)
     }
 
-    /// Moves to the last live entry before cell `end` of the leaf of `levels`.
+    /// Moves to the last live entry before cell `end` of the leaf in `levels`.
     fn live_before(
         &mut self,
         mut levels: Levels<'v>,
@@ -60,12 +60,12 @@ impl<'v> Cursor<'v> {
         Ok(None)
     }
 
-    /// The way to the leaf before, of those whose parents count live records in them; behind its last cell.
+    /// The path to the previous leaf whose live count is not 0, positioned after its last cell.
     fn previous_live_leaf(&self, mut levels: Levels<'v>) -> Outcome<Option<Levels<'v>>> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
             let Some(position) = levels[level] else {
-                unreachable!("a way has all levels")
+                unreachable!("a path has all levels")
             };
             let Some(index) = previous_live_child(&position)? else {
                 level += 1;
@@ -85,7 +85,7 @@ impl<'v> Cursor<'v> {
     }
 }
 
-/// The last child, before the one at which `position` stands, with live records below.
+/// The last child before `position` that has live records.
 fn previous_live_child(position: &Level<'_>) -> Outcome<Option<usize>> {
     for index in (0..position.index).rev() {
         if child(&position.node, index)?.amount > 0 {

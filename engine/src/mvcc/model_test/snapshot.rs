@@ -42,7 +42,7 @@ impl Member {
             "a finished compaction must not be repeated"
         );
         self.store.unpin();
-        copy.rest();
+        copy.unpin();
         let mut compaction = CompactTask::new();
         loop {
             let (all, budget) = (Thoroughness::Everything, &mut Budget::unlimited());
@@ -50,7 +50,7 @@ impl Member {
                 Ok(Step::Done(_)) => break,
                 Ok(_) => {}
                 Err(Stop::NeedPages(faults)) => {
-                    copy.rest();
+                    copy.unpin();
                     bring_in(copy.space(), &faults);
                 }
                 Err(stop) => panic!("{stop}"),
@@ -58,7 +58,7 @@ impl Member {
         }
         copy.publish();
         assert_eq!(hashes(&copy), expected);
-        copy.rest();
+        copy.unpin();
     }
 
     fn copied(&self, state: State) -> Store {

@@ -1,4 +1,4 @@
-//! Leaves with stems: what they save, and keys that do not share them.
+//! Tests of prefix compression: the space that it saves, and keys that do not share a leaf's prefix.
 
 use super::{Store, StoreOptions, TreeId, View};
 use crate::pages::cell::CAPACITY;
@@ -25,7 +25,7 @@ fn put(store: &mut Store, key: &[u8], inline: &[u8]) {
     store.insert(TreeId::Keys, key, inline, None, true).unwrap();
 }
 
-/// Leaves of `keys`, in a store that is sound.
+/// Verifies the store and returns the number of leaves of `keys`.
 fn leaves(store: &Store) -> u64 {
     store.verify().unwrap();
     store
@@ -38,20 +38,20 @@ fn numbered(number: u32) -> Vec<u8> {
 }
 
 #[test]
-fn what_keys_share_is_stored_once_in_a_large_store_alone() {
+fn only_a_large_store_uses_prefix_compression() {
     let [small, large] = [false, true].map(|is_large| {
         let mut store = store(is_large);
         (0..20_000).for_each(|number| put(&mut store, &numbered(number), b"row"));
         assert_eq!(store.root.has_stems, is_large);
         leaves(&store)
     });
-    // A cell takes 80 bytes with its slot, and 19 behind a stem.
+    // A cell and its slot take 80 bytes, or 19 with prefix compression.
     assert_eq!(small, 20_000_u64.div_ceil(CAPACITY as u64 / 80));
     assert!(large <= 20_000 * 21 / CAPACITY as u64, "{large}");
 }
 
 #[test]
-fn keys_that_approach_a_full_leaf_from_outside_share_their_pages() {
+fn keys_outside_the_prefix_of_a_full_leaf_do_not_get_a_page_each() {
     for stem in [vec![b'm'; 60], [&[b'm'][..], &[0xff; 59]].concat()] {
         let mut store = store(true);
         for number in 0..500_u16 {
@@ -88,7 +88,7 @@ fn leaves_whose_rows_have_become_short_are_packed() {
     assert_eq!(store.count_live(TreeId::Keys, &[], None).unwrap(), 20_000);
 }
 
-/// A few long beginnings of which each is the beginning of others, cut anywhere, and short ends; some keys are long ones.
+/// A key made of one of a few nested long prefixes, cut at a random length, and a short suffix. Some keys need overflow pages.
 fn related_key(random: &mut SplitMix64) -> Vec<u8> {
     let filler = [0, b'k', 0xff][(random.draw() % 3) as usize];
     let length = match random.draw() % 40 {
@@ -104,7 +104,7 @@ fn related_key(random: &mut SplitMix64) -> Vec<u8> {
 }
 
 #[test]
-fn keys_that_begin_like_each_other_are_kept_as_by_a_map() {
+fn keys_with_common_prefixes_match_a_model() {
     for seed in 0..6 {
         let (mut random, mut store) = (SplitMix64::new(seed), store(true));
         let mut model = BTreeMap::new();
@@ -146,9 +146,9 @@ fn keys_that_begin_like_each_other_are_kept_as_by_a_map() {
     }
 }
 
-/// A damaged file may say that it has no stems, and have some.
+/// A corrupt file may have prefix-compressed leaves without the feature flag.
 #[test]
-fn leaves_with_stems_split_also_where_none_are_expected() {
+fn compressed_leaves_split_without_the_feature_flag() {
     let mut store = store(true);
     (0..2000).for_each(|number| put(&mut store, &numbered(2 * number), b""));
     store.remove(TreeId::Facts, b"any").unwrap();
@@ -157,7 +157,7 @@ fn leaves_with_stems_split_also_where_none_are_expected() {
     assert!(leaves(&store) > 1);
 }
 
-/// Or its leaves, each sound in itself, are not in order.
+/// A corrupt file may have leaves that are valid individually but out of order.
 #[test]
 fn leaves_that_are_not_in_order_are_not_merged() {
     let mut store = store(true);
