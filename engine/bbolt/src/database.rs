@@ -95,7 +95,7 @@ impl<S: Source> Database<S> {
             }
             (Found::Meta(meta), _) | (_, Found::Meta(meta)) => meta,
             (Found::OtherVersion(version), _) => return Err(FileError::Version(version)),
-            (Found::Damaged, _) | (_, Found::Damaged) => return Err(FileError::MetaDamaged),
+            (Found::Corrupt, _) | (_, Found::Corrupt) => return Err(FileError::MetaDamaged),
             _ => return Err(FileError::Foreign),
         };
         let database = Database { source, meta };

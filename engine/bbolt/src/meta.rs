@@ -27,7 +27,7 @@ pub(crate) struct Meta {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Meta(Meta),
-    Damaged,
+    Corrupt,
     OtherVersion(u32),
     Foreign,
 }
@@ -61,7 +61,7 @@ impl Meta {
             return Found::OtherVersion(half(4));
         }
         if word(SUMMED_BYTES) != fnv(&meta[..SUMMED_BYTES]) {
-            return Found::Damaged;
+            return Found::Corrupt;
         }
         Found::Meta(Meta {
             page_bytes: half(8),
@@ -100,11 +100,11 @@ mod tests {
         for (at, found) in [
             (16, Found::Foreign),
             (20, Found::OtherVersion(3)),
-            (32, Found::Damaged),
+            (32, Found::Corrupt),
         ] {
-            let mut damaged = page.clone();
-            damaged[at] ^= 1;
-            assert_eq!(Meta::decode(&damaged), found);
+            let mut corrupt = page.clone();
+            corrupt[at] ^= 1;
+            assert_eq!(Meta::decode(&corrupt), found);
         }
         assert_eq!(Meta::decode(&page[..20]), Found::Foreign);
     }

@@ -72,11 +72,11 @@ impl Page {
 
     /// Rejects overlapping keys and values, which could make a page expand to many times its size.
     fn check_overlap(&self) -> Result<(), FileError> {
-        let mut room = self.bytes.len() - PAGE_HEADER_BYTES - self.count * ELEMENT_BYTES;
+        let mut available = self.bytes.len() - PAGE_HEADER_BYTES - self.count * ELEMENT_BYTES;
         for index in 0..self.count {
             let element = self.leaf_element(index)?;
             let taken = element.key.len() + element.value.len();
-            room = room.checked_sub(taken).ok_or(FileError::Damaged {
+            available = available.checked_sub(taken).ok_or(FileError::Damaged {
                 page: self.number,
                 what: "has elements that overlap",
             })?;

@@ -114,18 +114,18 @@ impl<'a, S: Source> Records<'a, S> {
     }
 
     fn descend(&mut self, number: u64) -> Result<(), FileError> {
-        let damaged = FileError::Damaged {
+        let corrupt = FileError::Damaged {
             page: number,
             what: "is referenced more than once",
         };
         if self.pages_read >= self.database.pages() || self.path.len() >= MAX_LEVELS {
-            return Err(damaged);
+            return Err(corrupt);
         }
         let page = self.database.page(number)?;
         // Count overflow pages too. Otherwise a large page with many references to it could take days to read.
         self.pages_read += self.database.pages_of(page.bytes());
         if self.pages_read > self.database.pages() {
-            return Err(damaged);
+            return Err(corrupt);
         }
         self.path.push((page, 0));
         Ok(())

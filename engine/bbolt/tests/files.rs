@@ -84,11 +84,11 @@ fn one_meta_page_is_enough() {
     let whole = file(&[("a", rows(100))]);
     let expected = read(&whole).unwrap();
     for page in [0, 1] {
-        let mut damaged = whole.clone();
-        damaged[page * PAGE_BYTES + 40] ^= 1;
-        assert!(read(&damaged).unwrap() == expected);
-        damaged[(1 - page) * PAGE_BYTES + 40] ^= 1;
-        assert!(matches!(read(&damaged), Err(FileError::MetaDamaged)));
+        let mut corrupt = whole.clone();
+        corrupt[page * PAGE_BYTES + 40] ^= 1;
+        assert!(read(&corrupt).unwrap() == expected);
+        corrupt[(1 - page) * PAGE_BYTES + 40] ^= 1;
+        assert!(matches!(read(&corrupt), Err(FileError::MetaDamaged)));
     }
 }
 

@@ -125,7 +125,7 @@ pub(crate) struct Context<'a, W> {
     pub(crate) store: &'a mut W,
     /// Changes that the command has made so far; also the sub revision of its next one.
     pub(crate) changes: &'a mut i64,
-    pub(crate) answer: &'a mut ResponseBudget,
+    pub(crate) response: &'a mut ResponseBudget,
     pub(crate) budget: &'a mut Budget,
     pub(crate) events: &'a mut Events,
     has_packed_values: bool,
@@ -155,7 +155,7 @@ impl<W: Writer> Context<'_, W> {
     /// the response.
     pub(crate) fn put(&mut self, put: &Put<'_>) -> Outcome<(i64, Option<KeyValues>)> {
         let revision = self.next_revision();
-        let wanted = put.prev_kv && self.answer.is_wanted();
+        let wanted = put.prev_kv && self.response.is_wanted();
         let mut previous = wanted.then(KeyValues::default);
         let value = if self.has_packed_values {
             let value = StoredValue::from_packed(put.value);
@@ -171,7 +171,7 @@ impl<W: Writer> Context<'_, W> {
         self.change().put(revision, new, previous.as_mut())?;
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
-        self.answer.take(bytes_of(previous.as_ref()));
+        self.response.take(bytes_of(previous.as_ref()));
         // The old value may have been decompressed, a cost that the command's length does not reflect.
         let kept = self.applier.scratch.kept_value_bytes();
         self.budget.take_bytes(kept + bytes_of(previous.as_ref()));
@@ -182,14 +182,14 @@ impl<W: Writer> Context<'_, W> {
     /// exist.
     pub(crate) fn delete(&mut self, key: &[u8], previous: Option<&mut KeyValues>) -> Outcome<bool> {
         let revision = self.next_revision();
-        let mut previous = previous.filter(|_| self.answer.is_wanted());
+        let mut previous = previous.filter(|_| self.response.is_wanted());
         let before = bytes_of(previous.as_deref());
         let deleted = self
             .change()
             .delete(revision, key, previous.as_deref_mut())?;
         *self.changes += i64::from(deleted);
         let read = bytes_of(previous.as_deref()) - before;
-        self.answer.take(read);
+        self.response.take(read);
         self.budget.take_bytes(read);
         Ok(deleted)
     }
@@ -206,7 +206,7 @@ pub struct ApplyTask {
     term: u64,
     request: RequestId,
     name: &'static str,
-    answer: ResponseBudget,
+    response: ResponseBudget,
     work: Work,
     /// Determines which alarms block the command.
     effect: Effect,
@@ -260,7 +260,7 @@ impl ApplyTask {
         index: u64,
         term: u64,
         command: &Bytes,
-        answer: Answer,
+        response: Answer,
     ) -> Result<Self, CommandError> {
         let parsed = Command::parse(command)?;
         let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
@@ -295,7 +295,7 @@ impl ApplyTask {
             term,
             request: parsed.header.request,
             name,
-            answer: ResponseBudget::new(answer),
+            response: ResponseBudget::new(response),
             work,
             effect,
             authorization: Some(CommandAuthorization::new(command)),
@@ -318,7 +318,7 @@ impl ApplyTask {
 
     /// Stops collecting a response, because no client waits for one on this member.
     pub fn leave_unanswered(&mut self) {
-        self.answer = ResponseBudget::new(Answer::Unwanted);
+        self.response = ResponseBudget::new(Answer::Unwanted);
     }
 
     /// Whether the command may change an unbounded number of keys. If so, earlier commands should be published first, so that their
@@ -357,7 +357,7 @@ impl ApplyTask {
             }
             Step::Yield => return Ok(step),
         }
-        if self.answer.is_exceeded() && matches!(step, Step::Done(_)) {
+        if self.response.is_exceeded() && matches!(step, Step::Done(_)) {
             step = Step::Done(Applied::TooLargeToAnswer);
         }
         Ok(step)
@@ -389,7 +389,7 @@ impl ApplyTask {
             applier,
             store,
             changes: &mut self.changes,
-            answer: &mut self.answer,
+            response: &mut self.response,
             budget,
             events,
             has_packed_values: self.has_packed_values,

@@ -71,10 +71,10 @@ fn execute<W: Writer>(
     context: &mut Context<'_, W>,
 ) -> Outcome<Step<OperationResult>> {
     Ok(match operation {
-        Flat::Range(range) if context.answer.is_wanted() => {
+        Flat::Range(range) if context.response.is_wanted() => {
             let point = context.read_point();
-            let (answer, budget) = (&mut *context.answer, &mut *context.budget);
-            return progress.range(context.store, range, point, answer, budget);
+            let (response, budget) = (&mut *context.response, &mut *context.budget);
+            return progress.range(context.store, range, point, response, budget);
         }
         Flat::Range(_) => {
             // The range may have started before the response became too large.

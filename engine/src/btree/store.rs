@@ -50,7 +50,7 @@ pub struct OpenedStore {
     pub passed_over: Option<MetaError>,
 }
 
-/// All trees, and the only way to change them.
+/// The set of all trees. Only the store can modify them.
 #[derive(Debug)]
 pub struct Store {
     pub(super) workspace: Workspace,

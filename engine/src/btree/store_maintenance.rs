@@ -158,7 +158,7 @@ impl Store {
         self.workspace.space_granted(request);
     }
 
-    /// Whether the lowest free pages are taken first, so that the end of the file becomes free.
+    /// Sets whether the lowest free pages are allocated first, so that the end of the file becomes free.
     pub fn prefer_low_pages(&mut self, prefer: bool) {
         self.workspace.prefer_low_pages(prefer);
     }

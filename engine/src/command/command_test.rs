@@ -238,9 +238,9 @@ fn flipped_bits_never_panic() {
     for body in bodies() {
         let bytes = encoder.encode(&HEADER, &body).unwrap();
         for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            refused += usize::from(Command::parse(&damaged).is_err());
+            let mut corrupt = bytes.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            refused += usize::from(Command::parse(&corrupt).is_err());
         }
     }
     assert!(refused > 1000);

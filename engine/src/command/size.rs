@@ -5,18 +5,17 @@
 
 use super::{Body, Compare, CompareTarget, DeleteRange, Operation, Put, RangeRequest, Txn};
 
-/// What a put costs against the quota besides its key and value.
+/// The quota cost of a put in addition to its key and value.
 pub const PUT_OVERHEAD: u64 = 256;
 
-/// What a lease costs against the quota.
+/// The quota cost of a lease.
 pub const LEASE_COST: u64 = 64;
 
 /// The bytes that etcd's request header adds to the length compared with `--max-request-bytes`. In etcd the request ID has a
 /// variable length. This assumes its maximum of ten bytes.
 const ENVELOPE_HEADER: usize = 14;
 
-/// What a request costs against the space quota, in bytes. Requests that cost nothing pass even
-/// when the quota is used up.
+/// A request's cost against the space quota, in bytes. Requests without a cost are allowed even when the quota is exceeded.
 #[must_use]
 pub fn quota_cost(body: &Body<'_>) -> u64 {
     match body {

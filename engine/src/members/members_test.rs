@@ -114,9 +114,9 @@ fn corrupt_records_are_rejected_without_a_panic() {
     assert_eq!(MemberRecord::from_bytes(7, &longer), None);
     for at in 0..bytes.len() {
         for bit in 0..8 {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1 << bit;
-            let _ = MemberRecord::from_bytes(7, &damaged);
+            let mut corrupt = bytes.clone();
+            corrupt[at] ^= 1 << bit;
+            let _ = MemberRecord::from_bytes(7, &corrupt);
         }
     }
 }

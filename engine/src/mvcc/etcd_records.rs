@@ -83,7 +83,7 @@ impl EtcdRecordsTask {
                     ..KeyValue::default()
                 };
                 if let Some(version) = &version {
-                    pair = version.pair(key);
+                    pair = version.key_value(key);
                     if self.reads_values {
                         value = version.value(view).map_err(|stop| {
                             with_blobs_ahead(cursor.clone(), stop, &mut |_| true)

@@ -112,7 +112,7 @@ pub fn with_previous_pair<V: View, T>(
     let value = &version.value(view)?;
     Ok(Some(read(&KeyValue {
         value,
-        ..version.pair(event.key)
+        ..version.key_value(event.key)
     })))
 }
 
@@ -143,7 +143,7 @@ pub fn previous_pair<'v, V: View>(
     let Some(version) = version else {
         return Ok(None);
     };
-    let mut pair = version.pair(event.key);
+    let mut pair = version.key_value(event.key);
     pair.value = match version.value(view)? {
         Cow::Borrowed(value) => value,
         Cow::Owned(value) => view.lend(value),

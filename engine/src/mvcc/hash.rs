@@ -202,7 +202,7 @@ impl HashKvTask {
         let pair = match &version {
             Some(version) => KeyValue {
                 value: value.as_deref().unwrap_or_default(),
-                ..version.pair(key)
+                ..version.key_value(key)
             },
             None => KeyValue {
                 key,

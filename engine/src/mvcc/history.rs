@@ -140,7 +140,7 @@ impl<'v> Version<'v> {
     }
 
     /// The key-value with `value_length` set but an empty `value`.
-    pub(crate) fn pair<'a>(&self, key: &'a [u8]) -> KeyValue<'a> {
+    pub(crate) fn key_value<'a>(&self, key: &'a [u8]) -> KeyValue<'a> {
         KeyValue {
             key,
             create_revision: self.create,

@@ -12,7 +12,7 @@ use crate::pages::Outcome;
 use crate::rows::Writer;
 use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
 
-/// The row of the `meta` tree with the revision of the last bump record. Releases without it ignore the row.
+/// The key of the `meta` row with the revision of the last bump record. Older releases ignore this row.
 const BUMP_KEY: &[u8] = b"bump";
 
 /// The revision of the empty record that the last `snapshot restore --bump-revision` added, if any. No key refers to that

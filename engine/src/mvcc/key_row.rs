@@ -161,14 +161,14 @@ pub(crate) struct NewKeyRow<'a> {
     pub(crate) rank: u8,
     pub(crate) older: &'a [u8],
     /// `None` for a deleted key.
-    pub(crate) pair: Option<NewPair<'a>>,
+    pub(crate) pair: Option<LiveFields<'a>>,
     /// The slot of a deleted key, if it has one.
     pub(crate) slot: Option<Revision>,
 }
 
 /// The fields that only an existing key has.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NewPair<'a> {
+pub(crate) struct LiveFields<'a> {
     pub(crate) create: i64,
     pub(crate) version: i64,
     pub(crate) lease: i64,

@@ -385,7 +385,7 @@ pub(crate) fn emit_key_value<'v, V: View>(
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<()> {
     let value;
-    let mut pair = version.pair(key);
+    let mut pair = version.key_value(key);
     if request.keys_only {
         pair.value_length = 0;
     } else if values == Values::Loaded {

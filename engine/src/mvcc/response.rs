@@ -17,22 +17,22 @@ pub enum Answer {
 /// members build no response.
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
-    answer: Answer,
+    response: Answer,
     /// `None` once the response has exceeded [`ANSWER_BYTES`].
     left: Option<u64>,
 }
 
 impl ResponseBudget {
-    pub(crate) fn new(answer: Answer) -> Self {
+    pub(crate) fn new(response: Answer) -> Self {
         Self {
-            answer,
+            response,
             left: Some(ANSWER_BYTES),
         }
     }
 
     /// Whether key-values are still being collected.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.answer == Answer::Wanted && self.left.is_some()
+        self.response == Answer::Wanted && self.left.is_some()
     }
 
     /// Charges `bytes` to the allowance. Returns false if the response has become too large.
@@ -43,6 +43,6 @@ impl ResponseBudget {
 
     /// Whether a client waits for a response that has become too large.
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.answer == Answer::Wanted && self.left.is_none()
+        self.response == Answer::Wanted && self.left.is_none()
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that rows round-trip, that malformed rows are rejected, and that the skip chain is short.
 
 use super::ChangeKind;
-use super::key_row::{KeyRow, NewKeyRow, NewPair, decode_slot, encode_slot, without_slot};
+use super::key_row::{KeyRow, LiveFields, NewKeyRow, decode_slot, encode_slot, without_slot};
 use super::key_value::{KeyValue, KeyValues};
 use super::revision::Revision;
 use super::revision_row::{NewRevisionRow, RevisionRow};
@@ -53,7 +53,7 @@ fn key_rows_round_trip() {
     let values: [&[u8]; 4] = [b"", b"value", &long[..64], &long];
     for value in values {
         for (lease, sub, rank, older) in [(0, 0, 1, &[][..]), (-3, 9, 2, &[1, 4][..])] {
-            let pair = NewPair {
+            let pair = LiveFields {
                 create: 5,
                 version: 300,
                 lease,
@@ -246,10 +246,10 @@ fn trees_before_the_compacted_revision_are_left_out() {
 
 #[test]
 fn malformed_version_trees_are_detected() {
-    for damaged in [&[0, 1][..], &[64, 1], &[1], &[0x81, 1], &[1, 11]] {
-        let mut trees = OlderTrees::new(damaged, 10);
+    for corrupt in [&[0, 1][..], &[64, 1], &[1], &[0x81, 1], &[1, 11]] {
+        let mut trees = OlderTrees::new(corrupt, 10);
         while trees.next().is_some() {}
-        assert!(trees.is_malformed(), "{damaged:?}");
+        assert!(trees.is_malformed(), "{corrupt:?}");
     }
 }
 

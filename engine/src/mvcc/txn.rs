@@ -163,7 +163,7 @@ impl TxnProgress {
         view: &V,
         request: &RangeRequest<'_>,
         point: ReadPoint,
-        answer: &mut ResponseBudget,
+        response: &mut ResponseBudget,
         budget: &mut Budget,
     ) -> Outcome<Step<OperationResult>> {
         let (progress, pairs) = self.range.get_or_insert_with(|| {
@@ -171,7 +171,7 @@ impl TxnProgress {
             (progress, KeyValues::default())
         });
         let step = progress.step(view, request, point, budget, &mut |pair| {
-            if answer.take(pair.encoded_length()) {
+            if response.take(pair.encoded_length()) {
                 pairs.push(&pair);
             }
         })?;
@@ -274,7 +274,7 @@ fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome
 pub struct ReadTxnTask<'r> {
     txn: &'r Txn<'r>,
     progress: TxnProgress,
-    answer: ResponseBudget,
+    response: ResponseBudget,
 }
 
 impl<'r> ReadTxnTask<'r> {
@@ -288,7 +288,7 @@ impl<'r> ReadTxnTask<'r> {
         Self {
             txn,
             progress: TxnProgress::default(),
-            answer: ResponseBudget::new(Answer::Wanted),
+            response: ResponseBudget::new(Answer::Wanted),
         }
     }
 
@@ -339,8 +339,8 @@ impl<'r> ReadTxnTask<'r> {
             let Flat::Range(range) = operation else {
                 unreachable!("the transaction is read-only");
             };
-            let step = progress.range(view, range, point, &mut self.answer, budget)?;
-            if self.answer.is_exceeded() {
+            let step = progress.range(view, range, point, &mut self.response, budget)?;
+            if self.response.is_exceeded() {
                 return Ok(Step::Refused(Refusal::AnswerTooLarge));
             }
             match step {

@@ -189,7 +189,7 @@ impl<'r> WatchScan<'r> {
                 value = version.value(view)?;
                 KeyValue {
                     value: &value,
-                    ..version.pair(key)
+                    ..version.key_value(key)
                 }
             }
             None => KeyValue {

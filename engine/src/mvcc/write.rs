@@ -11,7 +11,7 @@ use super::digest::Mixer;
 use super::events::Events;
 use super::history::{current_version, is_visible, key_row, stored_key_row};
 use super::key_metadata;
-use super::key_row::{KeyRow, NewKeyRow, NewPair, encode_slot};
+use super::key_row::{KeyRow, LiveFields, NewKeyRow, encode_slot};
 use super::key_value::{KeyValue, KeyValues};
 use super::pieces::append_packed;
 use super::revision::Revision;
@@ -200,7 +200,7 @@ impl<W: Writer> Change<'_, W> {
             self.detach(old_lease, change.key)?;
             self.attach(change.lease, change.key)?;
         }
-        let pair = NewPair {
+        let pair = LiveFields {
             create: change.create,
             version: change.version,
             lease: change.lease,
@@ -307,7 +307,7 @@ impl<W: Writer> Change<'_, W> {
                 }
             }
             if let Some(previous) = previous {
-                let pair = version.pair(key);
+                let pair = version.key_value(key);
                 previous.push(&KeyValue {
                     value: &value,
                     ..pair
@@ -366,7 +366,7 @@ impl<W: Writer> Change<'_, W> {
         modified: Revision,
         key: &[u8],
         start: &Start,
-        pair: Option<NewPair<'_>>,
+        pair: Option<LiveFields<'_>>,
     ) -> Outcome<()> {
         let (lives, lived) = (pair.is_some(), start.live().is_some());
         let slot = match start.slot {

@@ -101,7 +101,7 @@ pub enum Building {
     Gone,
 }
 
-/// What a builder does next. Every phase but `Build` and `Checkpoint` submits one operation.
+/// What a builder does next. Most phases submit one disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Remove,

@@ -234,7 +234,7 @@ impl Script {
         let index = index.expect("the newest checkpoint opens");
         assert!(
             index == self.newest || Some(index) == in_flight,
-            "{} was complete, {in_flight:?} in flight, and {index} is found",
+            "newest complete checkpoint {}, in flight {in_flight:?}, but found {index}",
             self.newest
         );
         let Some(limit) = index.checked_sub(1) else {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::faults::{Faults, FaultyStore, FaultyView};
-use super::model::{Answered, Pair, Reply};
+use super::model::{Pair, Reply, Response};
 use super::paged::{File, blocking_read, bring_in};
 use super::random::Random;
 use crate::apply::{Applied, Applier, ApplyTask};
@@ -142,17 +142,17 @@ impl Member {
     }
 
     /// Applies a command and publishes the root. The recorded events are those of this command.
-    pub(super) fn execute(&mut self, command: &Bytes, answer: Answer) -> Answered {
+    pub(super) fn execute(&mut self, command: &Bytes, response: Answer) -> Response {
         self.index += 1;
         if let Some(file) = &mut self.file {
             file.log(self.index, command);
         }
-        self.apply(command, answer)
+        self.apply(command, response)
     }
 
-    fn apply(&mut self, command: &Bytes, answer: Answer) -> Answered {
+    fn apply(&mut self, command: &Bytes, response: Answer) -> Response {
         self.events.clear();
-        let mut task = ApplyTask::new(self.index, 1, command, answer).unwrap();
+        let mut task = ApplyTask::new(self.index, 1, command, response).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
         let applied = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
@@ -302,7 +302,7 @@ impl Member {
         })
     }
 
-    pub(super) fn range(&mut self, request: RangeRequest<'_>) -> Answered {
+    pub(super) fn range(&mut self, request: RangeRequest<'_>) -> Response {
         let mut pairs = Vec::new();
         let mut task = RangeTask::new(request);
         let summary = self
@@ -379,7 +379,7 @@ impl Member {
         assert_eq!(counted.unwrap().count, expected.len() as i64);
     }
 
-    pub(super) fn read_only_txn(&mut self, txn: &Txn<'_>) -> Answered {
+    pub(super) fn read_only_txn(&mut self, txn: &Txn<'_>) -> Response {
         let mut task = ReadTxnTask::new(txn);
         let (revision, result) = self.read(|view, budget| task.step(view, budget))?;
         Ok(txn_reply(revision, &result))

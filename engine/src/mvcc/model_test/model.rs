@@ -88,7 +88,7 @@ pub(super) enum Reply {
     },
 }
 
-pub(super) type Answered = Result<Reply, Refusal>;
+pub(super) type Response = Result<Reply, Refusal>;
 pub(super) type Pairs = BTreeMap<Rc<[u8]>, Rc<Pair>>;
 
 #[derive(Clone, Debug)]
@@ -166,7 +166,7 @@ impl Model {
         self.revision + i64::from(self.changes > 0)
     }
 
-    pub(super) fn execute(&mut self, body: &Body<'_>) -> Answered {
+    pub(super) fn execute(&mut self, body: &Body<'_>) -> Response {
         self.changes = 0;
         let answered = match body {
             Body::Put(put) => self.check_put(put).map(|()| self.put(put)),
@@ -248,7 +248,7 @@ impl Model {
         }
     }
 
-    fn compact(&mut self, compact: Compact) -> Answered {
+    fn compact(&mut self, compact: Compact) -> Response {
         let Compact { revision, .. } = compact;
         if revision <= self.compacted {
             let compacted = self.compacted;
@@ -278,7 +278,7 @@ impl Model {
         })
     }
 
-    fn grant(&mut self, grant: LeaseGrant) -> Answered {
+    fn grant(&mut self, grant: LeaseGrant) -> Response {
         let LeaseGrant { id, ttl } = grant;
         if id == 0 {
             return Err(Refusal::LeaseNotFound);
@@ -303,7 +303,7 @@ impl Model {
         attached.map(|pair| pair.key.clone()).collect()
     }
 
-    fn revoke(&mut self, revoke: LeaseRevoke) -> Answered {
+    fn revoke(&mut self, revoke: LeaseRevoke) -> Response {
         if !self.leases.remove(&revoke.id) {
             return Err(Refusal::LeaseNotFound);
         }
@@ -318,7 +318,7 @@ impl Model {
         })
     }
 
-    fn txn(&mut self, txn: &Txn<'_>) -> Answered {
+    fn txn(&mut self, txn: &Txn<'_>) -> Response {
         let mut path = Vec::new();
         self.decide(txn, &mut path);
         self.check_branch(txn, &mut path.iter())?;
@@ -409,11 +409,11 @@ impl Model {
         (succeeded, replies)
     }
 
-    pub(super) fn range(&self, range: &RangeRequest<'_>) -> Answered {
+    pub(super) fn range(&self, range: &RangeRequest<'_>) -> Response {
         self.range_at(range, self.revision)
     }
 
-    fn range_at(&self, range: &RangeRequest<'_>, current: i64) -> Answered {
+    fn range_at(&self, range: &RangeRequest<'_>, current: i64) -> Response {
         let at = match range.revision {
             revision if revision > current => return Err(Refusal::FutureRevision { current }),
             revision if revision <= 0 => current,
