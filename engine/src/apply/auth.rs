@@ -1,30 +1,30 @@
-//! Commands and authorization: whether their callers may do what they want, and those that change that.
+//! Authorization of commands at apply time, and the commands that change users and roles.
 
 use bytes::Bytes;
 
 use super::{Applied, Applier, Context};
-use crate::auth::{AuthChange, Caller, Judgement, Need};
+use crate::auth::{AuthChange, Caller, Need, PermissionCheck};
 use crate::btree::View;
 use crate::command::{Body, Command};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
 
-/// A command whose caller is being judged.
+/// The permission check of one command, kept between slices.
 #[derive(Debug)]
-pub(super) struct Trial {
+pub(super) struct CommandAuthorization {
     command: Bytes,
-    judgement: Judgement,
+    check: PermissionCheck,
 }
 
-impl Trial {
+impl CommandAuthorization {
     pub(super) fn new(command: &Bytes) -> Self {
-        Trial {
+        CommandAuthorization {
             command: command.clone(),
-            judgement: Judgement::default(),
+            check: PermissionCheck::default(),
         }
     }
 
-    /// Goes on; refused if the caller lacks a right.
+    /// Runs one slice. Refuses the command if the caller lacks a permission.
     pub(super) fn step(
         &mut self,
         applier: &mut Applier,
@@ -32,16 +32,16 @@ impl Trial {
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
         let Ok(Command { header, body }) = Command::parse(&self.command) else {
-            unreachable!("it was read when the task was made");
+            unreachable!("the command was parsed when the task was created");
         };
         let caller = Caller {
             user: header.user,
             revision: header.auth_revision,
         };
-        let (permits, state) = (&mut applier.permits, &applier.auth);
+        let (permission_cache, state) = (&mut applier.permission_cache, &applier.auth);
         let needs = Need::of(&body);
-        self.judgement
-            .step(view, permits, state, &caller, &needs, budget)
+        self.check
+            .step(view, permission_cache, state, &caller, &needs, budget)
     }
 }
 
@@ -53,7 +53,7 @@ impl<W: Writer> Context<'_, W> {
         index: u64,
     ) -> Outcome<Step<Applied>> {
         let Ok(Body::Auth(command)) = Command::parse(command).map(|parsed| parsed.body) else {
-            unreachable!("it was read when the task was made");
+            unreachable!("the command was parsed when the task was created");
         };
         let state = self.applier.auth;
         let changed = match change.step(self.store, state, &command, self.budget)? {

@@ -8,7 +8,7 @@ use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use bytes::Bytes;
 
-/// A transaction that writes, between slices.
+/// The progress of a writing transaction, kept between slices.
 #[derive(Debug)]
 pub(super) struct TxnWork {
     command: Bytes,
@@ -18,7 +18,7 @@ pub(super) struct TxnWork {
 }
 
 impl TxnWork {
-    /// The command holds a transaction, and has been parsed before.
+    /// `command` must hold a transaction that has already been parsed successfully.
     pub(super) fn new(command: Bytes) -> Self {
         Self {
             command,
@@ -50,7 +50,7 @@ impl TxnWork {
             if !context.budget.take() {
                 return Ok(Step::Yield);
             }
-            match carry_out(operation, progress, &mut self.deletion, context)? {
+            match execute(operation, progress, &mut self.deletion, context)? {
                 Step::Done(result) => progress.results.push(result),
                 Step::Yield => return Ok(Step::Yield),
                 Step::Refused(refusal) => unreachable!("{refusal}, though it was checked"),
@@ -64,20 +64,20 @@ impl TxnWork {
     }
 }
 
-fn carry_out<W: Writer>(
+fn execute<W: Writer>(
     operation: &Flat<'_>,
     progress: &mut TxnProgress,
     deletion: &mut Option<(Deletes, KeyValues)>,
     context: &mut Context<'_, W>,
 ) -> Outcome<Step<OperationResult>> {
     Ok(match operation {
-        Flat::Range(range) if context.answer.is_wanted() => {
+        Flat::Range(range) if context.response.is_wanted() => {
             let point = context.read_point();
-            let (answer, budget) = (&mut *context.answer, &mut *context.budget);
-            return progress.range(context.store, range, point, answer, budget);
+            let (response, budget) = (&mut *context.response, &mut *context.budget);
+            return progress.range(context.store, range, point, response, budget);
         }
         Flat::Range(_) => {
-            // It may have begun before the answer became too large.
+            // The range may have started before the response became too large.
             progress.range = None;
             Step::Done(OperationResult::Range {
                 revision: context.read_point().current,

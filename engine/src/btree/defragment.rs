@@ -1,14 +1,13 @@
-//! Moving pages towards the beginning of the file, so that its end can be given back.
+//! Defragmentation: moves pages towards the start of the file, so that the file can be truncated.
 //!
-//! A pass goes through all leaves in the order of their keys. Whatever lies behind the place where the file could end is
-//! copied, as any change copies it, while the lowest free pages are given out first. What is left behind is free once two
-//! checkpoints no longer hold it.
+//! A pass visits all leaves in key order. Every page beyond the target length of the file is copied, as in a normal copy-on-write,
+//! while the allocator prefers the lowest free pages. The old page becomes free once neither checkpoint refers to it.
 //!
-//! Large values and long keys lie in runs of pages, which find no place among free pages that lie apart. So from the second
-//! pass on single pages gather in front, and runs behind them.
+//! Large values and long keys need runs of contiguous pages, which do not fit between scattered free pages. So from the second pass
+//! on, single pages are placed first and runs after them.
 
 use super::cursor::Cursor;
-use super::descent::{Way, leaf, open_staged, way};
+use super::descent::{TreePath, find_path, leaf, open_staged};
 use super::editor::Editor;
 use super::record::Entry;
 use super::search::malformed;
@@ -16,59 +15,59 @@ use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
 use crate::pages::{Outcome, PageNumber, Places, Reference, Stop, TreeId, run_references};
 
-/// A pass over all trees, done in slices.
+/// One defragmentation pass over all trees, run in slices.
 #[derive(Clone, Debug)]
 pub struct DefragmentTask {
-    /// Single pages behind the first of these move, and runs behind the second, if there is a place further down.
+    /// The page numbers beyond which single pages and runs, respectively, are moved if there is free space at a lower position.
     limits: (PageNumber, PageNumber),
-    /// Pages that lie in runs, as far as the pass has come.
+    /// The number of pages in runs found so far.
     in_runs: u64,
-    /// Place in [`TreeId::ALL`].
+    /// The index of the current tree in [`TreeId::ALL`].
     tree: usize,
     /// The first key of the next leaf.
     key: Vec<u8>,
     moved: u64,
 }
 
-/// Level of a page on a way, and the offset of a reference in it.
-type Place = (usize, usize);
+/// The level of a page on a path, and the offset of a reference in that page.
+type ReferenceLocation = (usize, usize);
 
 /// A run to be moved.
 struct HighRun {
-    /// Where the reference to it stands.
-    place: Place,
+    /// Where the reference to the run is stored.
+    location: ReferenceLocation,
     reference: Reference,
     bytes: Vec<u8>,
 }
 
-/// Pages of runs after which no further run is moved in the same step.
+/// A step moves no further runs once it has moved this many of their pages.
 const RUN_PAGES: u32 = 64;
 
-/// What has moved with one leaf.
+/// The result of processing one leaf.
 #[derive(Clone, Copy, Debug, Default)]
 struct Lowered {
     has_moved: bool,
     /// Pages of runs that were copied.
     run_pages: u32,
-    /// There are more runs to move.
+    /// Whether the leaf has more runs to move.
     has_more: bool,
     /// Pages of all runs that the leaf refers to.
     in_runs: u32,
 }
 
-/// What the pages of a way refer to.
+/// The runs that the pages of a path refer to.
 #[derive(Debug, Default)]
 struct Runs {
     /// Runs to be moved.
-    high: Vec<(Place, Reference)>,
-    /// There are more of them.
+    high: Vec<(ReferenceLocation, Reference)>,
+    /// Whether more runs need to move than `high` holds.
     has_more: bool,
     /// See [`Lowered::in_runs`].
     in_leaf: u32,
 }
 
 impl DefragmentTask {
-    /// A pass that makes the file as short as what `store` holds now allows.
+    /// Starts a pass that aims for the shortest file that can hold the store's current contents.
     #[must_use]
     pub fn new(store: &Store) -> Self {
         let end = store.workspace.dense_end();
@@ -81,7 +80,7 @@ impl DefragmentTask {
         }
     }
 
-    /// A further pass, after one that has found so many [pages in runs](DefragmentTask::in_runs).
+    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::in_runs) that the previous one found.
     #[must_use]
     pub fn after(store: &mut Store, in_runs: u64) -> Self {
         let mut task = DefragmentTask::new(store);
@@ -89,18 +88,17 @@ impl DefragmentTask {
         task
     }
 
-    /// Pages that lie in runs, once the pass is over.
+    /// The number of pages in runs. Complete once the pass has ended.
     #[must_use]
     pub fn in_runs(&self) -> u64 {
         self.in_runs
     }
 
-    /// Goes on for `pages` more pages, about: one for each leaf that is looked at, and those of the runs that move. Answers,
-    /// when the pass is over, how often something has moved. The store must be published when this begins, and is to be
-    /// published after each slice.
+    /// Processes about `pages` pages, counting each visited leaf and the pages of moved runs. When the pass ends, returns the
+    /// number of moves. The store must be published before the first slice and after each one.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop); the same task goes on where it was.
+    /// [`Stop`](crate::pages::Stop). The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
         let (mut left, mut places) = (pages, Places::default());
         while left > 0 {
@@ -129,7 +127,7 @@ impl DefragmentTask {
 }
 
 impl Editor<'_> {
-    /// The first key behind the leaf where `key` belongs.
+    /// The first key after the leaf that covers `key`.
     fn next_leaf(&self, key: &[u8]) -> Outcome<Option<Vec<u8>>> {
         let pages = self.workspace.pages();
         let Some(leaf) = leaf(&pages, self.root, self.tree, key)? else {
@@ -137,7 +135,7 @@ impl Editor<'_> {
         };
         let last = leaf.count().checked_sub(1);
         let last = last.and_then(|last| Entry::of(&pages, &leaf, last));
-        let last = last.ok_or_else(|| malformed(&leaf, "a cell contradicts itself"))?;
+        let last = last.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?;
         let mut cursor = Cursor::new(pages, *self.root, self.tree);
         cursor.seek(&last.key()?)?;
         match cursor.next()? {
@@ -146,8 +144,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Moves the leaf where `key` belongs, the pages above it and the runs that these refer to, as far as they lie behind
-    /// their limit and there is room further down.
+    /// Moves the leaf that covers `key`, its ancestors and the runs that they refer to, if they are beyond their limit and there is
+    /// free space at a lower position.
     fn lower(
         &mut self,
         key: &[u8],
@@ -157,10 +155,10 @@ impl Editor<'_> {
         if self.root.is_empty() {
             return Ok(Lowered::default());
         }
-        let mut way = way(self.workspace, self.root, self.tree, key)?;
-        let found = self.high_references(&way, limits, places)?;
+        let mut path = find_path(self.workspace, self.root, self.tree, key)?;
+        let found = self.high_references(&path, limits, places)?;
         let runs = self.copies(&found.high)?;
-        let mut steps = way.steps[..=way.top].iter();
+        let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| self.workspace.can_be_lowered(page, 1, limits.0, places);
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(Lowered {
@@ -168,12 +166,12 @@ impl Editor<'_> {
                 ..Lowered::default()
             });
         }
-        self.workspace.check_room(way.top as u64 + 1, false)?;
-        self.make_writable(&mut way);
+        self.workspace.check_room(path.top as u64 + 1, false)?;
+        self.make_writable(&mut path);
         let mut run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
-            // The runs before it may have taken the place: then it stays, so that each move leads further down.
+            // Earlier runs may have used up the free space. Leave the run then, so that every move lowers a position.
             let workspace = &mut self.workspace;
             let limit = if count == 1 { limits.0 } else { limits.1 };
             if !workspace.can_be_lowered(run.reference.page, count, limit, places) {
@@ -181,31 +179,31 @@ impl Editor<'_> {
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
             run_pages += count;
-            let (level, at) = run.place;
-            let page = workspace.edit(way.steps[level].page);
+            let (level, at) = run.location;
+            let page = workspace.edit(path.steps[level].page);
             page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(&moved));
         }
         Ok(Lowered {
             has_moved: true,
             run_pages,
-            // Where nothing could move, the same would be tried for ever.
+            // If nothing could be moved, retrying would loop forever.
             has_more: found.has_more && run_pages > 0,
             in_runs: found.in_leaf,
         })
     }
 
-    /// Copies of these runs.
-    fn copies(&self, runs: &[(Place, Reference)]) -> Outcome<Vec<HighRun>> {
+    /// Copies the contents of these runs.
+    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<HighRun>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
-        for (place, reference) in runs {
+        for (location, reference) in runs {
             let count = RunShape::of(reference).pages;
             match self.workspace.copy_run(reference, count) {
                 Ok(bytes) => copies.push(HighRun {
-                    place: *place,
+                    location: *location,
                     reference: *reference,
                     bytes,
                 }),
-                // They are brought in together.
+                // Collect the faults, so that the pages are loaded together.
                 Err(Stop::NeedPages(faults)) => missing.extend(faults),
                 Err(stop) => return Err(stop),
             }
@@ -217,17 +215,17 @@ impl Editor<'_> {
         }
     }
 
-    /// The runs that the pages of `way` refer to and that are to be moved, as many as one step moves.
+    /// Finds the runs on `path` that should move, up to the limit for one step.
     fn high_references(
         &self,
-        way: &Way,
+        path: &TreePath,
         limits: (PageNumber, PageNumber),
         places: &mut Places,
     ) -> Outcome<Runs> {
         let (mut runs, mut found) = (Runs::default(), 0);
-        for level in (0..=way.top).rev() {
+        for level in (0..=path.top).rev() {
             let page = Reference {
-                page: way.steps[level].page,
+                page: path.steps[level].page,
                 ..Reference::default()
             };
             let node = open_staged(self.workspace, &page, self.tree, level as u8)?;

@@ -1,6 +1,6 @@
 //! Inserting and replacing records.
 
-use super::descent::{Step, Way, staged_leaf, way};
+use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
 use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
@@ -48,7 +48,7 @@ impl NewRecord<'_> {
         self.bare_bytes() + blob
     }
 
-    /// What the cell will hold of the key.
+    /// The part of the key that the cell will store.
     fn key_here(&self) -> &[u8] {
         let length = if self.key.len() > KEY_INLINE_LIMIT {
             LONG_KEY_HERE
@@ -59,7 +59,7 @@ impl NewRecord<'_> {
     }
 }
 
-/// What replacing a record leaves over.
+/// What must be reused or freed from a replaced record.
 #[derive(Clone, Copy, Debug, Default)]
 struct Replaced {
     key_run: Option<Reference>,
@@ -71,7 +71,7 @@ impl Replaced {
     fn of(leaf: &Node<'_>, index: usize) -> Outcome<Replaced> {
         let (cell, slot) = (leaf.leaf_cell(index), leaf.slot(index));
         let (Some(cell), Some(slot)) = (cell, slot) else {
-            return Err(malformed(leaf, "a cell contradicts itself").into());
+            return Err(malformed(leaf, "a cell is malformed").into());
         };
         let blob_run = match cell.blob {
             CellBlob::Run(run) => Some(run),
@@ -85,13 +85,13 @@ impl Replaced {
     }
 }
 
-/// All that an insertion needs to know before it changes anything.
+/// Everything that an insertion determines before it modifies anything.
 #[derive(Debug)]
 struct Plan {
     index: usize,
     replaced: Option<Replaced>,
-    /// Cells that stay in the leaf if it must be built anew: all, if another stem is enough. Otherwise it is split, and the
-    /// separator is in the scratch.
+    /// If the leaf must be rebuilt, the number of cells that stay in it. That is all of them if a different key prefix makes them
+    /// fit. Otherwise the leaf is split, and the separator is in the scratch buffer.
     left: Option<usize>,
 }
 
@@ -108,13 +108,13 @@ impl Editor<'_> {
                 .check_room_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record);
         }
-        let mut way = way(self.workspace, self.root, self.tree, record.key)?;
-        let plan = self.plan(&way, record)?;
-        self.apply(&mut way, record, plan);
+        let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
+        let plan = self.plan(&path, record)?;
+        self.apply(&mut path, record, plan);
         Ok(())
     }
 
-    /// Lengths of the runs that the record needs, with one for the separator of a split.
+    /// The lengths of the runs needed for the key, the blob and the separator of a split.
     fn runs(&self, record: &NewRecord<'_>, is_new_key: bool, separator: u32) -> [u32; 3] {
         let key = if is_new_key {
             self.key_pages(record.key)
@@ -135,10 +135,10 @@ impl Editor<'_> {
             page,
             ..Reference::default()
         };
-        let mut way = Way::default();
-        way.steps[0] = Step { page, index: 0 };
+        let mut path = TreePath::default();
+        path.steps[0] = Step { page, index: 0 };
         self.apply(
-            &mut way,
+            &mut path,
             record,
             Plan {
                 index: 0,
@@ -149,9 +149,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, way: &Way, record: &NewRecord<'_>) -> Outcome<Plan> {
+    fn plan(&mut self, path: &TreePath, record: &NewRecord<'_>) -> Outcome<Plan> {
         let pages = self.workspace.pages();
-        let leaf = staged_leaf(self.workspace, way, self.tree)?;
+        let leaf = staged_leaf(self.workspace, path, self.tree)?;
         let found = find(&leaf, record.key, &pages)?;
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
@@ -167,22 +167,22 @@ impl Editor<'_> {
             key: record.key,
         };
         let mut left = None;
-        let mut needed = way.top as u64 + 1;
+        let mut needed = path.top as u64 + 1;
         let mut separator_run = 0;
-        if cells.keeps_stem() && cells.bytes() <= CAPACITY {
-            // It fits as it is.
-        } else if self.fits_with_other_stem(&cells) {
+        if cells.keeps_key_prefix() && cells.bytes() <= CAPACITY {
+            // The cell fits without rebuilding the leaf.
+        } else if self.fits_with_new_prefix(&cells) {
             left = Some(cells.count());
         } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
-                leaf: way.steps[0].page,
+                leaf: path.steps[0].page,
                 index: index.wrapping_sub(1),
             };
-            let is_ascending = appends && (way.is_rightmost || last == *self.last_insert);
+            let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
             left = Some(plan_split(&pages, &cells, is_ascending, separator)?);
-            needed += way.top as u64 + 2;
+            needed += path.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
         }
         let runs = self.runs(record, found.is_err(), separator_run);
@@ -195,21 +195,24 @@ impl Editor<'_> {
         })
     }
 
-    fn fits_with_other_stem(&self, cells: &VirtualLeaf<'_>) -> bool {
+    fn fits_with_new_prefix(&self, cells: &VirtualLeaf<'_>) -> bool {
         let count = cells.count();
-        let stem = self.stem_for(cells.stem_and_key(0), cells.stem_and_key(count - 1));
+        let stem = self.key_prefix_for(
+            cells.prefix_and_suffix(0),
+            cells.prefix_and_suffix(count - 1),
+        );
         stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
-    fn apply(&mut self, way: &mut Way, record: &NewRecord<'_>, plan: Plan) {
+    fn apply(&mut self, path: &mut TreePath, record: &NewRecord<'_>, plan: Plan) {
         let Plan {
             index,
             replaced,
             left,
         } = plan;
-        self.make_writable(way);
+        self.make_writable(path);
         let mut cell = std::mem::take(&mut self.scratch.cell);
-        let page = way.steps[0].page;
+        let page = path.steps[0].page;
         let stem = match left {
             Some(_) => 0,
             None => self.edit(page).node().stem().len(),
@@ -220,7 +223,7 @@ impl Editor<'_> {
         match left {
             Some(left) => {
                 let place = (index, replaced.is_some());
-                self.redistribute(way, place, MovedCell::whole(&cell, record.live), left);
+                self.redistribute(path, place, MovedCell::whole(&cell, record.live), left);
             }
             None => {
                 let (mut leaf, key) = (self.edit(page), &record.key_here()[stem..]);
@@ -229,14 +232,14 @@ impl Editor<'_> {
                     None => leaf.insert(index, key, &cell, record.live),
                 }
                 let before = replaced.is_some_and(|replaced| replaced.live);
-                self.add_live(way, 0, i64::from(record.live) - i64::from(before));
+                self.add_live(path, 0, i64::from(record.live) - i64::from(before));
             }
         }
         self.scratch.cell = cell;
         self.free_run(replaced.and_then(|replaced| replaced.blob_run));
     }
 
-    /// Makes the cell, for a page whose stem has so many bytes, and its runs; a replaced record's key stays where it is.
+    /// Builds the cell and its runs, for a page whose key prefix has the given length. A replaced record's key run is reused.
     fn encode(
         &mut self,
         record: &NewRecord<'_>,

@@ -1,4 +1,4 @@
-//! The rules of requests, case by case, in the order in which etcd applies them.
+//! Tests of request validation, including the order in which etcd applies the rules.
 
 use super::{
     Compare, CompareTarget, DeleteRange, Operation, Put, RangeRequest, Relation, SortOrder,
@@ -43,7 +43,7 @@ fn branches<'a>(success: Vec<Operation<'a>>, failure: Vec<Operation<'a>>) -> Ope
     })
 }
 
-fn judge(success: Vec<Operation<'_>>) -> Result<(), Refusal> {
+fn check_txn(success: Vec<Operation<'_>>) -> Result<(), Refusal> {
     check::txn(&then(success), 128)
 }
 
@@ -54,7 +54,7 @@ fn empty_keys_are_refused_everywhere() {
     assert_eq!(check::range(&RangeRequest::default()), no_key);
     assert_eq!(check::delete_range(&DeleteRange::default()), no_key);
     for operation in [put(""), get(""), delete("", "z")] {
-        assert_eq!(judge(vec![operation]), no_key);
+        assert_eq!(check_txn(vec![operation]), no_key);
     }
     let compare = Compare {
         key: b"",
@@ -93,7 +93,7 @@ fn sort_options_must_exist() {
 }
 
 #[test]
-fn ignoring_and_giving_exclude_each_other() {
+fn ignore_flags_conflict_with_explicit_values() {
     let mut put = Put {
         key: b"a",
         value: b"1",
@@ -141,38 +141,38 @@ fn a_nested_transaction_gets_what_is_left() {
     assert_eq!(nested(100, 29), Err(Refusal::TooManyOperations));
     // Siblings do not share the budget: each gets all of it.
     let sibling = || branches((0..126).map(|_| get("a")).collect(), vec![]);
-    assert_eq!(judge(vec![sibling(), sibling()]), Ok(()));
+    assert_eq!(check_txn(vec![sibling(), sibling()]), Ok(()));
 }
 
 #[test]
-fn an_operation_with_nothing_in_it_is_refused() {
-    assert_eq!(judge(vec![Operation::Unset]), Err(Refusal::KeyNotFound));
+fn an_empty_operation_is_refused() {
+    assert_eq!(check_txn(vec![Operation::Unset]), Err(Refusal::KeyNotFound));
     let nested = branches(vec![], vec![Operation::Unset]);
-    assert_eq!(judge(vec![nested]), Err(Refusal::KeyNotFound));
+    assert_eq!(check_txn(vec![nested]), Err(Refusal::KeyNotFound));
 }
 
 #[test]
-fn puts_and_deletes_of_one_branch_must_not_meet() {
+fn puts_and_deletes_of_one_branch_must_not_overlap() {
     let duplicate = Err(Refusal::DuplicateKey);
-    assert_eq!(judge(vec![put("a"), put("b")]), Ok(()));
-    assert_eq!(judge(vec![put("a"), put("a")]), duplicate);
-    assert_eq!(judge(vec![put("a"), delete("a", "")]), duplicate);
-    assert_eq!(judge(vec![delete("a", ""), put("a")]), duplicate);
-    assert_eq!(judge(vec![put("b"), delete("a", "c")]), duplicate);
-    assert_eq!(judge(vec![put("c"), delete("a", "c")]), Ok(()));
-    assert_eq!(judge(vec![put("a\0"), delete("a", "")]), Ok(()));
-    assert_eq!(judge(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), put("b")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), put("a")]), duplicate);
+    assert_eq!(check_txn(vec![put("a"), delete("a", "")]), duplicate);
+    assert_eq!(check_txn(vec![delete("a", ""), put("a")]), duplicate);
+    assert_eq!(check_txn(vec![put("b"), delete("a", "c")]), duplicate);
+    assert_eq!(check_txn(vec![put("c"), delete("a", "c")]), Ok(()));
+    assert_eq!(check_txn(vec![put("a\0"), delete("a", "")]), Ok(()));
+    assert_eq!(check_txn(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
     let joined = vec![
         delete("a", "c"),
         delete("e", "g"),
         delete("b", "f"),
         put("d"),
     ];
-    assert_eq!(judge(joined), duplicate);
-    assert_eq!(judge(vec![delete("c", "a"), put("b")]), Ok(()));
-    // The quirk: everything from a key on does not count as holding the put.
-    assert_eq!(judge(vec![delete("a", "\0"), put("b")]), Ok(()));
-    // The branches exclude each other.
+    assert_eq!(check_txn(joined), duplicate);
+    assert_eq!(check_txn(vec![delete("c", "a"), put("b")]), Ok(()));
+    // An etcd quirk: an open-ended delete does not conflict with a put.
+    assert_eq!(check_txn(vec![delete("a", "\0"), put("b")]), Ok(()));
+    // Only one of the branches runs.
     let txn = Txn {
         compares: vec![],
         success: vec![put("a")],
@@ -182,22 +182,22 @@ fn puts_and_deletes_of_one_branch_must_not_meet() {
 }
 
 #[test]
-fn nested_branches_meet_their_surroundings() {
+fn nested_branches_conflict_with_outer_operations() {
     let duplicate = Err(Refusal::DuplicateKey);
     let both = || branches(vec![put("a")], vec![put("a")]);
-    assert_eq!(judge(vec![both()]), Ok(()));
-    assert_eq!(judge(vec![put("a"), both()]), duplicate);
-    assert_eq!(judge(vec![both(), both()]), duplicate);
-    assert_eq!(judge(vec![both(), delete("a", "b")]), duplicate);
-    // A delete in a nested transaction meets the puts of this level and of later siblings,
+    assert_eq!(check_txn(vec![both()]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), both()]), duplicate);
+    assert_eq!(check_txn(vec![both(), both()]), duplicate);
+    assert_eq!(check_txn(vec![both(), delete("a", "b")]), duplicate);
+    // A delete in a nested transaction conflicts with the puts of this level and of later siblings.
     let deleting = || branches(vec![], vec![delete("a", "b")]);
-    assert_eq!(judge(vec![put("a"), deleting()]), duplicate);
-    assert_eq!(judge(vec![deleting(), both()]), duplicate);
-    // but not those of earlier siblings, nor those of its own other branch.
-    assert_eq!(judge(vec![both(), deleting()]), Ok(()));
+    assert_eq!(check_txn(vec![put("a"), deleting()]), duplicate);
+    assert_eq!(check_txn(vec![deleting(), both()]), duplicate);
+    // It does not conflict with those of earlier siblings, or of its own other branch.
+    assert_eq!(check_txn(vec![both(), deleting()]), Ok(()));
     let exclusive = branches(vec![put("a")], vec![delete("a", "")]);
-    assert_eq!(judge(vec![exclusive]), Ok(()));
+    assert_eq!(check_txn(vec![exclusive]), Ok(()));
     // Two levels down.
     let deep = branches(vec![branches(vec![put("x")], vec![])], vec![]);
-    assert_eq!(judge(vec![deep, delete("w", "y")]), duplicate);
+    assert_eq!(check_txn(vec![deep, delete("w", "y")]), duplicate);
 }

@@ -1,31 +1,30 @@
-//! How many keys an interval held at a revision.
+//! Counting the keys in a range at a given revision.
 
 use super::history::{changed_key, decode_revision_row};
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
-use super::walk::{Course, Flow, Walk, single_version};
+use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, bad_record};
 
-/// Looking up an older version costs about as much as reading so many changes in a row.
+/// Looking up an older version costs about as much as reading this many consecutive changes.
 const CHANGES_PER_LOOKUP: u64 = 8;
 
 /// Counts keys, in slices.
 ///
-/// At the current revision the tree's counts answer. At an older one there are two ways: walk over
-/// the keys and look each up; or take the count of now and undo what has been created and deleted
-/// since then, which is found without looking at other changes. The cheaper is chosen by what the
-/// counts tell; since they do not tell of tombstones, a walk that turns out longer than the changes
-/// gives way to them.
+/// At the current revision, the tree's subtree counts give the result. For an older revision there are two strategies: walk the
+/// keys and look up each one, or take the current count and undo the creations and deletions since then, skipping updates. The
+/// subtree counts are used to pick the cheaper one. They exclude tombstones, so a walk that turns out to be more expensive is
+/// abandoned for the second strategy.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
-    way: Way,
+    strategy: Strategy,
 }
 
 #[derive(Debug, Default)]
-enum Way {
+enum Strategy {
     #[default]
     Undecided,
     Walk {
@@ -44,67 +43,67 @@ impl Count {
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
     ) -> Outcome<Step<i64>> {
-        if let Interval::Key(key) = course.interval {
-            let version = single_version(view, key, course.at, course.point)?;
+        if let Interval::Key(key) = spec.interval {
+            let version = single_version(view, key, spec.at, spec.point)?;
             return Ok(Step::Done(i64::from(version.is_some())));
         }
-        if matches!(self.way, Way::Undecided) {
-            let now = count_now(view, &course.interval)?;
-            if course.is_present() {
+        if matches!(self.strategy, Strategy::Undecided) {
+            let now = count_now(view, &spec.interval)?;
+            if spec.is_present() {
                 return Ok(Step::Done(now));
             }
-            self.decide(view, course, now)?;
+            self.decide(view, spec, now)?;
         }
-        if let Way::Walk { rows_limit, .. } = self.way
-            && let Some(step) = self.walk(view, course, rows_limit, budget)?
+        if let Strategy::Walk { rows_limit, .. } = self.strategy
+            && let Some(step) = self.walk(view, spec, rows_limit, budget)?
         {
             return Ok(step);
         }
-        self.undo_changes(view, course, budget)
+        self.undo_changes(view, spec, budget)
     }
 
-    fn decide<V: View>(&mut self, view: &V, course: &Course<'_>, now: i64) -> Outcome<()> {
-        let since = Revision::new(course.at + 1, 0).key();
+    fn decide<V: View>(&mut self, view: &V, spec: &WalkSpec<'_>, now: i64) -> Outcome<()> {
+        let since = Revision::new(spec.at + 1, 0).key();
         let changes = view.count_live(TreeId::Revisions, &since, None)?;
         let lookups = now.unsigned_abs().saturating_mul(CHANGES_PER_LOOKUP);
-        self.way = if lookups < changes {
-            Way::Walk {
+        self.strategy = if lookups < changes {
+            Strategy::Walk {
                 walk: Walk::default(),
                 found: 0,
                 rows_limit: changes,
             }
         } else {
-            self.changes_since(course, now)
+            self.changes_since(spec, now)
         };
         Ok(())
     }
 
-    fn changes_since(&self, course: &Course<'_>, now: i64) -> Way {
-        Way::Changes {
-            next: Revision::new(course.at + 1, 0),
-            last: course.point.current,
+    fn changes_since(&self, spec: &WalkSpec<'_>, now: i64) -> Strategy {
+        Strategy::Changes {
+            next: Revision::new(spec.at + 1, 0),
+            last: spec.point.current,
             count: now,
         }
     }
 
-    /// `None` when the walk has been given up.
+    /// Returns `None` if the walk was abandoned.
     fn walk<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         rows_limit: u64,
         budget: &mut Budget,
     ) -> Outcome<Option<Step<i64>>> {
-        let Way::Walk { walk, found, .. } = &mut self.way else {
+        let Strategy::Walk { walk, found, .. } = &mut self.strategy else {
             return Ok(None);
         };
         while walk.rows <= rows_limit {
-            // A slice at a time, so that the limit is looked at again.
+            // Use small slices, so that `rows_limit` is checked regularly.
             let mut slice = Budget::new(budget.left().min(1024));
-            let step = walk.step(view, course, &mut slice, &mut |_, _, _| {
+            let step = walk.step(view, spec, &mut slice, &mut |_, _, _| {
                 *found += 1;
                 Ok(Flow::Continue)
             })?;
@@ -115,18 +114,18 @@ impl Count {
                 return Ok(Some(Step::Yield));
             }
         }
-        let now = count_now(view, &course.interval)?;
-        self.way = self.changes_since(course, now);
+        let now = count_now(view, &spec.interval)?;
+        self.strategy = self.changes_since(spec, now);
         Ok(None)
     }
 
     fn undo_changes<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
     ) -> Outcome<Step<i64>> {
-        let Way::Changes { next, last, count } = &mut self.way else {
+        let Strategy::Changes { next, last, count } = &mut self.strategy else {
             unreachable!("the way has been decided");
         };
         let mut cursor = view.cursor(TreeId::Revisions);
@@ -134,7 +133,7 @@ impl Count {
         while let Some(here) = entry {
             let key = &*here.key()?;
             let Some(revision) = Revision::from_key(key) else {
-                return bad_record(TreeId::Revisions, key, "the key is no revision");
+                return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
             if revision.main > *last {
                 break;
@@ -143,7 +142,7 @@ impl Count {
                 return Ok(Step::Yield);
             }
             if !RevisionRow::is_plain_put(here.record().inline()) {
-                *count += effect(course, revision, here.record())?;
+                *count += effect(spec, revision, here.record())?;
             }
             *next = Revision::new(revision.main, revision.sub + 1);
             entry = cursor.next_live()?;
@@ -152,10 +151,10 @@ impl Count {
     }
 }
 
-/// What has to be added to a count to undo a change.
-fn effect(course: &Course<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
+/// The amount to add to a count to undo this change.
+fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
     let change = decode_revision_row(revision, record)?;
-    if !course
+    if !spec
         .interval
         .contains(changed_key(revision, record, &change)?)
     {
@@ -168,7 +167,7 @@ fn effect(course: &Course<'_>, revision: Revision, record: Record<'_>) -> Outcom
     })
 }
 
-/// The keys that exist now.
+/// The number of keys in the range at the current revision.
 fn count_now<V: View>(view: &V, interval: &Interval<'_>) -> Outcome<i64> {
     let (from, to) = match *interval {
         Interval::Range(from, to) if from >= to => return Ok(0),

@@ -1,53 +1,53 @@
-//! History as etcd's bucket `key` holds it, for snapshots that etcd's tools can read.
+//! Exports the history as the records of etcd's `key` bucket, for snapshots that etcd's tools can read.
 
 use super::compact::DeadRowLookup;
 use super::hash::{revision_of, stays};
 use super::history::{changed_key, decode_revision_row, made_version};
 use super::key_value::KeyValue;
-use super::overtaken::Overtaken;
 use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::state::State;
+use super::superseded_set::SupersededSet;
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
-/// One change.
+/// One change of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct EtcdRecord<'a> {
-    /// Its name.
+    /// The revision of the change.
     pub revision: Revision,
-    /// Whether it deletes the key; there is nothing but the key then.
+    /// Whether the change deletes the key. In that case only `pair.key` is set.
     pub is_tombstone: bool,
-    /// The pair that it made. The value is left out if only lengths are asked for.
+    /// The resulting key-value. Its value is empty if only lengths were requested.
     pub pair: KeyValue<'a>,
 }
 
-/// Walks over the changes that a compaction leaves, whether or not their space was given back.
+/// Iterates over the changes that survive compaction, regardless of how much space has been reclaimed.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct EtcdRecordsTask {
     reads_values: bool,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
 }
 
 impl EtcdRecordsTask {
-    /// A walk that has not begun. Without values it needs no pages but those of the rows.
+    /// Creates a task. Unless `reads_values` is set, it reads only the pages that hold the rows.
     #[must_use]
     pub fn new(reads_values: bool) -> Self {
         Self {
             reads_values,
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
         }
     }
 
-    /// Goes on, and hands each change to `sink`, which says whether there may be another one before the next step.
+    /// Runs one slice and passes each change to `sink`, which returns false to end the slice.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -58,8 +58,8 @@ impl EtcdRecordsTask {
         sink: &mut dyn FnMut(EtcdRecord<'_>) -> bool,
     ) -> Outcome<Step<()>> {
         let state = State::load(view)?;
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, &state, state.compacted, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
@@ -71,7 +71,7 @@ impl EtcdRecordsTask {
             let (key, record) = (&*here.key()?, here.record());
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            let counts = stays(revision, &change, &state, &self.overtaken)
+            let counts = stays(revision, &change, &state, &self.superseded)
                 && (revision.main > state.compacted || !self.dead.contains(view, key)?);
             let mut goes_on = true;
             if counts {
@@ -83,7 +83,7 @@ impl EtcdRecordsTask {
                     ..KeyValue::default()
                 };
                 if let Some(version) = &version {
-                    pair = version.pair(key);
+                    pair = version.key_value(key);
                     if self.reads_values {
                         value = version.value(view).map_err(|stop| {
                             with_blobs_ahead(cursor.clone(), stop, &mut |_| true)

@@ -1,35 +1,34 @@
-//! Hashes over what the store holds.
+//! Hashes of the store's contents, for the `HashKV` and `Hash` requests.
 //!
-//! [`HashKvTask`] gives the number that etcd gives for the same history: CRC-32C over the name of
-//! its bucket, `key`, and then over key and value of every record of that bucket that counts. A
-//! record's key is the main revision in 8 bytes big-endian, `_`, the sub revision likewise, and `t`
-//! if it is a tombstone; its value is the protobuf message of the pair. [`HashTask`] need only agree
-//! among members of Reeve.
+//! [`HashKvTask`] returns the same hash as etcd for the same history: CRC-32C over the bucket name `key`, followed by the key and
+//! value of each included record of that bucket. A record's key is the main revision (8 bytes big-endian), `_`, the sub revision,
+//! and `t` for a tombstone. Its value is the `mvccpb.KeyValue` message. [`HashTask`] only has to agree between Reeve members.
 //!
-//! Neither depends on how far the space of compacted history has been given back.
+//! Neither hash depends on the progress of physical compaction.
+
+use crc32c::{crc32c, crc32c_append};
 
 use super::compact::DeadRowLookup;
 use super::count::Count;
-use super::crc32c::Crc32c;
 use super::history::{
     ReadPoint, changed_key, common_key_row, decode_key_row, decode_revision_row, made_version,
 };
+use super::import::load_bump;
 use super::key_value::KeyValue;
-use super::overtaken::Overtaken;
 use super::pieces::{is_piece, next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
-use super::taken_over::load_bump;
-use super::walk::Course;
+use super::superseded_set::SupersededSet;
+use super::walk::WalkSpec;
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::borrow::Cow;
 
-/// The interval of all keys.
+/// The range of all keys.
 const EVERYTHING: Interval<'static> = Interval::From(&[0]);
 
 /// A hash over the history up to a revision.
@@ -37,9 +36,9 @@ const EVERYTHING: Interval<'static> = Interval::From(&[0]);
 pub struct KvHash {
     /// CRC-32C.
     pub hash: u32,
-    /// The compacted revision that the hash was computed with; -1 if there is none.
+    /// The compacted revision when the hash was computed, or -1 if there is none.
     pub compact_revision: i64,
-    /// The revision up to which history counts.
+    /// The last revision that the hash covers.
     pub hash_revision: i64,
     /// The current revision, for the header.
     pub revision: i64,
@@ -47,19 +46,19 @@ pub struct KvHash {
 
 /// Computes `HashKV`.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct HashKvTask {
     requested: i64,
-    crc: Crc32c,
+    crc: u32,
     live: Live,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
     message: Vec<u8>,
 }
 
-/// Whether any key existed at the revision that is hashed. If none did, etcd skips nothing.
+/// Whether any key existed at the hashed revision. If none did, etcd skips no records.
 #[derive(Debug)]
 enum Live {
     Counting(Count),
@@ -67,23 +66,21 @@ enum Live {
 }
 
 impl HashKvTask {
-    /// A hash up to this revision; 0 for the current one.
+    /// Creates a task that hashes up to `revision`, or up to the current revision if it is 0.
     #[must_use]
     pub fn new(revision: i64) -> Self {
-        let mut crc = Crc32c::new();
-        crc.write(b"key");
         Self {
             requested: revision,
-            crc,
+            crc: crc32c(b"key"),
             live: Live::Counting(Count::default()),
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
             message: Vec::new(),
         }
     }
 
-    /// Goes on.
+    /// Runs one slice.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -106,14 +103,14 @@ impl HashKvTask {
             return Ok(Step::Yield);
         }
         Ok(Step::Done(KvHash {
-            hash: self.crc.sum(),
+            hash: self.crc,
             compact_revision: state.compacted,
             hash_revision: at,
             revision: state.revision,
         }))
     }
 
-    /// False if the budget was spent before.
+    /// Returns false if the budget ran out first.
     fn hash_up_to<V: View>(
         &mut self,
         view: &V,
@@ -128,25 +125,25 @@ impl HashKvTask {
         let any_live = match &mut self.live {
             Live::Known { any } => *any,
             Live::Counting(count) => {
-                let course = Course {
+                let spec = WalkSpec {
                     interval: EVERYTHING,
                     backward: false,
                     at,
                     point,
                 };
-                let Step::Done(live) = count.step(view, &course, budget)? else {
+                let Step::Done(live) = count.step(view, &spec, budget)? else {
                     return Ok(false);
                 };
                 self.live = Live::Known { any: live > 0 };
                 live > 0
             }
         };
-        // To etcd the bump record is a key that exists.
+        // etcd treats the bump record as an existing key.
         let bump = load_bump(view)?.filter(|bump| bump.main <= at);
         let any_live = any_live || bump.is_some();
         let newest_up_to = if any_live { at } else { state.compacted };
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, state, newest_up_to, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, state, newest_up_to, budget)? {
             return Ok(false);
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
@@ -162,12 +159,12 @@ impl HashKvTask {
             }
             self.write_bump(bump.filter(|bump| *bump < revision));
             let change = decode_revision_row(revision, here.record())?;
-            // Of those up to the compacted revision, the ones count that are their key's newest up to `at`; or, if no key at all
-            // existed then, all that the compaction has left: those that are their key's newest up to the compacted revision.
-            // Tombstones never do: those before it are gone, and those at it are left out by rule.
+            // A change up to the compacted revision is included only if it is its key's latest as of `at`. If no key existed at
+            // `at`, the compacted revision is used instead, so everything that survived compaction is included. Tombstones are
+            // never included: compaction removes the earlier ones, and etcd skips those at the compacted revision.
             let counts = revision.main > state.compacted
                 || (change.kind != ChangeKind::Delete
-                    && !self.overtaken.contains(revision)
+                    && !self.superseded.contains(revision)
                     && !self.dead.contains(view, key)?);
             if counts {
                 let written = self.write(view, revision, here.record(), &change);
@@ -181,17 +178,17 @@ impl HashKvTask {
         Ok(true)
     }
 
-    /// Hashes the bump record, which has no value, unless the walk has passed it.
+    /// Hashes the bump record, which has no value, unless the scan is already past it.
     fn write_bump(&mut self, bump: Option<Revision>) {
         if let Some(bump) = bump.filter(|bump| self.next <= *bump) {
-            self.crc.write(&bump.main.to_be_bytes());
-            self.crc.write(b"_");
-            self.crc.write(&bump.sub.to_be_bytes());
+            self.crc = crc32c_append(self.crc, &bump.main.to_be_bytes());
+            self.crc = crc32c_append(self.crc, b"_");
+            self.crc = crc32c_append(self.crc, &bump.sub.to_be_bytes());
             self.next = Revision::new(bump.main, bump.sub + 1);
         }
     }
 
-    /// Hashes one record, unless a page of it is missing.
+    /// Hashes one record. If a page is missing, the hash is unchanged.
     fn write<'v, V: View>(
         &mut self,
         view: &'v V,
@@ -205,7 +202,7 @@ impl HashKvTask {
         let pair = match &version {
             Some(version) => KeyValue {
                 value: value.as_deref().unwrap_or_default(),
-                ..version.pair(key)
+                ..version.key_value(key)
             },
             None => KeyValue {
                 key,
@@ -221,7 +218,7 @@ impl HashKvTask {
             message.push(b't');
         }
         pair.encode(message);
-        self.crc.write(message);
+        self.crc = crc32c_append(self.crc, message);
         Ok(())
     }
 }
@@ -229,24 +226,23 @@ impl HashKvTask {
 pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
     match Revision::from_key(key) {
         Some(revision) => Ok(revision),
-        None => bad_record(TreeId::Revisions, key, "the key is no revision"),
+        None => bad_record(TreeId::Revisions, key, "the key is not a revision"),
     }
 }
 
-/// Computes a hash over everything that members have in common: all trees, and of the single facts
-/// the revisions.
+/// Computes a hash of the replicated state: the replicated trees, the current revision and the compacted revision.
 ///
-/// All slices must be given views of one root: pin it if the first slice does not finish.
+/// All slices must use views of the same root, so pin it if the first slice does not finish.
 #[derive(Debug)]
 pub struct HashTask {
-    crc: Crc32c,
+    crc: u32,
     tree: usize,
     resume: Option<Vec<u8>>,
     dead: DeadRowLookup,
-    overtaken: Overtaken,
+    superseded: SupersededSet,
 }
 
-/// The trees that members have in common, row by row. Of `meta` only the state is.
+/// The trees that are hashed row by row. From `meta`, only the two revisions are hashed.
 const HASHED: [TreeId; 6] = [
     TreeId::Keys,
     TreeId::Revisions,
@@ -263,32 +259,32 @@ impl Default for HashTask {
 }
 
 impl HashTask {
-    /// A hash that has not begun.
+    /// Creates a task.
     #[must_use]
     pub fn new() -> Self {
         Self {
-            crc: Crc32c::new(),
+            crc: 0,
             tree: 0,
             resume: None,
             dead: DeadRowLookup::default(),
-            overtaken: Overtaken::default(),
+            superseded: SupersededSet::default(),
         }
     }
 
-    /// Goes on; done with the hash and the current revision.
+    /// Runs one slice. When done, returns the hash and the current revision.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
         let state = State::load(view)?;
         let settled = CompactionProgress::load(view)?.finished >= state.compacted;
-        let overtaken = &mut self.overtaken;
-        if !overtaken.gather(view, &state, state.compacted, budget)? {
+        let superseded = &mut self.superseded;
+        if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
         while let Some(&tree) = HASHED.get(self.tree) {
             if self.resume.is_none() {
-                self.crc.write(&[tree as u8]);
+                self.crc = crc32c_append(self.crc, &[tree as u8]);
                 self.resume = Some(Vec::new());
             }
             if !self.hash_tree(view, tree, &state, settled, budget)? {
@@ -298,12 +294,12 @@ impl HashTask {
             self.resume = None;
         }
         let mut crc = self.crc;
-        crc.write(&state.revision.to_be_bytes());
-        crc.write(&state.compacted.to_be_bytes());
-        Ok(Step::Done((crc.sum(), state.revision)))
+        crc = crc32c_append(crc, &state.revision.to_be_bytes());
+        crc = crc32c_append(crc, &state.compacted.to_be_bytes());
+        Ok(Step::Done((crc, state.revision)))
     }
 
-    /// False if the budget was spent before.
+    /// Returns false if the budget ran out first.
     fn hash_tree<V: View>(
         &mut self,
         view: &V,
@@ -326,13 +322,13 @@ impl HashTask {
             let is_skipped =
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
             if !is_skipped
-                && (settled || is_common(view, tree, key, record, state, &self.overtaken)?)
+                && (settled || is_common(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
-                    self.crc.write(&(part.len() as u64).to_le_bytes());
-                    self.crc.write(part);
+                    self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());
+                    self.crc = crc32c_append(self.crc, part);
                 }
             }
             resume.clear();
@@ -372,14 +368,14 @@ fn hashed_form<'v, V: View>(
     Ok([inline, record.blob()?.unwrap_or_default().into()])
 }
 
-/// Whether a row will stay when the space of compacted history has been given back.
+/// Whether a row will still exist after physical compaction has finished.
 fn is_common<V: View>(
     view: &V,
     tree: TreeId,
     key: &[u8],
     record: Record<'_>,
     state: &State,
-    overtaken: &Overtaken,
+    superseded: &SupersededSet,
 ) -> Outcome<bool> {
     match tree {
         TreeId::Keys => {
@@ -389,21 +385,38 @@ fn is_common<V: View>(
         TreeId::Revisions => {
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            Ok(stays(revision, &change, state, overtaken))
+            Ok(stays(revision, &change, state, superseded))
         }
         _ => Ok(true),
     }
 }
 
-/// Whether a change stays after the compaction: it lies after it, or it is its key's newest up to
-/// it and no tombstone before it.
+/// Whether a change survives compaction. It does if it is later than the compacted revision, or if it is its key's latest change as
+/// of that revision and not an earlier tombstone.
 pub(super) fn stays(
     revision: Revision,
     change: &RevisionRow<'_>,
     state: &State,
-    overtaken: &Overtaken,
+    superseded: &SupersededSet,
 ) -> bool {
     // A tombstone at exactly the compacted revision stays, unless the same transaction put the key again.
     let is_gone = change.kind == ChangeKind::Delete && revision.main < state.compacted;
-    revision.main > state.compacted || (!is_gone && !overtaken.contains(revision))
+    revision.main > state.compacted || (!is_gone && !superseded.contains(revision))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{crc32c, crc32c_append};
+
+    #[test]
+    fn crc32c_matches_known_answers() {
+        // RFC 3720, appendix B.4, and the standard check value.
+        assert_eq!(crc32c(b""), 0);
+        assert_eq!(crc32c(b"123456789"), 0xe306_9283);
+        assert_eq!(crc32c_append(crc32c(b"1234"), b"56789"), 0xe306_9283);
+        assert_eq!(crc32c(&[0; 32]), 0x8a91_36aa);
+        assert_eq!(crc32c(&[0xff; 32]), 0x62a8_ab43);
+        let ascending: Vec<u8> = (0..32).collect();
+        assert_eq!(crc32c(&ascending), 0x46dd_794e);
+    }
 }

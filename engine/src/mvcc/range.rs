@@ -1,45 +1,44 @@
-//! Reading a key or an interval, at the current revision or an older one, in slices.
+//! Range requests: reading a key or a key range at the current or an older revision, in slices.
 
 use super::count::Count;
 use super::history::{ReadPoint, Version, version_from};
 use super::key_value::KeyValue;
-use super::prefetch::{ROWS_AHEAD, also_missing, are_enough, note};
+use super::prefetch::{ROWS_AHEAD, also_missing, collect_faults_of, has_enough_faults};
 use super::sorted::Sorted;
 use super::state::State;
-use super::walk::{Course, Flow, Walk, single_version};
+use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{TreeId, View};
 use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
 use crate::pages::{Outcome, Stop};
 use crate::rows::{Budget, Refusal, Step, bad_record};
 
-/// What a range answers besides its pairs.
+/// The fields of a range response other than its key-values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeSummary {
-    /// The current revision when the range began: the header's revision.
+    /// The current revision when the range started, for the response header.
     pub revision: i64,
-    /// All keys that the interval held, limit and filters not regarded. Without a total asked for,
-    /// it is right only if `more` is false.
+    /// The number of keys in the range, ignoring limit and filters. With [`RangeTask::without_total`], it is exact only if `more`
+    /// is false.
     pub count: i64,
-    /// Whether the limit cut pairs off.
+    /// Whether the limit excluded key-values.
     pub more: bool,
 }
 
 /// Whether values are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Values {
-    /// Pairs come with their values.
+    /// Key-values include their values.
     #[default]
     Loaded,
-    /// Pairs come with the lengths of their values alone, and no value is touched: the first pass
-    /// of an answer that is sized before it is sent.
+    /// Key-values include only the lengths of their values, which are not read. Used to compute the size of a response before
+    /// sending it.
     Measured,
 }
 
-/// One range, read in slices.
+/// One range request, read in slices.
 ///
-/// The revision is fixed at the first slice. Later slices may be given newer views: they answer the
-/// same, unless the revision has been compacted in between, which they report. Views of one pinned
-/// root avoid that.
+/// The first slice fixes the revision. Later slices may use newer views and return the same result, unless that revision has been
+/// compacted in the meantime, in which case the range is refused. Using views of one pinned root prevents that.
 #[derive(Debug)]
 pub struct RangeTask<'r> {
     request: RangeRequest<'r>,
@@ -47,7 +46,7 @@ pub struct RangeTask<'r> {
 }
 
 impl<'r> RangeTask<'r> {
-    /// A range that answers values and the total count.
+    /// Creates a task that returns values and the total count.
     #[must_use]
     pub fn new(request: RangeRequest<'r>) -> Self {
         Self {
@@ -56,22 +55,21 @@ impl<'r> RangeTask<'r> {
         }
     }
 
-    /// A range that leaves the values alone and only tells their lengths.
+    /// Reports only the lengths of the values, without reading them.
     #[must_use]
     pub fn measuring(mut self) -> Self {
         self.progress.values = Values::Measured;
         self
     }
 
-    /// A range that does not count beyond its limit: for the chunks of a stream.
+    /// Stops counting at the limit. Used for the chunks of a streamed range.
     #[must_use]
     pub fn without_total(mut self) -> Self {
         self.progress.total = false;
         self
     }
 
-    /// Goes on, and hands the pairs to `sink` in the order of the answer. What the sink was given
-    /// is never given again.
+    /// Runs one slice and passes the key-values to `sink` in response order, each exactly once.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
@@ -90,7 +88,7 @@ impl<'r> RangeTask<'r> {
     }
 }
 
-/// Where a range stands between slices.
+/// The progress of a range, kept between slices.
 #[derive(Debug)]
 pub(crate) struct RangeProgress {
     values: Values,
@@ -99,7 +97,7 @@ pub(crate) struct RangeProgress {
     stage: Stage,
 }
 
-/// What the first slice fixes.
+/// The revisions that the first slice fixes.
 #[derive(Clone, Copy, Debug)]
 struct Pinned {
     current: i64,
@@ -108,27 +106,27 @@ struct Pinned {
 
 #[derive(Debug)]
 enum Stage {
-    /// Handing out pairs in the order of keys.
+    /// Emitting key-values in key order.
     Walk { walk: Walk, found: Found },
-    /// Collecting what has to be sorted, then handing it out.
+    /// Collecting and sorting key-values, then emitting them.
     Sort {
         walk: Walk,
         found: Found,
         sorted: Box<Sorted>,
         collected: bool,
     },
-    /// Counting what lies beyond the limit.
+    /// Counting the keys beyond the limit.
     Count { count: Count, more: bool },
 }
 
-/// What a walk has come upon.
+/// The counters of a walk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Found {
-    /// Keys that existed.
+    /// Keys that existed at the revision.
     pub(crate) visited: i64,
-    /// Those of them that passed the filters.
+    /// Keys that also passed the filters.
     pub(crate) matched: i64,
-    /// Whether the walk ended before the interval did.
+    /// Whether the walk stopped before the end of the range.
     pub(crate) cut: bool,
 }
 
@@ -145,7 +143,7 @@ impl RangeProgress {
         }
     }
 
-    /// As [`RangeTask::step`], as of the given point.
+    /// Like [`RangeTask::step`], but reads at `point`.
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
@@ -158,17 +156,17 @@ impl RangeProgress {
             Ok(pinned) => pinned,
             Err(refusal) => return Ok(Step::Refused(refusal)),
         };
-        let course = Course {
+        let spec = WalkSpec {
             interval: request.interval(),
             backward: request.sort_target == SortTarget::Key
                 && request.sort_order == SortOrder::Descend,
             at: pinned.at,
             point,
         };
-        let step = match (request.count_only, course.interval) {
-            (true, _) => self.count(view, &course, false, budget),
-            (false, Interval::Key(key)) => self.single(view, request, &course, key, sink),
-            (false, _) => self.several(view, request, &course, budget, sink),
+        let step = match (request.count_only, spec.interval) {
+            (true, _) => self.count(view, &spec, false, budget),
+            (false, Interval::Key(key)) => self.single(view, request, &spec, key, sink),
+            (false, _) => self.several(view, request, &spec, budget, sink),
         }?;
         Ok(match step {
             Step::Done(summary) => Step::Done(RangeSummary {
@@ -179,7 +177,7 @@ impl RangeProgress {
         })
     }
 
-    /// Fixes the revision at the first slice; later, sees that it can still be read.
+    /// Fixes the revision in the first slice, and checks in every slice that it has not been compacted.
     fn pin(&mut self, request: &RangeRequest<'_>, point: ReadPoint) -> Result<Pinned, Refusal> {
         let pinned = match self.pinned {
             Some(pinned) => pinned,
@@ -209,15 +207,15 @@ impl RangeProgress {
         &self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         key: &[u8],
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
-        let version = single_version(view, key, course.at, course.point)?;
+        let version = single_version(view, key, spec.at, spec.point)?;
         if let Some(version) = &version
             && request.passes_filters(version.create, version.modified.main)
         {
-            answer_pair(view, request, self.values, key, version, sink)?;
+            emit_key_value(view, request, self.values, key, version, sink)?;
         }
         Ok(Step::Done(RangeSummary {
             count: i64::from(version.is_some()),
@@ -229,7 +227,7 @@ impl RangeProgress {
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
@@ -246,7 +244,7 @@ impl RangeProgress {
         let (found, more) = match &mut self.stage {
             Stage::Walk { walk, found } => {
                 let values = self.values;
-                let step = hand_out(view, request, course, values, walk, found, budget, sink)?;
+                let step = emit(view, request, spec, values, walk, found, budget, sink)?;
                 if step == Step::Yield {
                     return Ok(Step::Yield);
                 }
@@ -259,14 +257,13 @@ impl RangeProgress {
                 collected,
             } => {
                 if !*collected {
-                    if sorted.collect(view, request, course, walk, found, budget)? == Step::Yield {
+                    if sorted.collect(view, request, spec, walk, found, budget)? == Step::Yield {
                         return Ok(Step::Yield);
                     }
                     *collected = true;
                 }
-                let compacted = course.point.compacted;
-                if sorted.hand_out(view, request, self.values, compacted, budget, sink)?
-                    == Step::Yield
+                let compacted = spec.point.compacted;
+                if sorted.emit(view, request, self.values, compacted, budget, sink)? == Step::Yield
                 {
                     return Ok(Step::Yield);
                 }
@@ -274,11 +271,11 @@ impl RangeProgress {
             }
             Stage::Count { more, .. } => {
                 let more = *more;
-                return self.count(view, course, more, budget);
+                return self.count(view, spec, more, budget);
             }
         };
         if found.cut && self.total {
-            return self.count(view, course, more, budget);
+            return self.count(view, spec, more, budget);
         }
         Ok(Step::Done(RangeSummary {
             revision: 0,
@@ -290,7 +287,7 @@ impl RangeProgress {
     fn count<V: View>(
         &mut self,
         view: &V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         more: bool,
         budget: &mut Budget,
     ) -> Outcome<Step<RangeSummary>> {
@@ -304,7 +301,7 @@ impl RangeProgress {
             unreachable!("the stage was just set");
         };
         let more = *more;
-        Ok(match count.step(view, course, budget)? {
+        Ok(match count.step(view, spec, budget)? {
             Step::Done(count) => Step::Done(RangeSummary {
                 revision: 0,
                 count,
@@ -316,12 +313,12 @@ impl RangeProgress {
     }
 }
 
-/// Hands out pairs in the order of the walk, up to the limit.
+/// Emits key-values in the order of the walk, up to the limit.
 #[allow(clippy::too_many_arguments)]
-fn hand_out<V: View>(
+fn emit<V: View>(
     view: &V,
     request: &RangeRequest<'_>,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     values: Values,
     walk: &mut Walk,
     found: &mut Found,
@@ -329,13 +326,13 @@ fn hand_out<V: View>(
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<Step<Flow>> {
     walk.reads_values = !request.keys_only && values == Values::Loaded;
-    let step = walk.step(view, course, budget, &mut |view, key, version| {
+    let step = walk.step(view, spec, budget, &mut |view, key, version| {
         if request.passes_filters(version.create, version.modified.main) {
             if request.limit > 0 && found.matched == request.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
             }
-            answer_pair(view, request, values, key, &version, sink)?;
+            emit_key_value(view, request, values, key, &version, sink)?;
             found.matched += 1;
         }
         found.visited += 1;
@@ -348,17 +345,17 @@ fn hand_out<V: View>(
         let left = match request.limit {
             0 => ROWS_AHEAD,
             limit => {
-                u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |it| it.min(ROWS_AHEAD))
+                u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |left| left.min(ROWS_AHEAD))
             }
         };
-        with_values_ahead(view, course, walk, left, stop)
+        with_values_ahead(view, spec, walk, left, stop)
     })
 }
 
-/// Names also the pages with the values of the next pairs: they come in together.
+/// Adds the missing pages of the next values to `stop`, so that all are loaded together.
 fn with_values_ahead<V: View>(
     view: &V,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     walk: &Walk,
     values: u32,
     stop: Stop,
@@ -366,19 +363,20 @@ fn with_values_ahead<V: View>(
     also_missing(stop, |faults| {
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
         ahead.reads_values = false;
-        // Where the walk itself comes to a missing page, it ends.
-        let _ = ahead.step(view, course, &mut budget, &mut |view, _, version| {
-            note(version.stored(view), faults);
-            Ok(match are_enough(faults) {
-                true => Flow::Stop,
-                false => Flow::Continue,
+        // The lookahead ends if the walk itself hits a missing page.
+        let _ = ahead.step(view, spec, &mut budget, &mut |view, _, version| {
+            collect_faults_of(version.stored(view), faults);
+            Ok(if has_enough_faults(faults) {
+                Flow::Stop
+            } else {
+                Flow::Continue
             })
         });
     })
 }
 
 /// Passes the key-value to `sink` in the form that the request asks for.
-pub(crate) fn answer_pair<'v, V: View>(
+pub(crate) fn emit_key_value<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
     values: Values,
@@ -387,7 +385,7 @@ pub(crate) fn answer_pair<'v, V: View>(
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<()> {
     let value;
-    let mut pair = version.pair(key);
+    let mut pair = version.key_value(key);
     if request.keys_only {
         pair.value_length = 0;
     } else if values == Values::Loaded {
@@ -398,7 +396,7 @@ pub(crate) fn answer_pair<'v, V: View>(
     Ok(())
 }
 
-/// The version that was found at a revision, in a later slice.
+/// Reads again the version that an earlier slice found at `revision`.
 pub(crate) fn found_version<V: View>(
     view: &V,
     revision: super::Revision,

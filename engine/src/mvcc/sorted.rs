@@ -1,17 +1,17 @@
-//! Ranges that are not answered in the order of keys.
+//! Ranges that are sorted by something other than the key.
 //!
-//! Key-values are collected by their sort field and merge-sorted in slices. Of a value only a prefix
-//! is kept; two values with the same prefix are read again to compare them. With a limit, about twice
-//! the limit is held. Equal key-values come in key order; etcd promises no order among them.
+//! Key-values are collected with their sort field and merge-sorted in slices. Only a prefix of each value is kept, and two values
+//! with the same prefix are read again to compare them. With a limit, about twice that many entries are held. Ties are returned in
+//! key order, although etcd guarantees no order for them.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::VecDeque;
 
 use super::history::Version;
 use super::key_value::KeyValue;
-use super::range::{Found, Values, answer_pair, found_version};
+use super::range::{Found, Values, emit_key_value, found_version};
 use super::revision::Revision;
-use super::walk::{Course, Flow, Walk};
+use super::walk::{Flow, Walk, WalkSpec};
 use crate::btree::View;
 use crate::command::{RangeRequest, SortOrder, SortTarget};
 use crate::pages::Outcome;
@@ -23,7 +23,7 @@ const PREFIX_BYTES: usize = 128;
 /// Candidates that may accumulate beyond twice the limit before the surplus is dropped.
 const SURPLUS: usize = 1024;
 
-/// What a pair is sorted by. All pairs of a range have the same kind.
+/// The sort field of a key-value. All key-values of one range use the same variant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Up(i64),
@@ -33,7 +33,7 @@ enum Rank {
 }
 
 impl Rank {
-    /// Whether it may be only the beginning of a value.
+    /// Whether this may be only a prefix of the value.
     fn is_truncated(&self) -> bool {
         match self {
             Rank::Up(_) | Rank::Down(_) => false,
@@ -54,20 +54,20 @@ struct Candidate {
 /// Candidates in sorted order.
 type Run = VecDeque<Candidate>;
 
-/// The pairs of a range that are being sorted.
+/// The state of sorting one range.
 #[derive(Debug)]
 pub(crate) struct Sorted {
-    /// The first two are merged into `merged`, which then joins the end.
+    /// The first two runs are merged into `merged`, which is then appended.
     runs: VecDeque<Run>,
     merged: Run,
     /// Candidates in `runs` and `merged`.
     held: usize,
     is_merging: bool,
     is_walk_done: bool,
-    /// How many pairs are answered at most.
+    /// The maximum number of key-values to return.
     limit: usize,
-    /// Whether only the first pairs in the order of keys take part: etcd applies the limit before
-    /// it sorts, if the request names something to sort by but no order and no filter.
+    /// Whether only the first keys in key order are sorted. etcd applies the limit before sorting if the request has a sort target
+    /// but neither a sort order nor a filter.
     first_only: bool,
     matched: usize,
 }
@@ -90,29 +90,29 @@ impl Sorted {
         }
     }
 
-    /// Whether the limit cut pairs off.
+    /// Whether the limit excluded key-values.
     pub(crate) fn more(&self) -> bool {
         self.matched > self.limit
     }
 
-    /// Goes over the interval and keeps what will be answered.
+    /// Walks the key range and keeps the entries that will be returned.
     pub(crate) fn collect<V: View>(
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         walk: &mut Walk,
         found: &mut Found,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         loop {
-            if self.is_merging && !self.merge(view, course.point.compacted, budget)? {
+            if self.is_merging && !self.merge(view, spec.point.compacted, budget)? {
                 return Ok(Step::Yield);
             }
             if self.is_walk_done {
                 return Ok(Step::Done(Flow::Continue));
             }
-            let step = self.walk_slice(view, request, course, walk, found, budget)?;
+            let step = self.walk_slice(view, request, spec, walk, found, budget)?;
             self.is_walk_done = matches!(step, Step::Done(_));
             self.is_merging =
                 self.is_walk_done || self.held.saturating_sub(SURPLUS) / 2 > self.limit;
@@ -122,19 +122,19 @@ impl Sorted {
         }
     }
 
-    /// Turns the next keys of the interval into runs.
+    /// Turns the next keys of the range into sorted runs.
     fn walk_slice<V: View>(
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         walk: &mut Walk,
         found: &mut Found,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         let mut run = Vec::new();
         walk.reads_values = request.sort_target == SortTarget::Value;
-        let step = walk.step(view, course, budget, &mut |view, key, version| {
+        let step = walk.step(view, spec, budget, &mut |view, key, version| {
             if self.first_only && self.matched > self.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
@@ -156,7 +156,7 @@ impl Sorted {
             found.visited += 1;
             Ok(Flow::Continue)
         });
-        // Also after a missing page: the walk does not visit these keys again.
+        // This is also needed after a page fault, because the walk does not revisit these keys.
         if !run.is_empty() {
             run.sort_unstable();
             run.truncate(self.limit);
@@ -191,8 +191,8 @@ impl Sorted {
         Ok(true)
     }
 
-    /// Hands out what was kept, in order.
-    pub(crate) fn hand_out<V: View>(
+    /// Emits the collected key-values in sorted order.
+    pub(crate) fn emit<V: View>(
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
@@ -209,7 +209,7 @@ impl Sorted {
                 return Ok(Step::Yield);
             }
             let version = found_version(view, candidate.modified, compacted)?;
-            answer_pair(
+            emit_key_value(
                 view,
                 request,
                 values,

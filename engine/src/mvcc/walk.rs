@@ -1,4 +1,4 @@
-//! Walking over the keys of an interval as of a revision, in slices.
+//! Iterates over the keys of a range as of a revision, in slices.
 
 use super::history::{ReadPoint, Version, current_version, decode_key_row, key_row, version_at};
 use crate::btree::{Cursor, Entry, TreeId, View};
@@ -7,57 +7,57 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 use std::borrow::Cow;
 
-/// What a visit says about the rest of the walk.
+/// Whether a walk continues after a visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
     Continue,
     Stop,
 }
 
-/// Is shown a key and its version.
+/// The callback that receives each key and its version.
 pub(crate) type Visit<'a, 'v, V> = dyn FnMut(&'v V, &[u8], Version<'v>) -> Outcome<Flow> + 'a;
 
-/// What a walk goes over, and as of when.
+/// The key range, direction and revision of a walk.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Course<'r> {
+pub(crate) struct WalkSpec<'r> {
     pub(crate) interval: Interval<'r>,
-    /// From the greatest key to the smallest.
+    /// Whether to walk in descending key order.
     pub(crate) backward: bool,
     /// The main revision to read at.
     pub(crate) at: i64,
     pub(crate) point: ReadPoint,
 }
 
-impl Course<'_> {
-    /// Whether the walk reads the present: then deleted keys are skipped by the tree's counts.
+impl WalkSpec<'_> {
+    /// Whether the walk reads the current revision, in which case subtree counts let it skip deleted keys.
     pub(crate) fn is_present(&self) -> bool {
         self.at == self.point.current
     }
 }
 
-/// Where a walk stands between slices: behind the last key that was dealt with.
+/// The position of a walk between slices: after the last key processed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Walk {
     resume: Vec<u8>,
     started: bool,
-    /// Rows looked at so far, those of keys that did not exist included.
+    /// Rows examined so far, including those of keys that did not exist at the revision.
     pub(crate) rows: u64,
-    /// The visits read values, so their size counts against the budget.
+    /// Whether the visits read values, whose size then counts against the budget.
     pub(crate) reads_values: bool,
 }
 
 impl Walk {
-    /// Visits the keys that existed, in order. A visit that fails is made again when the walk goes
-    /// on. Done when the interval is exhausted or a visit says stop.
+    /// Visits the keys that existed at the revision, in order. A failed visit is retried in the next step. The walk is done at the
+    /// end of the range, or when a visit returns [`Flow::Stop`].
     pub(crate) fn step<'v, V: View>(
         &mut self,
         view: &'v V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         visit: &mut Visit<'_, 'v, V>,
     ) -> Outcome<Step<Flow>> {
         let mut last = None;
-        let outcome = self.walk(view, course, budget, visit, &mut last);
+        let outcome = self.walk(view, spec, budget, visit, &mut last);
         if let Some(last) = last
             && !matches!(outcome, Ok(Step::Done(_)))
         {
@@ -71,25 +71,25 @@ impl Walk {
     fn walk<'v, V: View>(
         &mut self,
         view: &'v V,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
         budget: &mut Budget,
         visit: &mut Visit<'_, 'v, V>,
         last: &mut Option<Cow<'v, [u8]>>,
     ) -> Outcome<Step<Flow>> {
-        if course.interval.is_empty() {
+        if spec.interval.is_empty() {
             return Ok(Step::Done(Flow::Continue));
         }
         let mut cursor = view.cursor(TreeId::Keys);
-        let mut entry = self.begin(&mut cursor, course)?;
+        let mut entry = self.begin(&mut cursor, spec)?;
         while let Some(here) = entry {
             let key = here.key()?;
-            if is_past(course, &key) {
+            if is_past(spec, &key) {
                 break;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, course, &key, &here)? {
+            if let Some(version) = version_here(view, spec, &key, &here)? {
                 let mut bytes = key.len() as u64;
                 if self.reads_values {
                     bytes += version.value_length();
@@ -101,46 +101,44 @@ impl Walk {
             }
             self.rows += 1;
             *last = Some(key);
-            entry = advance(&mut cursor, course)?;
+            entry = advance(&mut cursor, spec)?;
         }
         Ok(Step::Done(Flow::Continue))
     }
 
-    /// The first entry to look at.
+    /// Positions the cursor on the first entry of this slice.
     fn begin<'v>(
         &self,
         cursor: &mut Cursor<'v>,
-        course: &Course<'_>,
+        spec: &WalkSpec<'_>,
     ) -> Outcome<Option<Entry<'v>>> {
-        let first = match (self.started, course.backward, course.interval) {
-            (true, false, _) if course.is_present() => cursor.seek_live(&self.resume)?,
+        let first = match (self.started, spec.backward, spec.interval) {
+            (true, false, _) if spec.is_present() => cursor.seek_live(&self.resume)?,
             (true, false, _) => cursor.seek(&self.resume)?,
-            (true, true, _) => at_or_before(cursor, course, &self.resume)?,
-            (false, false, interval) if course.is_present() => {
-                cursor.seek_live(interval.start())?
-            }
+            (true, true, _) => at_or_before(cursor, spec, &self.resume)?,
+            (false, false, interval) if spec.is_present() => cursor.seek_live(interval.start())?,
             (false, false, interval) => cursor.seek(interval.start())?,
-            (false, true, Interval::From(_)) if course.is_present() => cursor.previous_live()?,
+            (false, true, Interval::From(_)) if spec.is_present() => cursor.previous_live()?,
             (false, true, Interval::From(_)) => cursor.last()?,
             (false, true, Interval::Range(_, to)) => {
-                // The end does not belong to the interval.
-                return match at_or_before(cursor, course, to)? {
-                    Some(entry) if entry.key()? == to => advance(cursor, course),
+                // The range end is exclusive.
+                return match at_or_before(cursor, spec, to)? {
+                    Some(entry) if entry.key()? == to => advance(cursor, spec),
                     entry => Ok(entry),
                 };
             }
-            (false, true, Interval::Key(key)) => at_or_before(cursor, course, key)?,
+            (false, true, Interval::Key(key)) => at_or_before(cursor, spec, key)?,
         };
         match first {
-            // The last key of the slice before has been dealt with.
-            Some(entry) if self.started && entry.key()? == self.resume => advance(cursor, course),
+            // The previous slice has already processed this key.
+            Some(entry) if self.started && entry.key()? == self.resume => advance(cursor, spec),
             first => Ok(first),
         }
     }
 }
 
-fn advance<'v>(cursor: &mut Cursor<'v>, course: &Course<'_>) -> Outcome<Option<Entry<'v>>> {
-    match (course.backward, course.is_present()) {
+fn advance<'v>(cursor: &mut Cursor<'v>, spec: &WalkSpec<'_>) -> Outcome<Option<Entry<'v>>> {
+    match (spec.backward, spec.is_present()) {
         (true, true) => cursor.previous_live(),
         (true, false) => cursor.previous(),
         (false, true) => cursor.next_live(),
@@ -150,35 +148,36 @@ fn advance<'v>(cursor: &mut Cursor<'v>, course: &Course<'_>) -> Outcome<Option<E
 
 fn at_or_before<'v>(
     cursor: &mut Cursor<'v>,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     key: &[u8],
 ) -> Outcome<Option<Entry<'v>>> {
-    match course.is_present() {
-        true => cursor.seek_live_at_or_before(key),
-        false => cursor.seek_at_or_before(key),
+    if spec.is_present() {
+        cursor.seek_live_at_or_before(key)
+    } else {
+        cursor.seek_at_or_before(key)
     }
 }
 
-/// Whether the key lies beyond the interval, in the direction of the walk.
-fn is_past(course: &Course<'_>, key: &[u8]) -> bool {
-    if course.backward {
-        key < course.interval.start()
+/// Whether the key is past the end of the range, in the direction of the walk.
+fn is_past(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
+    if spec.backward {
+        key < spec.interval.start()
     } else {
-        course.interval.is_beyond(key)
+        spec.interval.is_beyond(key)
     }
 }
 
 fn version_here<'v, V: View>(
     view: &'v V,
-    course: &Course<'_>,
+    spec: &WalkSpec<'_>,
     key: &[u8],
     entry: &Entry<'v>,
 ) -> Outcome<Option<Version<'v>>> {
     let row = decode_key_row(view, key, entry.record())?;
-    if course.is_present() {
+    if spec.is_present() {
         return Ok(current_version(&row));
     }
-    version_at(view, key, &row, course.at, course.point.compacted)
+    version_at(view, key, &row, spec.at, spec.point.compacted)
 }
 
 /// The version of a single key as of a revision.

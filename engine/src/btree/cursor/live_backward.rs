@@ -1,4 +1,4 @@
-//! Walks over live records from the greatest key to the smallest: subtrees without one are skipped by their counts.
+//! Backward iteration over live records, which skips subtrees whose live count is 0.
 
 use super::{Cursor, Level, Levels, Side};
 use crate::btree::descent::child;
@@ -18,16 +18,16 @@ impl<'v> Cursor<'v> {
         self.live_before(levels, end)
     }
 
-    /// Moves back to the next live entry; from nowhere, to the last.
+    /// Moves to the previous live entry, or to the last if the cursor is not positioned yet.
     ///
     /// # Errors
-    /// As [`Cursor::seek`].
+    /// As for [`Cursor::seek`].
     pub fn previous_live(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_before || self.root.is_empty() {
+        if self.is_before_start || self.root.is_empty() {
             return Ok(None);
         }
         let (levels, end) = match &self.levels[0] {
-            Some(leaf) if !self.is_behind => (self.levels, leaf.index),
+            Some(leaf) if !self.is_past_end => (self.levels, leaf.index),
             _ => {
                 let levels = self.descend_side(self.levels, Side::Last)?;
                 (levels, self.leaf(&levels)?.node.count())
@@ -36,7 +36,7 @@ impl<'v> Cursor<'v> {
         self.live_before(levels, end)
     }
 
-    /// Moves to the last live entry before cell `end` of the leaf of `levels`.
+    /// Moves to the last live entry before cell `end` of the leaf in `levels`.
     fn live_before(
         &mut self,
         mut levels: Levels<'v>,
@@ -56,22 +56,22 @@ impl<'v> Cursor<'v> {
             end = self.leaf(&levels)?.index;
         }
         self.levels = self.descend_side(levels, Side::First)?;
-        (self.is_behind, self.is_before) = (false, true);
+        (self.is_past_end, self.is_before_start) = (false, true);
         Ok(None)
     }
 
-    /// The way to the leaf before, of those whose parents count live records in them; behind its last cell.
+    /// The path to the previous leaf whose live count is not 0, positioned after its last cell.
     fn previous_live_leaf(&self, mut levels: Levels<'v>) -> Outcome<Option<Levels<'v>>> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
-            let Some(place) = levels[level] else {
-                unreachable!("a way has all levels")
+            let Some(position) = levels[level] else {
+                unreachable!("a path has all levels")
             };
-            let Some(index) = previous_live_child(&place)? else {
+            let Some(index) = previous_live_child(&position)? else {
                 level += 1;
                 continue;
             };
-            let above = Level { index, ..place };
+            let above = Level { index, ..position };
             let node = self.open_child(&above, level - 1)?;
             levels[level] = Some(above);
             let index = node.count();
@@ -85,10 +85,10 @@ impl<'v> Cursor<'v> {
     }
 }
 
-/// The last child, before the one at which `place` stands, with live records below.
-fn previous_live_child(place: &Level<'_>) -> Outcome<Option<usize>> {
-    for index in (0..place.index).rev() {
-        if child(&place.node, index)?.amount > 0 {
+/// The last child before `position` that has live records.
+fn previous_live_child(position: &Level<'_>) -> Outcome<Option<usize>> {
+    for index in (0..position.index).rev() {
+        if child(&position.node, index)?.amount > 0 {
             return Ok(Some(index));
         }
     }

@@ -1,80 +1,80 @@
-//! Which changes a compaction lets go of.
+//! Finds the changes that a compaction discards.
 //!
-//! Each change that a compaction walks over has superseded its predecessor, so that the predecessor goes; and where a
-//! tombstone before the compacted revision is met, it goes too, and with it the key's row, if the key was not put again. The
-//! cost is in proportion to the changes walked over, whatever the size of the store.
+//! Each scanned change has superseded its predecessor, which is therefore discarded. A tombstone before the compacted revision is
+//! discarded too, along with the key's row unless the key was put again. The cost is proportional to the number of scanned changes
+//! and independent of the size of the store.
 //!
-//! What goes is gathered in memory and written down in the order of revisions, before the walk's position is. So a change that
-//! is noted or gone has no predecessor that is neither, at any moment: a walk that begins again, after a crash or in a
-//! snapshot, which leaves out what is noted, lets go of all that is left.
+//! Obsolete changes are collected in memory and recorded in revision order, before the scan position is saved. This maintains an
+//! invariant: if a change is listed as dead or removed, so is its predecessor. A scan that restarts after a crash, or on a snapshot
+//! (which omits dead rows), therefore still finds every remaining obsolete change.
 
 use super::Budget;
-use super::dead_rows::{DeadRows, Stretch, can_be_noted, row_bytes};
+use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
 use crate::btree::{Record, TreeId, View};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
 use crate::mvcc::pieces::{next_change, remove_change, seek_change};
-use crate::mvcc::prefetch::{also_missing, note_missing};
+use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
-use crate::mvcc::{Revision, facts};
+use crate::mvcc::{Revision, key_metadata};
 use crate::pages::{Outcome, PAGE_BYTES, Stop};
 use crate::rows::{Writer, bad_record};
 use std::collections::BTreeMap;
 
-/// Changes looked at together; nothing can be removed while a cursor stands in the tree.
+/// Changes read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
 const BATCH: usize = 128;
 
-/// Rows that are let go of together: the more, the fewer times each stretch is written.
-const TOGETHER: usize = if cfg!(test) { 40 } else { 1 << 16 };
+/// Obsolete rows to collect before recording them. The more there are, the less often each stretch is rewritten.
+const MAX_PENDING_ROWS: usize = if cfg!(test) { 40 } else { 1 << 16 };
 
-/// So many noted rows are read and written in the time that a budget has for one unit.
-const NOTES_PER_UNIT: usize = 64;
+/// Entries of a dead-row list that can be read and written for one budget unit.
+const DEAD_ROWS_PER_UNIT: usize = 64;
 
-/// A larger value has pages of its own, about, which are worth more than the page that a removal copies.
+/// Approximate size above which a value has overflow pages. Freeing those outweighs the page copy that a removal costs.
 const LARGE_ROW: u64 = PAGE_BYTES as u64 / 2;
 
-/// A change that lets go of something.
+/// A scanned change, which may make its predecessor or itself obsolete.
 #[derive(Debug)]
 struct Change {
     revision: Revision,
     previous: Option<Revision>,
-    /// Bytes of its row.
+    /// Size of its row.
     bytes: u64,
-    /// Whether it put a value.
+    /// Whether it is a put rather than a delete.
     is_put: bool,
-    /// The key of a tombstone that goes itself.
+    /// The user key, if the change is a tombstone that is itself discarded.
     dropped_key: Option<Box<[u8]>>,
 }
 
-/// What is known of a change that goes.
+/// A change to be discarded.
 #[derive(Clone, Copy, Debug)]
-struct Gone {
-    /// Bytes of its row, about.
+struct Obsolete {
+    /// Approximate size of its row.
     bytes: u64,
-    /// It does not wait for its stretch to be swept.
+    /// Whether to remove it immediately instead of waiting for the sweep.
     at_once: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Superseded {
-    /// The first revision that has not been dealt with.
+    /// The first revision that has not been processed.
     next: Revision,
-    /// Changes from there on.
+    /// The current batch of changes.
     changes: Vec<Change>,
     changes_done: usize,
-    /// No further change is left up to the target.
-    is_all: bool,
-    /// Enough was found: it is noted now, in order.
-    is_found: bool,
-    /// What goes, and is neither noted nor removed yet.
-    gone: BTreeMap<Revision, Gone>,
-    /// What is noted, and is to be removed all the same.
+    /// Whether the scan has reached its target revision.
+    reached_target: bool,
+    /// Whether collecting has ended, so that `obsolete` can be recorded.
+    is_full: bool,
+    /// Obsolete changes that are neither listed nor removed yet.
+    obsolete: BTreeMap<Revision, Obsolete>,
+    /// Listed changes that must also be removed immediately.
     removals: Vec<Revision>,
-    /// How many changes have gone, or will.
+    /// The number of obsolete changes found.
     count: u64,
 }
 
 impl From<Revision> for Superseded {
-    /// Nothing yet, of the changes from this one on.
+    /// Starts a scan at this revision.
     fn from(next: Revision) -> Self {
         Self {
             next,
@@ -84,49 +84,49 @@ impl From<Revision> for Superseded {
 }
 
 impl Superseded {
-    /// The first revision that was not looked at.
+    /// The first revision that has not been scanned.
     pub(super) fn next(&self) -> Revision {
         self.next
     }
 
-    /// How many changes it lets go of.
+    /// The number of obsolete changes found.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Whether the walk has come to its target.
-    pub(super) fn is_all(&self) -> bool {
-        self.is_all
+    /// Whether the scan has reached its target revision.
+    pub(super) fn reached_target(&self) -> bool {
+        self.reached_target
     }
 
-    /// Walks on until there is enough to let go of, or all is found up to the target; false if the budget was spent before.
+    /// Scans until enough obsolete changes are collected or the target is reached. Returns false if the budget ran out first.
     pub(super) fn find<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        while !self.is_found {
-            let judged = self.judge(store, target, budget);
-            if !judged.map_err(|stop| self.with_pages_of_batch(store, stop))? {
+        while !self.is_full {
+            let classified = self.classify(store, target, budget);
+            if !classified.map_err(|stop| self.with_pages_of_batch(store, stop))? {
                 return Ok(false);
             }
             self.gather(store, target)?;
-            self.is_found = self.is_all || self.gone.len() >= TOGETHER;
+            self.is_full = self.reached_target || self.obsolete.len() >= MAX_PENDING_ROWS;
         }
         Ok(true)
     }
 
-    /// Gathers the next changes.
+    /// Reads the next batch of changes.
     fn gather(&mut self, view: &impl View, target: i64) -> Outcome<()> {
         self.changes.clear();
         self.changes_done = 0;
         match self.gather_from_next(view, target) {
-            // What was gathered before a page was missing is a batch too.
+            // If a page is missing, use the partial batch.
             Err(_) if !self.changes.is_empty() => {}
             outcome => outcome?,
         }
-        self.is_all = self.changes.is_empty();
+        self.reached_target = self.changes.is_empty();
         Ok(())
     }
 
@@ -136,16 +136,17 @@ impl Superseded {
         while let Some(here) = entry {
             let (key, record) = (&*here.key()?, here.record());
             let Some(revision) = Revision::from_key(key) else {
-                return bad_record(TreeId::Revisions, key, "the key is no revision");
+                return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
             if revision.main > target || self.changes.len() == BATCH {
                 break;
             }
             let change = decode_revision_row(revision, record)?;
             let is_put = change.kind != ChangeKind::Delete;
-            let dropped_key = match !is_put && revision.main < target {
-                true => Some(changed_key(revision, record, &change)?.into()),
-                false => None,
+            let dropped_key = if !is_put && revision.main < target {
+                Some(changed_key(revision, record, &change)?.into())
+            } else {
+                None
             };
             self.changes.push(Change {
                 revision,
@@ -159,8 +160,8 @@ impl Superseded {
         Ok(())
     }
 
-    /// Finds out what the gathered changes let go of; false if the budget was spent before.
-    fn judge<W: Writer>(
+    /// Determines what the current batch makes obsolete. Returns false if the budget ran out first.
+    fn classify<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
@@ -173,31 +174,33 @@ impl Superseded {
             let revision = change.revision;
             assert!(revision.main <= target, "the walk is past its target");
             let previous = match change.previous {
-                Some(previous) => bytes_before(store, previous, change)?.map(|it| (previous, it)),
+                Some(previous) => {
+                    bytes_before(store, previous, change)?.map(|bytes| (previous, bytes))
+                }
                 None => None,
             };
             if let (Some(removed), None) = (change.previous, previous)
-                && !can_be_noted(removed)
+                && !can_be_listed(removed)
             {
-                // A crash may have interrupted its removal, and no note of it exists for a sweep to find the remaining pieces.
+                // A crash may have interrupted its removal. It is not listed as dead, so no sweep would find the remaining pieces.
                 remove_change(store, removed)?;
             }
             if let Some(key) = &change.dropped_key {
                 let row = stored_key_row(store, key)?;
                 let row = row.filter(|row| row.modified == revision);
-                if let Some(place) = row.map(|row| row.place) {
-                    if let Some(place) = place {
-                        facts::remove(store, place)?;
+                if let Some(slot) = row.map(|row| row.slot) {
+                    if let Some(slot) = slot {
+                        key_metadata::remove(store, slot)?;
                     }
                     store.remove(TreeId::Keys, key)?;
                 }
             }
             let dropped = change.dropped_key.as_ref();
             let dropped = dropped.map(|_| (revision, change.bytes));
-            for (gone, bytes) in previous.into_iter().chain(dropped) {
-                // A watch may begin at the very revision that is compacted, and must not see what was superseded there.
-                let at_once = gone.main == target || bytes > LARGE_ROW;
-                let known = self.gone.insert(gone, Gone { bytes, at_once });
+            for (obsolete, bytes) in previous.into_iter().chain(dropped) {
+                // A watch may start exactly at the compacted revision, and must not see changes that were superseded within it.
+                let at_once = obsolete.main == target || bytes > LARGE_ROW;
+                let known = self.obsolete.insert(obsolete, Obsolete { bytes, at_once });
                 self.count += u64::from(known.is_none());
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -206,21 +209,22 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Notes what was found, and removes what should go at once; false if the budget was spent before.
-    pub(super) fn let_go<W: Writer>(
+    /// Lists the collected changes as dead, and removes those that cannot wait for the sweep. Returns false if the budget ran out
+    /// first.
+    pub(super) fn discard<W: Writer>(
         &mut self,
         store: &mut W,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        while let Some((&first, _)) = self.gone.first_key_value() {
+        while let Some((&first, _)) = self.obsolete.first_key_value() {
             if !budget.take() {
                 return Ok(false);
             }
-            if can_be_noted(first) {
-                self.note_stretch(store, Stretch::of(first), budget)?;
+            if can_be_listed(first) {
+                self.list_as_dead(store, Stretch::of(first), budget)?;
             } else {
                 remove_change(store, first)?;
-                self.gone.pop_first();
+                self.obsolete.pop_first();
             }
         }
         while let Some(revision) = self.removals.last() {
@@ -233,54 +237,54 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Notes the first changes that go, as far as they are of this stretch and there is none between that cannot be noted.
-    fn note_stretch<W: Writer>(
+    /// Lists the first obsolete changes as dead, up to the end of the stretch or the first change that cannot be listed.
+    fn list_as_dead<W: Writer>(
         &mut self,
         store: &mut W,
         stretch: Stretch,
         budget: &mut Budget,
     ) -> Outcome<()> {
         let together =
-            |revision: Revision| Stretch::of(revision) == stretch && can_be_noted(revision);
+            |revision: Revision| Stretch::of(revision) == stretch && can_be_listed(revision);
         let first = || {
-            let gone = self.gone.iter();
-            gone.take_while(|(revision, _)| together(**revision))
+            let obsolete = self.obsolete.iter();
+            obsolete.take_while(|(revision, _)| together(**revision))
         };
         let mut dead = DeadRows::load(store, stretch)?;
-        let bytes = first().map(|(_, gone)| gone.bytes).sum();
+        let bytes = first().map(|(_, obsolete)| obsolete.bytes).sum();
         dead.add(first().map(|(revision, _)| *revision), bytes);
         dead.save(store)?;
-        budget.take_all((dead.count() / NOTES_PER_UNIT) as u32);
-        while let Some(entry) = self.gone.first_entry()
+        budget.take_all((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
+        while let Some(entry) = self.obsolete.first_entry()
             && together(*entry.key())
         {
-            let (revision, gone) = entry.remove_entry();
-            if gone.at_once {
+            let (revision, obsolete) = entry.remove_entry();
+            if obsolete.at_once {
                 self.removals.push(revision);
             }
         }
         Ok(())
     }
 
-    /// Names also the pages that the rest of the batch will need.
+    /// Adds the missing pages that the rest of the batch will need to `stop`.
     fn with_pages_of_batch(&self, view: &impl View, stop: Stop) -> Stop {
         also_missing(stop, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {
                 if let Some(previous) = change.previous.filter(|_| !change.is_put) {
-                    note_missing(view, TreeId::Revisions, &previous.key(), faults);
+                    collect_faults(view, TreeId::Revisions, &previous.key(), faults);
                 }
                 if let Some(key) = &change.dropped_key {
-                    note_missing(view, TreeId::Keys, key, faults);
+                    collect_faults(view, TreeId::Keys, key, faults);
                 }
             }
         })
     }
 }
 
-/// Bytes of the row of the change before, about; `None` if it has gone already.
+/// Approximate size of the previous change's row, or `None` if it has already been removed.
 fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcome<Option<u64>> {
     match view.get(TreeId::Revisions, &previous.key()) {
-        // To read a page for it would cost more than it is worth: the value that came after it tells, about.
+        // An exact size is not worth a disk read. Assume that the value is as large as its successor.
         Err(Stop::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
         record => Ok(record?.map(|record| change_bytes(previous, record))),
     }

@@ -1,28 +1,27 @@
-//! Removing dead rows, stretch by stretch: each page of a stretch is copied once, however many of its rows go.
+//! Removes dead rows one stretch at a time, so that each page is copied only once however many of its rows are dead.
 
-use super::dead_rows::{DeadRows, Share, Stretch};
+use super::dead_rows::{DeadRows, Stretch, StretchStats};
 use super::{Budget, Step, Thoroughness};
 use crate::btree::{TreeId, View};
 use crate::mvcc::Revision;
 use crate::mvcc::pieces::remove_change;
-use crate::mvcc::prefetch::{also_missing, note_missing};
+use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::pages::{Outcome, Stop};
 use crate::rows::Writer;
 
-/// When a page of the history is missing, the dead rows after it are looked at, so many of them, for pages that will be
-/// missing next.
+/// After a page fault, this many of the following dead rows are checked for further missing pages.
 const ROWS_AHEAD: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// The first stretch that was not looked at.
+    /// The first stretch that has not been examined.
     next: Stretch,
-    /// The one whose dead rows are being removed.
+    /// The stretch whose dead rows are being removed.
     current: Option<Current>,
-    /// All that cost little are done; what is left goes too.
+    /// Whether this is the second pass, which also sweeps stretches that are mostly live.
     is_thorough: bool,
-    /// Some stretch keeps its dead rows.
-    has_left_some: bool,
+    /// Whether a stretch was skipped.
+    has_dead_rows: bool,
 }
 
 #[derive(Debug)]
@@ -32,18 +31,18 @@ struct Current {
     done: usize,
 }
 
-/// What a look at the next stretches has come to.
-enum Look {
-    /// The dead rows of one can go.
+/// The result of searching for a stretch to sweep.
+enum Search {
+    /// The dead rows of a stretch that qualifies.
     Found(DeadRows),
-    /// There is no further one.
+    /// No stretches are left.
     End,
-    /// The budget was spent before.
+    /// The budget ran out.
     Spent,
 }
 
 impl Sweep {
-    /// Goes on; done with whether some dead rows are left.
+    /// Runs one slice. When done, returns whether dead rows remain.
     pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
@@ -59,13 +58,13 @@ impl Sweep {
                 self.next = current.stretch.next();
                 self.current = None;
             }
-            match self.look(store, budget)? {
-                Look::Found(dead) => self.take(store, dead)?,
-                Look::Spent => return Ok(Step::Yield),
-                Look::End => {
+            match self.find_stretch(store, budget)? {
+                Search::Found(dead) => self.take(store, dead)?,
+                Search::Spent => return Ok(Step::Yield),
+                Search::End => {
                     let goes_on = thoroughness == Thoroughness::Everything && !self.is_thorough;
-                    if !self.has_left_some || !goes_on {
-                        return Ok(Step::Done(std::mem::take(self).has_left_some));
+                    if !self.has_dead_rows || !goes_on {
+                        return Ok(Step::Done(std::mem::take(self).has_dead_rows));
                     }
                     *self = Self {
                         is_thorough: true,
@@ -76,33 +75,33 @@ impl Sweep {
         }
     }
 
-    /// Looks for the next stretch that is mostly dead, by what was noted; for any, if all are to go.
-    fn look(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Look> {
+    /// Finds the next stretch that is mostly dead according to its recorded sizes. In the second pass, any stretch qualifies.
+    fn find_stretch(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Search> {
         let mut cursor = view.cursor(TreeId::Dead);
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(here) = entry {
             if !budget.take() {
-                return Ok(Look::Spent);
+                return Ok(Search::Spent);
             }
             let key = &*here.key()?;
-            if self.is_thorough || Share::read(key, here.record())?.is_mostly_dead() {
-                return Ok(Look::Found(DeadRows::of_entry(&here)?));
+            if self.is_thorough || StretchStats::read(key, here.record())?.is_mostly_dead() {
+                return Ok(Search::Found(DeadRows::of_entry(&here)?));
             }
-            self.has_left_some = true;
+            self.has_dead_rows = true;
             self.next = Stretch::from_key(key)?.next();
             entry = cursor.next()?;
         }
-        Ok(Look::End)
+        Ok(Search::End)
     }
 
-    /// Begins with a stretch, unless it turns out to have more that lives than was noted.
+    /// Starts sweeping a stretch, unless measuring it again shows that it is mostly live.
     fn take<W: Writer>(&mut self, store: &mut W, mut dead: DeadRows) -> Outcome<()> {
         let stretch = dead.stretch();
         if !self.is_thorough {
-            dead.share.bytes = stretch.measure(store)?;
-            if !dead.share.is_mostly_dead() {
+            dead.stats.bytes = stretch.measure(store)?;
+            if !dead.stats.is_mostly_dead() {
                 dead.save(store)?;
-                self.has_left_some = true;
+                self.has_dead_rows = true;
                 self.next = stretch.next();
                 return Ok(());
             }
@@ -117,7 +116,7 @@ impl Sweep {
 }
 
 impl Current {
-    /// Removes the dead rows, then what was noted of them; false if the budget was spent before.
+    /// Removes the dead rows, then their list. Returns false if the budget ran out first.
     fn remove<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<bool> {
         while let Some(revision) = self.rows.get(self.done) {
             if !budget.take() {
@@ -135,7 +134,7 @@ impl Current {
         also_missing(stop, |faults| {
             let ahead = self.rows.iter().skip(self.done + 1).take(ROWS_AHEAD);
             for revision in ahead.step_by(4) {
-                note_missing(view, TreeId::Revisions, &revision.key(), faults);
+                collect_faults(view, TreeId::Revisions, &revision.key(), faults);
             }
         })
     }

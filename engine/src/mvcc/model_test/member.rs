@@ -1,10 +1,10 @@
-//! One member: a store that commands are carried out on, and read.
+//! A test member: a store with methods to apply commands and run reads.
 
 use bytes::Bytes;
 
 use super::faults::{Faults, FaultyStore, FaultyView};
-use super::model::{Answered, Pair, Reply};
-use super::paged::{File, bring_in, patiently};
+use super::model::{Pair, Reply, Response};
+use super::paged::{File, blocking_read, bring_in};
 use super::random::Random;
 use crate::apply::{Applied, Applier, ApplyTask};
 use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
@@ -12,34 +12,33 @@ use crate::command::{RangeRequest, Txn};
 use crate::lease::LeaseKeysTask;
 use crate::mvcc::{
     Answer, CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash,
-    OperationResult, RangeTask, ReadTxnTask, ScanSummary, SeparateTask, State, Thoroughness,
-    TxnResult, Values, WatchScan, facts,
+    LayoutMigrationTask, OperationResult, RangeTask, ReadTxnTask, ScanSummary, State, Thoroughness,
+    TxnResult, Values, WatchScan, key_metadata,
 };
 use crate::pages::{Outcome, Stop};
 use crate::rows::{Budget, Refusal, Step};
 
-/// A store with so many keys keeps facts apart.
+/// A store with this many keys migrates to the large-store layout.
 const LARGE_STORE: u64 = 30;
 
-/// How rough a member is treated.
+/// The adverse conditions under which a member runs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Treatment {
-    /// One operation in so many stops for pages; 0 for none.
+pub(super) struct Conditions {
+    /// One in this many operations gets an injected page fault. 0 disables faults.
     pub(super) faults_one_in: u64,
-    /// Slices have budgets up to this.
+    /// The maximum budget of a slice.
     pub(super) budget: u32,
-    /// After one command in so many, compaction gets a slice.
+    /// Compaction runs a slice after one in this many commands.
     pub(super) compaction_one_in: u64,
-    /// Where the store lies.
-    pub(super) place: Place,
+    /// Where the store is kept.
+    pub(super) backing: Backing,
 }
 
-/// Where a store lies.
+/// Where a store is kept.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum Backing {
     Memory,
-    /// In a file, with memory for so many pages besides the changed ones, and a checkpoint after one command
-    /// in so many.
+    /// In a file, with a cache of the given number of clean pages and a checkpoint at the given rate.
     File {
         cache_pages: u64,
         checkpoint_one_in: u64,
@@ -53,20 +52,20 @@ pub(super) struct Member {
     applier: Applier,
     pub(super) events: Events,
     compaction: CompactTask,
-    separation: SeparateTask,
+    separation: LayoutMigrationTask,
     faults: Faults,
     random: Random,
-    treatment: Treatment,
+    conditions: Conditions,
     index: u64,
 }
 
 type View_<'a> = FaultyView<'a, ReadView<'a>>;
 
 impl Member {
-    pub(super) fn new(seed: u64, treatment: Treatment) -> Self {
-        let (file, store) = match treatment.place {
-            Place::Memory => (None, Store::in_memory(StoreOptions::default())),
-            Place::File {
+    pub(super) fn new(seed: u64, conditions: Conditions) -> Self {
+        let (file, store) = match conditions.backing {
+            Backing::Memory => (None, Store::in_memory(StoreOptions::default())),
+            Backing::File {
                 cache_pages,
                 checkpoint_one_in,
             } => {
@@ -79,10 +78,10 @@ impl Member {
             applier: Applier::open(&store).unwrap(),
             events: Events::new(),
             compaction: CompactTask::new(),
-            separation: SeparateTask::new(),
-            faults: Faults::new(seed ^ 1, treatment.faults_one_in),
+            separation: LayoutMigrationTask::new(),
+            faults: Faults::new(seed ^ 1, conditions.faults_one_in),
             random: Random::new(seed),
-            treatment,
+            conditions,
             index: 0,
             store,
             file,
@@ -93,8 +92,8 @@ impl Member {
         self.applier.state()
     }
 
-    /// Forgets everything that is not in the store; if that is in a file, also what is not in its
-    /// checkpoint, and carries it out again.
+    /// Simulates a restart by dropping all state outside the store. A file-backed store reverts to a checkpoint and replays the
+    /// log.
     pub(super) fn reopen(&mut self) {
         let index = self.index;
         let mut again = Vec::new();
@@ -105,18 +104,18 @@ impl Member {
             (self.store, again) = file.reopen(store);
             self.reader = self.store.reader();
             self.store.verify().unwrap();
-            self.store.rest();
+            self.store.unpin();
         }
         let (store, space) = (&self.store, self.store.space());
-        self.applier = patiently(space, || Applier::open(store));
+        self.applier = blocking_read(space, || Applier::open(store));
         self.compaction = CompactTask::new();
-        self.separation = SeparateTask::new();
+        self.separation = LayoutMigrationTask::new();
         let mut expected = self.applier.state().applied_index;
         for (index, command) in again {
             expected += 1;
             assert_eq!(index, expected, "the log goes on from the checkpoint");
             self.index = index;
-            // What it answers was compared the first time.
+            // The response was checked when the command was first applied.
             drop(self.apply(&command, Answer::Unwanted));
         }
         assert_eq!(
@@ -125,14 +124,14 @@ impl Member {
         );
     }
 
-    /// Steps until done, in slices of random size.
+    /// Runs a task to completion in slices of random size.
     fn finish<T>(
         random: &mut Random,
-        treatment: Treatment,
+        conditions: Conditions,
         mut step: impl FnMut(&mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
         loop {
-            let units = 1 + random.below(u64::from(treatment.budget));
+            let units = 1 + random.below(u64::from(conditions.budget));
             match step(&mut Budget::new(units as u32)) {
                 Ok(Step::Done(done)) => return Ok(done),
                 Ok(Step::Refused(refusal)) => return Err(refusal),
@@ -142,38 +141,38 @@ impl Member {
         }
     }
 
-    /// Carries out a command and publishes it. The events are those of this command.
-    pub(super) fn carry_out(&mut self, command: &Bytes, answer: Answer) -> Answered {
+    /// Applies a command and publishes the root. The recorded events are those of this command.
+    pub(super) fn execute(&mut self, command: &Bytes, response: Answer) -> Response {
         self.index += 1;
         if let Some(file) = &mut self.file {
             file.log(self.index, command);
         }
-        self.apply(command, answer)
+        self.apply(command, response)
     }
 
-    fn apply(&mut self, command: &Bytes, answer: Answer) -> Answered {
+    fn apply(&mut self, command: &Bytes, response: Answer) -> Response {
         self.events.clear();
-        let mut task = ApplyTask::new(self.index, 1, command, answer).unwrap();
+        let mut task = ApplyTask::new(self.index, 1, command, response).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
         let applied = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, budget| task.step(applier, store, budget, events),
         );
         let saved = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, _| applier.save(store).map(Step::Done),
         );
         saved.unwrap();
         self.store.publish();
-        let seldom = self.treatment.compaction_one_in;
+        let seldom = self.conditions.compaction_one_in;
         if self.random.one_in(seldom) {
-            // Who comes late has more to do.
+            // The less often compaction runs, the more slices it gets.
             (0..seldom).for_each(|_| self.compact_some());
-            self.separate_some();
+            self.migrate_some();
         }
         if let Some(file) = &mut self.file {
             file.write_out(&mut self.store, self.index);
@@ -181,14 +180,14 @@ impl Member {
         applied.map(|applied| reply(&applied))
     }
 
-    /// Steps a task that writes until it is done, and does what it asks for.
+    /// Runs a writing task to completion, providing the pages and space that it needs.
     fn write<T>(
         (store, file, faults): (&mut Store, &mut Option<File>, &Faults),
         random: &mut Random,
-        treatment: Treatment,
+        conditions: Conditions,
         mut step: impl FnMut(&mut FaultyStore<'_>, &mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
-        Self::finish(random, treatment, |budget| {
+        Self::finish(random, conditions, |budget| {
             let outcome = step(&mut FaultyStore { store, faults }, budget);
             match file {
                 Some(file) => file.serve(store, outcome),
@@ -197,18 +196,19 @@ impl Member {
         })
     }
 
-    /// One slice of compaction.
+    /// Runs one slice of compaction.
     pub(super) fn compact_some(&mut self) {
         let compacted = self.applier.state().compacted;
-        let units = 1 + self.random.below(u64::from(self.treatment.budget));
+        let units = 1 + self.random.below(u64::from(self.conditions.budget));
         let mut store = FaultyStore {
             store: &mut self.store,
             faults: &self.faults,
         };
         let budget = &mut Budget::new(units as u32);
-        let thoroughness = match self.random.one_in(8) {
-            true => Thoroughness::Everything,
-            false => Thoroughness::Worthwhile,
+        let thoroughness = if self.random.one_in(8) {
+            Thoroughness::Everything
+        } else {
+            Thoroughness::Worthwhile
         };
         let mut outcome = self
             .compaction
@@ -222,18 +222,20 @@ impl Member {
         }
     }
 
-    fn is_separation_due(&self) -> bool {
+    fn is_migration_due(&self) -> bool {
         let store = &self.store;
-        patiently(store.space(), || SeparateTask::is_due(store, LARGE_STORE))
+        blocking_read(store.space(), || {
+            LayoutMigrationTask::is_due(store, LARGE_STORE)
+        })
     }
 
-    /// One slice of giving places to the keys, if there are enough of them.
-    fn separate_some(&mut self) {
-        if !self.is_separation_due() {
-            self.separation = SeparateTask::new();
+    /// Runs one slice of the layout migration, if it is due.
+    fn migrate_some(&mut self) {
+        if !self.is_migration_due() {
+            self.separation = LayoutMigrationTask::new();
             return;
         }
-        let budget = 1 + self.random.below(u64::from(self.treatment.budget));
+        let budget = 1 + self.random.below(u64::from(self.conditions.budget));
         let (store, faults) = (&mut self.store, &self.faults);
         let store = &mut FaultyStore { store, faults };
         let mut outcome = self.separation.step(store, &mut Budget::new(budget as u32));
@@ -246,19 +248,19 @@ impl Member {
         }
     }
 
-    /// As after a restart.
-    pub(super) fn forget_separation(&mut self) {
-        self.separation = SeparateTask::new();
+    /// Drops the migration task, as a restart would.
+    pub(super) fn restart_migration(&mut self) {
+        self.separation = LayoutMigrationTask::new();
     }
 
-    /// Goes on with it until all keys have their places, and looks whether nobody else has any.
-    pub(super) fn separate_all(&mut self) {
-        while self.is_separation_due() {
-            self.separate_some();
+    /// Finishes the layout migration, and checks that no slot is left without a key.
+    pub(super) fn migrate_all(&mut self) {
+        while self.is_migration_due() {
+            self.migrate_some();
         }
         let store = &self.store;
-        patiently(store.space(), || facts::check_places(store));
-        self.store.rest();
+        blocking_read(store.space(), || key_metadata::check_slots(store));
+        self.store.unpin();
     }
 
     /// Compacts until nothing is left to do.
@@ -268,22 +270,22 @@ impl Member {
         let done = Self::write(
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
-            self.treatment,
+            self.conditions,
             |store, budget| compaction.step(store, compacted, Thoroughness::Everything, budget),
         );
         assert_eq!(done, Ok(false), "nothing is left");
         let store = &self.store;
-        assert!(!patiently(store.space(), || CompactTask::is_due(store)));
+        assert!(!blocking_read(store.space(), || CompactTask::is_due(store)));
         self.store.publish();
     }
 
-    /// Steps a read until done; each slice has a view of its own.
+    /// Runs a read to completion, with a new view for each slice.
     fn read<T>(
         &mut self,
         mut step: impl FnMut(&View_<'_>, &mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
         let (reader, faults) = (&self.reader, &self.faults);
-        Self::finish(&mut self.random, self.treatment, |budget| {
+        Self::finish(&mut self.random, self.conditions, |budget| {
             let view = reader.view();
             let outcome = step(
                 &FaultyView {
@@ -300,7 +302,7 @@ impl Member {
         })
     }
 
-    pub(super) fn range(&mut self, request: RangeRequest<'_>) -> Answered {
+    pub(super) fn range(&mut self, request: RangeRequest<'_>) -> Response {
         let mut pairs = Vec::new();
         let mut task = RangeTask::new(request);
         let summary = self
@@ -314,7 +316,7 @@ impl Member {
         })
     }
 
-    /// Sees that measuring tells the lengths of what is answered.
+    /// Checks that a measuring range reports the lengths of the actual response.
     fn measure(&mut self, request: RangeRequest<'_>, pairs: &[Pair]) {
         if !self.random.one_in(8) {
             return;
@@ -342,7 +344,7 @@ impl Member {
         );
     }
 
-    /// Compares everything as of a revision with what it should be.
+    /// Compares all key-values at a revision with the expected ones.
     pub(super) fn check_all(&mut self, revision: i64, expected: &super::model::Pairs) {
         let request = RangeRequest {
             key: b"\0",
@@ -377,7 +379,7 @@ impl Member {
         assert_eq!(counted.unwrap().count, expected.len() as i64);
     }
 
-    pub(super) fn read_only_txn(&mut self, txn: &Txn<'_>) -> Answered {
+    pub(super) fn read_only_txn(&mut self, txn: &Txn<'_>) -> Response {
         let mut task = ReadTxnTask::new(txn);
         let (revision, result) = self.read(|view, budget| task.step(view, budget))?;
         Ok(txn_reply(revision, &result))
@@ -417,24 +419,24 @@ impl Member {
         keys
     }
 
-    /// All rows of a tree.
+    /// The number of rows in a tree.
     pub(super) fn rows(&mut self, tree: TreeId) -> usize {
         let (mut cursor, space) = (self.store.cursor(tree), self.store.space());
         let mut rows = 0;
-        let mut entry = patiently(space, || cursor.first().map(|entry| entry.is_some()));
+        let mut entry = blocking_read(space, || cursor.first().map(|entry| entry.is_some()));
         while entry {
             rows += 1;
-            entry = patiently(space, || cursor.next().map(|entry| entry.is_some()));
+            entry = blocking_read(space, || cursor.next().map(|entry| entry.is_some()));
         }
-        self.store.rest();
+        self.store.unpin();
         rows
     }
 
-    /// The changes in `revisions`. No piece of a value may be left without its change.
+    /// The number of changes in `revisions`. Also checks that there are no orphaned pieces.
     pub(super) fn changes(&mut self) -> usize {
         let (mut cursor, space) = (self.store.cursor(TreeId::Revisions), self.store.space());
         let (mut changes, mut last) = (0, Vec::new());
-        let mut entry = patiently(space, || cursor.first());
+        let mut entry = blocking_read(space, || cursor.first());
         while let Some(here) = entry {
             let key = here.key().unwrap();
             if crate::mvcc::is_piece(&key) {
@@ -442,25 +444,25 @@ impl Member {
             } else {
                 (changes, last) = (changes + 1, key.to_vec());
             }
-            entry = patiently(space, || cursor.next());
+            entry = blocking_read(space, || cursor.next());
         }
-        self.store.rest();
+        self.store.unpin();
         changes
     }
 
-    /// The checkpoints that were completed.
+    /// The number of completed checkpoints.
     pub(super) fn checkpoints(&self) -> u64 {
         self.file.as_ref().map_or(0, |file| file.checkpoints)
     }
 
-    /// The pair before an event's, as of the published root.
+    /// An event's previous key-value, read from the published root.
     pub(super) fn previous_pair(&self, event: &crate::mvcc::Event<'_>) -> Option<Pair> {
         previous_pair(&self.reader, &self.state(), event)
     }
 }
 
 fn previous_pair(reader: &Reader, state: &State, event: &crate::mvcc::Event<'_>) -> Option<Pair> {
-    patiently(reader.space(), || {
+    blocking_read(reader.space(), || {
         let view = reader.view();
         crate::mvcc::with_previous_pair(&view, state, event, pair)
     })

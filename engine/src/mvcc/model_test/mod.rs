@@ -1,14 +1,12 @@
-//! Random requests against the store and against a plain model of the rules, answer by answer.
+//! Runs random requests against the store and a simple reference model, and compares every response.
 //!
-//! After every command: its answer, its events with the pairs before them, and a range with random
-//! options at a random retained revision. Now and then: watches from the past, hashes, read-only
-//! transactions, the keys of leases, and starting again from what is in the store. After every
-//! compaction, and after starting again: everything at every revision that can be read. All of it
-//! with operations that stop for missing pages at random and in slices of random size; a part of it on a
-//! file, with memory for a few dozen pages, checkpoints all the time, and a log from which a member
-//! that was killed goes on.
+//! After each command, the test checks the response, the events with their previous key-values, and a range with random options at
+//! a random retained revision. Occasionally it checks historical watches, hashes, read-only transactions, the keys of leases, and a
+//! restart. After each compaction and restart, it checks all keys at every readable revision. Operations get random page faults and
+//! run in slices of random size. Some runs use a file, with a cache of a few dozen pages, frequent checkpoints, and a log that a
+//! killed member replays.
 //!
-//! `REEVE_MVCC_OPERATIONS` and `REEVE_MVCC_SEED` set how many and which.
+//! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
 mod faults;
 mod generate;
@@ -16,17 +14,17 @@ mod member;
 mod model;
 mod paged;
 mod random;
-mod travelled;
+mod snapshot;
 
 use generate::Generator;
-use member::{Member, Place, Treatment};
+use member::{Backing, Conditions, Member};
 use model::{Model, Pairs, Reply, lies_in};
 
 use crate::btree::TreeId;
 use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
 use crate::mvcc::{Answer, ChangeKind, CompactTask, Event, WatchScan};
 
-/// Operations unless told otherwise: a debug build is to be done in seconds.
+/// The default number of operations, chosen so that a debug build finishes in seconds.
 const OPERATIONS: u64 = if cfg!(debug_assertions) {
     20_000
 } else {
@@ -42,28 +40,28 @@ struct Driver {
     encoder: Encoder,
     model: Model,
     member: Member,
-    /// Carries out the same, but nobody waits there, and its compaction lags behind.
+    /// Applies the same commands, but builds no responses and compacts later.
     follower: Member,
     compactions_one_in: u64,
     reopen_every: u64,
 }
 
 impl Driver {
-    fn new(seed: u64, keys: usize, compactions_one_in: u64, treatment: Treatment) -> Self {
-        let lagging = Treatment {
+    fn new(seed: u64, keys: usize, compactions_one_in: u64, conditions: Conditions) -> Self {
+        let lagging = Conditions {
             compaction_one_in: 50,
-            ..treatment
+            ..conditions
         };
         Self {
             generator: Generator::new(seed, keys),
             encoder: Encoder::new(),
             model: Model::new(),
-            member: Member::new(seed ^ 0xaaaa, treatment),
+            member: Member::new(seed ^ 0xaaaa, conditions),
             follower: Member::new(seed ^ 0x5555, lagging),
             compactions_one_in,
-            reopen_every: match treatment.place {
-                Place::Memory => 4096,
-                Place::File { .. } => 1024,
+            reopen_every: match conditions.backing {
+                Backing::Memory => 4096,
+                Backing::File { .. } => 1024,
             },
         }
     }
@@ -74,7 +72,7 @@ impl Driver {
             self.range();
             match operation % 16 {
                 1 => self.watch(),
-                // It goes through all of history, here and in the model.
+                // This is rare because it scans the whole history, in both the store and the model.
                 2 if operation % 64 == 2 => self.hash_kv(),
                 3 => self.read_only_txn(),
                 4 => self.lease_keys(),
@@ -86,8 +84,8 @@ impl Driver {
                 self.every_revision();
                 self.nothing_is_left_over();
                 assert_eq!(self.member.hash(), self.follower.hash());
-                self.follower.travel();
-                // If it lagged ever more, each hash of its history would take longer than the one before.
+                self.follower.transfer_snapshot();
+                // If its compaction lagged without bound, each hash would take longer than the last.
                 self.follower.compact_all();
             }
         }
@@ -98,7 +96,7 @@ impl Driver {
     fn command(&mut self) {
         let body = self.generator.body(&self.model, self.compactions_one_in);
         let before = self.model.history.len();
-        let expected = self.model.carry_out(&body);
+        let expected = self.model.execute(&body);
         let encodings = [
             ValueEncoding::Plain,
             ValueEncoding::Packed,
@@ -108,14 +106,14 @@ impl Driver {
         let encoding = self.generator.random.pick(&encodings);
         let command = self.encoder.encode_as(&Header::default(), &body, encoding);
         let command = command.unwrap();
-        let answered = self.member.carry_out(&command, Answer::Wanted);
+        let answered = self.member.execute(&command, Answer::Wanted);
         assert_eq!(answered, expected, "{body:?}");
         assert_eq!(self.member.state().revision, self.model.revision);
         let compacted = matches!(expected, Ok(Reply::Compacted { .. }));
         if !compacted {
             self.events_since(before);
         }
-        let unheard = self.follower.carry_out(&command, Answer::Unwanted);
+        let unheard = self.follower.execute(&command, Answer::Unwanted);
         assert_eq!(unheard.is_ok(), expected.is_ok());
         if compacted {
             assert_eq!(self.member.state().compacted, self.model.compacted);
@@ -129,7 +127,7 @@ impl Driver {
         }
     }
 
-    /// The command's events are what happened in the model.
+    /// Checks that the command's events match the model's changes.
     fn events_since(&mut self, before: usize) {
         let happened = &self.model.history[before..];
         assert_eq!(self.member.events.len(), happened.len());
@@ -139,7 +137,7 @@ impl Driver {
         }
     }
 
-    /// A read at one retained revision, and often before it one at any other.
+    /// Reads at a retained revision, often preceded by a read at an arbitrary one.
     fn range(&mut self) {
         let mut request = self.generator.range(&self.model);
         let retained = self.model.compacted.max(1)..=self.model.revision;
@@ -155,7 +153,7 @@ impl Driver {
         assert_eq!(self.member.range(request), expected, "{request:?}");
     }
 
-    /// Everything at every revision that can be read.
+    /// Checks all keys at every readable revision.
     fn every_revision(&mut self) {
         let model = &self.model;
         let mut pairs = Pairs::new();
@@ -170,7 +168,7 @@ impl Driver {
 
     fn watch(&mut self) {
         let model = &self.model;
-        // What is left of the very revision that was compacted is not the model's to know.
+        // The model does not specify which events remain at the compacted revision itself.
         let first = self.generator.retained(model).max(model.compacted + 1);
         let last = self.generator.retained(model);
         let key = self.generator.key();
@@ -194,7 +192,7 @@ impl Driver {
         let mut expected = expected.into_iter();
         let scan = WatchScan::new(interval, first, last, limit);
         let summary = self.member.scan(scan, &mut |event, previous| {
-            let happened = expected.next().expect("an event too many");
+            let happened = expected.next().expect("unexpected extra event");
             check_event(model, event, happened, previous);
         });
         assert_eq!(expected.count(), 0, "events are missing");
@@ -220,7 +218,7 @@ impl Driver {
 
     fn read_only_txn(&mut self) {
         let txn = self.generator.read_only_txn(&self.model);
-        let expected = self.model.carry_out(&Body::Txn(txn.clone()));
+        let expected = self.model.execute(&Body::Txn(txn.clone()));
         assert_eq!(self.member.read_only_txn(&txn), expected, "{txn:?}");
     }
 
@@ -230,10 +228,10 @@ impl Driver {
         }
     }
 
-    /// After compaction nothing is in the store that could not be read.
+    /// Checks that compaction leaves no unreadable rows in the store.
     fn nothing_is_left_over(&mut self) {
         self.member.compact_all();
-        self.member.separate_all();
+        self.member.migrate_all();
         let model = &self.model;
         let retained = model.base.len() + model.history.len();
         let kept = retained + model.kept_tombstones;
@@ -250,7 +248,7 @@ impl Driver {
 fn check_event(
     model: &Model,
     event: &Event<'_>,
-    happened: &model::Happened,
+    happened: &model::HistoryEntry,
     previous: Option<model::Pair>,
 ) {
     assert_eq!(
@@ -276,21 +274,24 @@ fn check_event(
         }
     }
     let before = happened.main - 1;
-    let expected = match before < model.compacted || event.kind == ChangeKind::Create {
-        true => None,
-        false => model.pair_at(&happened.key, before),
+    let expected = if before < model.compacted || event.kind == ChangeKind::Create {
+        None
+    } else {
+        model.pair_at(&happened.key, before)
     };
     assert_eq!(previous, expected);
 }
 
-fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, treatment: Treatment) {
-    println!("REEVE_MVCC_SEED={seed} REEVE_MVCC_OPERATIONS={operations} keys {keys} {treatment:?}");
-    let mut driver = Driver::new(seed, keys, compactions, treatment);
+fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, conditions: Conditions) {
+    println!(
+        "REEVE_MVCC_SEED={seed} REEVE_MVCC_OPERATIONS={operations} keys {keys} {conditions:?}"
+    );
+    let mut driver = Driver::new(seed, keys, compactions, conditions);
     driver.run(operations);
     let checkpoints = driver.member.checkpoints() + driver.follower.checkpoints();
-    match treatment.place {
-        Place::Memory => assert_eq!(checkpoints, 0),
-        Place::File {
+    match conditions.backing {
+        Backing::Memory => assert_eq!(checkpoints, 0),
+        Backing::File {
             checkpoint_one_in, ..
         } => assert!(
             checkpoints > operations / checkpoint_one_in / 4,
@@ -303,87 +304,87 @@ fn seed() -> u64 {
     from_environment("REEVE_MVCC_SEED", 20_260_801)
 }
 
-/// A part of all operations, in percent: the less, the longer each one takes. All parts take about the same time, less than a
-/// minute for a million operations.
+/// The given percentage of all operations. Tests with slower operations get a smaller share, so that all take about equally long:
+/// under a minute for a million operations in total.
 fn operations(percent: u64) -> u64 {
     from_environment("REEVE_MVCC_OPERATIONS", OPERATIONS) * percent / 100
 }
 
 #[test]
 fn many_keys_in_large_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 0,
         budget: 1000,
         compaction_one_in: 2,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed(), operations(28), 150, 150, treatment);
+    drive(seed(), operations(28), 150, 150, conditions);
 }
 
 #[test]
 fn few_keys_with_long_histories() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 100,
         budget: 50,
         compaction_one_in: 4,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed() + 1, operations(37), 8, 400, treatment);
+    drive(seed() + 1, operations(37), 8, 400, conditions);
 }
 
 #[test]
 fn constant_faults_in_the_smallest_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 3,
         budget: 3,
         compaction_one_in: 3,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    drive(seed() + 2, operations(15), 60, 100, treatment);
+    drive(seed() + 2, operations(15), 60, 100, conditions);
 }
 
 #[test]
-fn pages_that_come_in_and_go_out() {
-    let treatment = Treatment {
+fn pages_are_loaded_and_evicted() {
+    let conditions = Conditions {
         faults_one_in: 0,
         budget: 200,
         compaction_one_in: 2,
-        place: Place::File {
+        backing: Backing::File {
             cache_pages: 48,
             checkpoint_one_in: 20,
         },
     };
-    drive(seed() + 3, operations(14), 400, 200, treatment);
+    drive(seed() + 3, operations(14), 400, 200, conditions);
 }
 
 #[test]
 fn constant_checkpoints_in_small_slices() {
-    let treatment = Treatment {
+    let conditions = Conditions {
         faults_one_in: 40,
         budget: 6,
         compaction_one_in: 3,
-        place: Place::File {
+        backing: Backing::File {
             cache_pages: 24,
             checkpoint_one_in: 3,
         },
     };
-    drive(seed() + 4, operations(6), 100, 150, treatment);
+    drive(seed() + 4, operations(6), 100, 150, conditions);
 }
 
 #[test]
-fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
-    let treatment = Treatment {
+fn slots_stay_unique_when_the_layout_migration_restarts() {
+    let conditions = Conditions {
         faults_one_in: 3,
         budget: 6,
         compaction_one_in: 1,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
     for round in 0..40 {
-        let mut driver = Driver::new(seed() + 6 + round, 70, 40, treatment);
+        let mut driver = Driver::new(seed() + 6 + round, 70, 40, conditions);
         for _ in 0..250 {
             driver.command();
             if driver.generator.random.one_in(6) {
-                driver.member.forget_separation();
+                driver.member.restart_migration();
             }
         }
         driver.nothing_is_left_over();
@@ -393,26 +394,24 @@ fn a_place_belongs_to_one_key_whenever_the_giving_of_places_begins_again() {
 }
 
 #[test]
-fn a_copy_made_in_the_midst_of_a_compaction_leaves_nothing_over() {
-    let treatment = Treatment {
+fn a_snapshot_taken_during_compaction_leaks_no_rows() {
+    let conditions = Conditions {
         faults_one_in: 5,
         budget: 12,
         compaction_one_in: 1 << 40,
-        place: Place::Memory,
+        backing: Backing::Memory,
     };
-    let mut driver = Driver::new(seed() + 5, 40, u64::MAX, treatment);
+    let mut driver = Driver::new(seed() + 5, 40, u64::MAX, conditions);
     (0..300).for_each(|_| driver.command());
     let (revision, physical) = (driver.model.revision - 20, false);
     let compact = Body::Compact(Compact { revision, physical });
     let command = driver.encoder.encode(&Header::default(), &compact);
     let member = &mut driver.member;
-    member
-        .carry_out(&command.unwrap(), Answer::Unwanted)
-        .unwrap();
+    member.execute(&command.unwrap(), Answer::Unwanted).unwrap();
     let mut steps = 0;
     while CompactTask::is_due(&member.store).unwrap() {
         member.compact_some();
-        member.travel();
+        member.transfer_snapshot();
         steps += 1;
     }
     assert!(steps > 30, "{steps} steps");

@@ -1,9 +1,9 @@
-//! A store that has travelled to another member as a snapshot holds the same.
+//! Checks that a store built from a snapshot has the same contents as its source.
 
 use std::path::{Path, PathBuf};
 
 use super::member::Member;
-use super::paged::{bring_in, patiently};
+use super::paged::{blocking_read, bring_in};
 use crate::btree::{Store, StoreOptions};
 use crate::disk::{Disk, SimulatedMedium};
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, Thoroughness};
@@ -15,12 +15,12 @@ use crate::snapshot::{BuilderOptions, Building, SnapshotBuilder, SnapshotReader}
 fn hashes(store: &Store) -> (u32, u32) {
     let (mut all, mut history) = (HashTask::new(), HashKvTask::new(0));
     let budget = &mut Budget::unlimited();
-    let done = patiently(store.space(), || all.step(store, budget));
+    let done = blocking_read(store.space(), || all.step(store, budget));
     let Step::Done((hash, _)) = done else {
         panic!("{done:?}");
     };
     let budget = &mut Budget::unlimited();
-    let done = patiently(store.space(), || history.step(store, budget));
+    let done = blocking_read(store.space(), || history.step(store, budget));
     let Step::Done(kv) = done else {
         panic!("{done:?}");
     };
@@ -28,18 +28,21 @@ fn hashes(store: &Store) -> (u32, u32) {
 }
 
 impl Member {
-    /// Sends the store to another member, compares, and has the space of compacted history given back there.
-    pub(super) fn travel(&mut self) {
+    /// Copies the store through a snapshot, compares the copy, and runs physical compaction on it.
+    pub(super) fn transfer_snapshot(&mut self) {
         let state = self.state();
         let expected = hashes(&self.store);
-        self.store.rest();
+        self.store.unpin();
         let mut copy = self.copied(state);
         assert_eq!(hashes(&copy), expected);
-        let is_due = patiently(self.store.space(), || CompactTask::is_due(&self.store));
-        let is_due_there = patiently(copy.space(), || CompactTask::is_due(&copy));
-        assert_eq!(is_due_there, is_due, "what is done is done again");
-        self.store.rest();
-        copy.rest();
+        let is_due = blocking_read(self.store.space(), || CompactTask::is_due(&self.store));
+        let is_due_there = blocking_read(copy.space(), || CompactTask::is_due(&copy));
+        assert_eq!(
+            is_due_there, is_due,
+            "a finished compaction must not be repeated"
+        );
+        self.store.unpin();
+        copy.unpin();
         let mut compaction = CompactTask::new();
         loop {
             let (all, budget) = (Thoroughness::Everything, &mut Budget::unlimited());
@@ -47,7 +50,7 @@ impl Member {
                 Ok(Step::Done(_)) => break,
                 Ok(_) => {}
                 Err(Stop::NeedPages(faults)) => {
-                    copy.rest();
+                    copy.unpin();
                     bring_in(copy.space(), &faults);
                 }
                 Err(stop) => panic!("{stop}"),
@@ -55,7 +58,7 @@ impl Member {
         }
         copy.publish();
         assert_eq!(hashes(&copy), expected);
-        copy.rest();
+        copy.unpin();
     }
 
     fn copied(&self, state: State) -> Store {
@@ -113,7 +116,7 @@ impl Member {
                 }
                 Building::Durable => break,
                 Building::Busy => {}
-                Building::Gone => panic!("nobody has abandoned it"),
+                Building::Gone => panic!("the build was not abandoned"),
             }
         }
         let (store, _) = builder.into_store().unwrap();

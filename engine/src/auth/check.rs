@@ -1,7 +1,7 @@
-//! What a request needs, and whether its caller has it.
+//! Permission checks: the permissions that a request requires, and whether its caller has them.
 
 use super::Caller;
-use super::permits::{Permits, Right};
+use super::permissions::{AccessKind, PermissionCache};
 use super::rows::AuthState;
 use super::spans::Reach;
 use crate::btree::{TreeId, View};
@@ -11,25 +11,25 @@ use crate::pages::Outcome;
 use crate::rows::{AuthRefusal, Budget, Step};
 use std::collections::BTreeSet;
 
-/// One thing that a caller must be allowed to do.
+/// One permission that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// Everything.
+    /// The root role.
     Root,
-    /// Reading these keys.
+    /// Read permission on these keys.
     Read(Interval<'a>),
-    /// Writing and deleting these keys.
+    /// Write permission on these keys, which includes deleting them.
     Write(Interval<'a>),
-    /// Reading the keys that are attached to this lease.
+    /// Read permission on the keys attached to this lease.
     ReadLease(i64),
-    /// Writing the keys that are attached to this lease: they go when it goes.
+    /// Write permission on the keys attached to this lease, because revoking it deletes them.
     WriteLease(i64),
-    /// Credentials of this very revision: what was checked before still holds.
+    /// Credentials of exactly the current auth revision, which shows that an earlier check is still valid.
     Current,
 }
 
 impl<'a> Need<'a> {
-    /// What a command needs when it is applied. A new kind of command has to say here what it needs.
+    /// The permissions that a command requires when it is applied. Every new kind of command must be listed here.
     #[must_use]
     pub fn of(body: &'a Body<'a>) -> Vec<Self> {
         let mut needs = Needs::default();
@@ -41,10 +41,10 @@ impl<'a> Need<'a> {
                 id,
                 expired_in_term: 0,
             }) => needs.write_lease(*id),
-            // Who logs in has no rights yet. The password was checked before this was proposed.
+            // A user who is logging in has no permissions yet. The password was checked before the command was proposed.
             Body::Auth(AuthCommand::Authenticate { .. }) => needs.all.push(Need::Current),
             Body::Auth(_) => needs.all.push(Need::Root),
-            // Members propose these by themselves. Where a client may ask for one, its right is looked at before that.
+            // Members propose these on their own. If a client can request one, it is authorized before it is proposed.
             Body::LeaseRevoke(_)
             | Body::LeaseGrant(_)
             | Body::Compact(_)
@@ -56,7 +56,7 @@ impl<'a> Need<'a> {
         needs.all
     }
 
-    /// What a transaction needs: both branches count, and those of the transactions in it.
+    /// The permissions that a transaction requires, for both branches and all nested transactions.
     #[must_use]
     pub fn of_txn(txn: &'a Txn<'a>) -> Vec<Self> {
         let mut needs = Needs::default();
@@ -68,7 +68,7 @@ impl<'a> Need<'a> {
 #[derive(Default)]
 struct Needs<'a> {
     all: Vec<Need<'a>>,
-    /// Leases that are among them: a transaction of many puts may name one lease in each.
+    /// The leases already in `all`. Many puts of one transaction may use the same lease.
     leases: BTreeSet<i64>,
 }
 
@@ -77,7 +77,8 @@ impl<'a> Needs<'a> {
         let key = Interval::Key(put.key);
         self.all.push(Need::Write(key));
         if put.lease != 0 {
-            // Else the key could be attached to what others may not end.
+            // As in etcd, attaching a key requires write permission on the lease's other keys. Otherwise a caller could prevent
+            // other users from revoking the lease.
             self.write_lease(put.lease);
         }
         if put.prev_kv {
@@ -116,32 +117,32 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// Looks whether a caller has what a request needs, in slices.
+/// Checks, in slices, that a caller has the permissions that a request requires.
 #[derive(Debug, Default)]
-pub struct Judgement {
-    /// Needs that the caller has.
+pub struct PermissionCheck {
+    /// The number of requirements that have passed.
     met: usize,
-    /// Where to go on among the keys of a lease; empty at its beginning.
+    /// Where the scan of a lease's keys resumes. Empty before it starts.
     resume: Vec<u8>,
 }
 
-impl Judgement {
-    /// Goes on. All slices must be given the same needs; the views may get newer.
+impl PermissionCheck {
+    /// Runs one slice. All slices must get the same `needs`, but may use newer views.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop).
     pub fn step(
         &mut self,
         view: &impl View,
-        permits: &mut Permits,
+        permission_cache: &mut PermissionCache,
         state: &AuthState,
         caller: &Caller<'_>,
         needs: &[Need<'_>],
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
-        let mut court = Court {
+        let mut authorizer = Authorizer {
             view,
-            permits,
+            permission_cache,
             state,
             caller,
         };
@@ -150,17 +151,17 @@ impl Judgement {
                 return Ok(Step::Yield);
             }
             let verdict = match need {
-                Need::Root => court.is_root()?,
+                Need::Root => authorizer.is_root()?,
                 Need::Current if caller.revision == state.revision => Ok(()),
                 Need::Current => Err(AuthRefusal::OldRevision),
-                Need::Read(interval) => court.may(Right::Read, interval)?,
-                Need::Write(interval) => court.may(Right::Write, interval)?,
+                Need::Read(interval) => authorizer.check_range(AccessKind::Read, interval)?,
+                Need::Write(interval) => authorizer.check_range(AccessKind::Write, interval)?,
                 Need::ReadLease(id) | Need::WriteLease(id) => {
-                    let right = match need {
-                        Need::ReadLease(_) => Right::Read,
-                        _ => Right::Write,
+                    let access = match need {
+                        Need::ReadLease(_) => AccessKind::Read,
+                        _ => AccessKind::Write,
                     };
-                    match court.next_of_lease(right, *id, &mut self.resume)? {
+                    match authorizer.next_of_lease(access, *id, &mut self.resume)? {
                         Ok(true) => Ok(()),
                         Ok(false) => continue,
                         Err(refusal) => Err(refusal),
@@ -177,23 +178,25 @@ impl Judgement {
     }
 }
 
-/// What a caller is judged by.
-struct Court<'a, V> {
+/// Authorizes one caller against one view.
+struct Authorizer<'a, V> {
     view: &'a V,
-    permits: &'a mut Permits,
+    permission_cache: &'a mut PermissionCache,
     state: &'a AuthState,
     caller: &'a Caller<'a>,
 }
 
 type Verdict<T> = Outcome<Result<T, AuthRefusal>>;
 
-impl<V: View> Court<'_, V> {
-    /// As with etcd, old credentials are good enough here: what counts is the role that the user has now.
+impl<V: View> Authorizer<'_, V> {
+    /// As in etcd, credentials of an old auth revision are accepted here. Only the user's current roles matter.
     fn is_root(&mut self) -> Verdict<()> {
         if self.caller.user.is_empty() {
             return Ok(Err(AuthRefusal::UserEmpty));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
         Ok(match permissions {
             None => Err(AuthRefusal::UserNotFound),
             Some(permissions) if permissions.is_root() => Ok(()),
@@ -209,19 +212,25 @@ impl<V: View> Court<'_, V> {
         }
     }
 
-    fn may(&mut self, right: Right, interval: &Interval<'_>) -> Verdict<()> {
+    fn check_range(&mut self, access: AccessKind, interval: &Interval<'_>) -> Verdict<()> {
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
-        let is_allowed = permissions.is_some_and(|it| it.allow(right, interval));
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
+        let is_allowed = permissions.is_some_and(|granted| granted.allow(access, interval));
         Ok(is_allowed.then_some(()).ok_or(AuthRefusal::Denied))
     }
 
-    /// Looks at the next key of a lease that nothing is known of yet; true if there is none. What the user may do reaches
-    /// over many keys mostly, and all of these are passed over: so a lease with a million keys costs no more than one with
-    /// a few.
-    fn next_of_lease(&mut self, right: Right, id: i64, resume: &mut Vec<u8>) -> Verdict<bool> {
+    /// Checks the next unchecked key of a lease, and returns true if none is left. It then skips all keys that the same permitted
+    /// range covers, so a lease with a million keys usually costs no more than one with a few.
+    fn next_of_lease(
+        &mut self,
+        access: AccessKind,
+        id: i64,
+        resume: &mut Vec<u8>,
+    ) -> Verdict<bool> {
         if !self.caller.user.is_empty() && self.is_root()?.is_ok() {
             return Ok(Ok(true));
         }
@@ -240,14 +249,18 @@ impl<V: View> Court<'_, V> {
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }
-        let permissions = self.permits.of(self.view, self.state, self.caller.user)?;
-        Ok(match permissions.and_then(|it| it.reach(right, key)) {
-            None => Err(AuthRefusal::Denied),
-            Some(Reach::Everything) => Ok(true),
-            Some(Reach::UpTo(end)) => {
-                lease_key(id, end, resume);
-                Ok(false)
-            }
-        })
+        let permissions = self
+            .permission_cache
+            .of(self.view, self.state, self.caller.user)?;
+        Ok(
+            match permissions.and_then(|granted| granted.reach(access, key)) {
+                None => Err(AuthRefusal::Denied),
+                Some(Reach::Everything) => Ok(true),
+                Some(Reach::UpTo(end)) => {
+                    lease_key(id, end, resume);
+                    Ok(false)
+                }
+            },
+        )
     }
 }

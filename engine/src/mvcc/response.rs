@@ -1,0 +1,48 @@
+//! Limits on the response data that a command collects while it is applied.
+
+/// Maximum bytes of key-values in one response. They stay in memory until the client has received them.
+pub const ANSWER_BYTES: u64 = 256 << 20;
+
+/// Whether a client on this member waits for the command's response. If none does, apply skips the work that only the response
+/// needs: previous key-values, and ranges in transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// A client waits for the response.
+    Wanted,
+    /// No client waits here, for example because another member proposed the command.
+    Unwanted,
+}
+
+/// The remaining size allowance of a response. It never affects what a command changes or whether it is refused, because the other
+/// members build no response.
+#[derive(Debug)]
+pub(crate) struct ResponseBudget {
+    response: Answer,
+    /// `None` once the response has exceeded [`ANSWER_BYTES`].
+    left: Option<u64>,
+}
+
+impl ResponseBudget {
+    pub(crate) fn new(response: Answer) -> Self {
+        Self {
+            response,
+            left: Some(ANSWER_BYTES),
+        }
+    }
+
+    /// Whether key-values are still being collected.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.response == Answer::Wanted && self.left.is_some()
+    }
+
+    /// Charges `bytes` to the allowance. Returns false if the response has become too large.
+    pub(crate) fn take(&mut self, bytes: u64) -> bool {
+        self.left = self.left.and_then(|left| left.checked_sub(bytes));
+        self.left.is_some()
+    }
+
+    /// Whether a client waits for a response that has become too large.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.response == Answer::Wanted && self.left.is_none()
+    }
+}
