@@ -32,9 +32,9 @@ pub use error::NodeError;
 pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
 pub use node::{
-    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseAnswer, LeaseQuestion, Node,
-    PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,
-    Status, StepRefusal, TooManyQuestions, Turn, recover_page_files,
+    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, CheckpointReason, LeaseAnswer,
+    LeaseQuestion, Node, PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles,
+    SnapshotOptions, Started, Status, StepRefusal, TooManyQuestions, Turn, recover_page_files,
 };
 pub use parcel::{Parcel, ParcelError};
 pub use planted::Planted;

@@ -1,5 +1,6 @@
 //! What a node has done since its host asked, for those who count and time it.
 
+use crate::CheckpointReason;
 use reeve_raft::MemberId;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ pub struct Measured {
     pub compaction_slices: Vec<Duration>,
     /// What has become of snapshots on their way between members.
     pub transfers: Vec<Transfer>,
+    /// The reason for each checkpoint that started. The final checkpoint of a clean shutdown is not included.
+    pub checkpoints: Vec<CheckpointReason>,
 }
 
 impl Measured {
@@ -56,6 +59,13 @@ impl Measured {
         match self.clock {
             Some(_) => self.transfers.append(transfers),
             None => transfers.clear(),
+        }
+    }
+
+    /// Records the start of a checkpoint.
+    pub(crate) fn note_checkpoint(&mut self, reason: CheckpointReason) {
+        if self.clock.is_some() {
+            self.checkpoints.push(reason);
         }
     }
 }

@@ -11,6 +11,7 @@
 
 mod applied;
 mod cells;
+mod checkpoints;
 mod checks;
 mod clients;
 mod disk;
@@ -28,6 +29,7 @@ mod text;
 
 pub(crate) use applied::note_applied;
 pub(crate) use cells::{count, observe, observe_all, shift};
+pub(crate) use checkpoints::count_checkpoint;
 pub(crate) use checks::note_check;
 pub(crate) use clients::count_client;
 pub(crate) use disk::TimedDisk;
@@ -68,6 +70,7 @@ pub(crate) fn expose(readings: String) -> String {
     peers::write(&mut readings);
     snapshots::write(&mut readings);
     streams::write(&mut readings);
+    checkpoints::write(&mut readings);
     checks::write(&mut readings);
     features::write(&mut readings);
     process::write(&mut readings);

@@ -1,8 +1,8 @@
 //! What the node has done, on its way to `/metrics`.
 
 use crate::metrics::{
-    Count, Level, Time, TimedDisk, begin_transfer, count, end_transfer, milliseconds, note_applied,
-    observe, shift,
+    Count, Level, Time, TimedDisk, begin_transfer, count, count_checkpoint, end_transfer,
+    milliseconds, note_applied, observe, shift,
 };
 use reeve_node::{Measured, Node, Transfer, TransferStep, Turn};
 use std::{
@@ -36,6 +36,7 @@ pub(super) fn count_measured(measured: &mut Measured) {
         take(&mut measured.compacted_changes),
     );
     measured.transfers.drain(..).for_each(note_transfer);
+    measured.checkpoints.drain(..).for_each(count_checkpoint);
 }
 
 fn note_transfer(transfer: Transfer) {

@@ -4,7 +4,10 @@
 //! All of it happens in slices, one a turn, and through the node's own disk: under the simulator a crash can come between
 //! any two of them.
 
+mod policy;
 mod schedule;
+
+pub use policy::CheckpointReason;
 
 use super::pace::Slice;
 use crate::NodeError;
@@ -352,19 +355,7 @@ impl<D: Disk> Node<D> {
             self.checkpoints.write_room = WriteRoom::Enough;
         }
         if !is_installing && self.checkpoints.job.is_none() {
-            let is_due = self.is_checkpoint_due(now_ms);
-            self.note_lead_over_log(is_due, now_ms, turn);
-            if is_due {
-                self.begin_write_out();
-            } else if self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
-                && !(self.is_checkpoint_cheap() && self.begin_write_out())
-            {
-                self.checkpoints.job = self.store.begin_advance(self.write_plan());
-                self.checkpoints.waits_for_disk = false;
-            }
-            if self.checkpoints.job.is_some() {
-                self.begin_pace();
-            }
+            self.start_due_job(now_ms, turn);
         }
         let slice = self.slice(now_ms);
         self.continue_write_out(now_ms, slice, turn)?;
@@ -381,6 +372,35 @@ impl<D: Disk> Node<D> {
         self.watch_disk_room(turn);
         self.tell_of_room(now_ms, turn);
         Ok(())
+    }
+
+    /// Starts a checkpoint if the policy asks for one, or else an early write-back if enough pages have settled.
+    fn start_due_job(&mut self, now_ms: u64, turn: &mut Turn) {
+        self.update_idle(now_ms);
+        let reason = self.due_checkpoint(now_ms);
+        // A checkpoint that only replaces a write-back is optional: if it cannot start now, the write-back runs.
+        let is_required = reason.is_some_and(|reason| reason != CheckpointReason::WriteBack);
+        self.note_lead_over_log(is_required, now_ms, turn);
+        if let Some(reason) = reason
+            && self.begin_write_out()
+        {
+            if self
+                .checkpoints
+                .job
+                .as_ref()
+                .is_some_and(CheckpointJob::is_checkpoint)
+            {
+                turn.measured.note_checkpoint(reason);
+            }
+        } else if !is_required
+            && self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
+        {
+            self.checkpoints.job = self.store.begin_advance(self.write_plan());
+            self.checkpoints.waits_for_disk = false;
+        }
+        if self.checkpoints.job.is_some() {
+            self.begin_pace();
+        }
     }
 
     /// Whether nothing was appended to the log for a while.

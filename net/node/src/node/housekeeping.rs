@@ -11,9 +11,6 @@ use reeve_engine::pages::{PageFault, Stop};
 /// Rows that a compaction looks at in one turn.
 const COMPACTION_SLICE: u32 = 256;
 
-/// A thorough sweep copies this part of a store between two checkpoints.
-const SWEPT_PART: u64 = 64;
-
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     compaction: Option<CompactTask>,
@@ -32,7 +29,7 @@ pub(crate) struct Housekeeping {
     /// There was no room for the last step.
     lacks_room: bool,
     /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
-    swept_bytes: u64,
+    pub(super) swept_bytes: u64,
     /// Space is dearer than the work that it takes.
     pub(crate) saves_space: bool,
     /// The keys are being given their places.
@@ -149,18 +146,6 @@ impl<D: Disk> Node<D> {
     /// Whether all space of compacted history is wanted back from now on, at any price.
     pub fn save_space(&mut self, saves_space: bool) {
         self.housekeeping.saves_space = saves_space;
-    }
-
-    /// Whether a thorough sweep waits for a checkpoint to begin. It copies a leaf for a single dead row, and the old one comes back
-    /// two checkpoints later: in one go it would make the file longer by all of the history.
-    pub(crate) fn has_swept_enough(&self) -> bool {
-        let swept = self.housekeeping.swept_bytes;
-        // A full disk has checkpoints by its own rules, and what frees space must not wait for one that cannot be written.
-        if swept < self.options.checkpoints.log_bytes || self.awaits_written_pages() {
-            return false;
-        }
-        // Each checkpoint also writes what puts have changed of the index; that should not be most of it.
-        swept >= (self.store.used_bytes() / SWEPT_PART).max(self.store.unsettled_bytes())
     }
 
     /// Does a slice of the work that can wait, unless an entry is under way.

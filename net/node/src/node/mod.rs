@@ -25,6 +25,7 @@ mod version;
 
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
+pub use checkpoints::CheckpointReason;
 pub use entry_size::ProposalRefusal;
 pub use leases::{LeaseAnswer, LeaseQuestion, TooManyQuestions};
 pub use recovery::Started;

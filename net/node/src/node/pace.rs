@@ -31,9 +31,6 @@ const GENTLE_SYNC_BYTES: u64 = 64 << 10;
 /// and is written at this part of the pace.
 const GENTLE_PART: u64 = 4;
 
-/// A defragmentation waits for a checkpoint when it has changed this part of the pages after which there is one anyway.
-const MOVED_PART: u64 = 4;
-
 #[derive(Debug, Default)]
 pub(super) struct WritePace {
     /// Bytes that may be written; less than none after a large piece.
@@ -91,7 +88,7 @@ impl WritePace {
 
 impl<D: Disk> Node<D> {
     /// Whether clients write, and nothing makes it urgent that pages are written.
-    fn has_time_to_write(&self, now_ms: u64) -> bool {
+    pub(super) fn has_time_to_write(&self, now_ms: u64) -> bool {
         self.options.checkpoints.pace > 0
             && self.pace.is_written_to(now_ms)
             && !self.awaits_written_pages()
@@ -155,12 +152,6 @@ impl<D: Disk> Node<D> {
             && !self.is_defragmenting()
             && !self.incoming.is_installing()
             && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
-    }
-
-    /// Whether a defragmentation has moved so much that clients would notice if it went on before that is written.
-    pub(super) fn has_moved_enough(&self, now_ms: u64) -> bool {
-        self.defragmentation.unwritten() >= self.options.checkpoints.dirty_bytes / MOVED_PART
-            && self.has_time_to_write(now_ms)
     }
 
     /// How many pages a defragmentation may look at now, `most` if nobody else writes: what it moves has to be written, and while it

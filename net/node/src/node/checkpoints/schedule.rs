@@ -1,108 +1,125 @@
-//! When a checkpoint begins, and when it should be complete.
+//! Connects the node to the checkpoint [`policy`]: collects the inputs, and tracks whether a checkpoint is blocked or late.
 
+use super::policy::{self, CheckpointReason, Inputs};
 use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::pages::CheckpointJob;
 use reeve_engine::wal::Space;
 
-/// The part of the bytes in a store after which in the log there is a further checkpoint.
-const LOG_PART: u64 = 6;
-
-/// Bytes that this leaves out of account: what a checkpoint of a small store writes is little beside its log.
-const SMALL_STORE: u64 = 256 << 20;
-
-/// With more keys nearly every entry that a start applies needs pages of its own: it is left about a third as many.
-const MANY_KEYS: u64 = 4_000_000;
-
-/// A cheap checkpoint writes so many eighths more than is written anyway, at most.
-const CHEAP_EIGHTHS: u64 = 3;
-
-/// With no room for a further segment of the log, a checkpoint comes after this part of what is written else: those that
-/// it makes superfluous become the next ones.
-const LOG_PARTS_WHEN_FULL: u64 = 16;
-
-/// Milliseconds for which a checkpoint waits for a moment at which the log has all that is applied.
-const AHEAD_MS: u64 = 1000;
+/// How long a due checkpoint waits for the WAL to catch up with the applied index before applying is paused.
+const WAL_LAG_TIMEOUT_MS: u64 = 1000;
 
 impl<D: Disk> Node<D> {
-    pub(super) fn is_checkpoint_due(&mut self, now_ms: u64) -> bool {
+    /// Tracks whether the member is idle, and seals the WAL if so.
+    pub(super) fn update_idle(&mut self, now_ms: u64) {
         let last = self.wal.last_index();
         let (seen, since) = self.checkpoints.quiet_since;
         if seen != last || self.wal.is_pending() {
             self.checkpoints.quiet_since = (last, now_ms);
         }
-        let options = &self.options.checkpoints;
-        let is_quiet = seen == last && now_ms.saturating_sub(since) >= options.quiet_ms;
+        let is_quiet =
+            seen == last && now_ms.saturating_sub(since) >= self.options.checkpoints.quiet_ms;
         self.checkpoints.was_quiet = is_quiet;
         if is_quiet {
-            // From here on a damaged end of the log is not taken for the torn end of a crash.
+            // Once the WAL is sealed, corruption at its end is not mistaken for a torn write.
             self.wal.seal();
         }
-        self.store.dirty_bytes() >= options.dirty_bytes
-            || self.counted_log_bytes() + self.inherited_bytes() >= self.log_between_checkpoints()
-            || (self.wal.space() == Space::Full
-                && self.written_log_bytes() >= options.log_bytes / LOG_PARTS_WHEN_FULL)
-            || (is_quiet && self.entries_since_checkpoint() >= options.entries.max(1))
-            || self.is_over_entries_limit()
-            // The log is cut behind the older checkpoint: on a full disk that should not be an old one.
-            || (is_quiet && self.is_disk_full && self.would_checkpoint_help())
-            || ((self.is_short_of_pages() || self.admission.awaits_checkpoint())
-                && self.would_checkpoint_help())
-            || self.defragmentation.wants_checkpoint()
-            || self.has_moved_enough(now_ms)
-            || self.has_swept_enough()
     }
 
-    fn is_over_entries_limit(&self) -> bool {
+    /// Why a checkpoint is due, if one is.
+    pub(super) fn due_checkpoint(&self, now_ms: u64) -> Option<CheckpointReason> {
         let applied = self.pipeline.applier().state().applied_index;
-        let behind = applied.saturating_sub(self.store.oldest_checkpoint().applied_index);
-        behind >= self.options.checkpoints.entries_limit.max(1)
+        let inputs = Inputs {
+            store_bytes: self.store.used_bytes(),
+            keys: self.key_count(),
+            dirty_bytes: self.store.dirty_bytes(),
+            settled_bytes: self.store.settled_bytes(),
+            unsettled_bytes: self.store.unsettled_bytes(),
+            wal_bytes: self.written_log_bytes(),
+            counted_wal_bytes: self.counted_log_bytes(),
+            replayed_bytes: self.inherited_bytes(),
+            entries_since_newer: self.entries_since_checkpoint(),
+            entries_since_older: applied
+                .saturating_sub(self.store.oldest_checkpoint().applied_index),
+            moved_bytes: self.throttled_move_bytes(now_ms),
+            swept_bytes: self.throttled_sweep_bytes(),
+            is_idle: self.checkpoints.was_quiet,
+            is_wal_full: self.wal.space() == Space::Full,
+            is_disk_full: self.is_disk_full,
+            needs_free_pages: self.is_short_of_pages() || self.admission.awaits_checkpoint(),
+            can_free_space: self.would_checkpoint_help(),
+            is_pass_finished: self.defragmentation.wants_checkpoint(),
+        };
+        policy::checkpoint_reason(&self.options.checkpoints, &inputs)
     }
 
-    /// Bytes that the log has written since the last checkpoint began.
+    /// Bytes that count towards [`policy::move_limit`]. The limit only protects the latency of client writes.
+    fn throttled_move_bytes(&self, now_ms: u64) -> u64 {
+        if self.has_time_to_write(now_ms) {
+            self.defragmentation.unwritten()
+        } else {
+            0
+        }
+    }
+
+    /// Whether defragmentation has to wait for a checkpoint to start.
+    pub(in crate::node) fn has_moved_enough(&self, now_ms: u64) -> bool {
+        self.throttled_move_bytes(now_ms) >= policy::move_limit(&self.options.checkpoints)
+    }
+
+    /// Bytes that count towards [`policy::sweep_limit`]. On a full disk the sweep frees space, so it must not wait for a checkpoint
+    /// that may be impossible to write.
+    fn throttled_sweep_bytes(&self) -> u64 {
+        if self.awaits_written_pages() {
+            0
+        } else {
+            self.housekeeping.swept_bytes
+        }
+    }
+
+    /// Whether a thorough sweep has to wait for a checkpoint to start.
+    pub(in crate::node) fn has_swept_enough(&self) -> bool {
+        let (used, unsettled) = (self.store.used_bytes(), self.store.unsettled_bytes());
+        self.throttled_sweep_bytes()
+            >= policy::sweep_limit(&self.options.checkpoints, used, unsettled)
+    }
+
+    /// Bytes written to the WAL since the last checkpoint started.
     pub(in crate::node) fn written_log_bytes(&self) -> u64 {
         (self.wal.statistics().blocks - self.checkpoints.log_at_last.blocks) * BLOCK_BYTES as u64
     }
 
-    /// Those of them that bring the next one nearer. Padding takes room on the disk, but a start has nothing to apply for it.
+    /// WAL bytes that count towards the next checkpoint. Padding takes disk space but no replay time, so some of it is exempt.
     fn counted_log_bytes(&self) -> u64 {
         let before = self.checkpoints.log_at_last.padding_bytes;
         let padding = self.wal.statistics().padding_bytes - before;
         self.written_log_bytes() - padding.min(self.options.checkpoints.padding_bytes)
     }
 
-    /// Takes note whether a checkpoint is held up by entries that others have made durable sooner than this member.
+    /// Tracks whether a due checkpoint is blocked by applied entries that this member's WAL has not fsynced yet.
     pub(super) fn note_lead_over_log(&mut self, is_due: bool, now_ms: u64, turn: &mut Turn) {
         let applied = self.pipeline.applier().state().applied_index;
         let since = &mut self.checkpoints.ahead_since_ms;
         if is_due && applied > self.wal.durable_index() {
             since.get_or_insert(now_ms);
         } else {
-            // Applying may have waited.
+            // Applying may have been paused.
             turn.work_left |= since.take().is_some();
         }
     }
 
-    /// Whether applying waits until the log has caught up. While clients go on writing, a disk that is slower than the others'
-    /// never does by itself: there would be no checkpoint, and the log would grow without end.
+    /// Whether applying is paused until the WAL catches up. Under constant load, a disk that is slower than the quorum's would
+    /// otherwise never catch up: no checkpoint could start, and the WAL would grow without bound.
     pub(in crate::node) fn awaits_own_log(&self, now_ms: u64) -> bool {
         let since = self.checkpoints.ahead_since_ms;
-        since.is_some_and(|since| now_ms >= since + AHEAD_MS)
+        since.is_some_and(|since| now_ms >= since + WAL_LAG_TIMEOUT_MS)
             && self.checkpoints.job.is_none()
             && !self.pipeline.is_inside_entry()
             && self.wal.space() != Space::Full
     }
 
-    /// Whether a checkpoint writes little more than the pages that are to be written in advance, as while keys are loaded in
-    /// their order. It takes the place of that then, unless there is little log to let go of.
-    pub(super) fn is_checkpoint_cheap(&self) -> bool {
-        let settled = self.store.settled_bytes();
-        self.store.dirty_bytes() <= settled + settled / 8 * CHEAP_EIGHTHS
-            && self.counted_log_bytes() >= self.options.checkpoints.log_bytes / 2
-    }
-
-    /// What the start has found in the log counts once it is applied: a checkpoint would only hold that up.
+    /// Bytes replayed at startup. They count only after the replay, which a checkpoint would slow down.
     pub(super) fn inherited_bytes(&self) -> u64 {
         let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
         if is_applied {
@@ -112,47 +129,35 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    fn has_many_keys(&self) -> bool {
-        let keys = self.store.count_live(TreeId::Keys, &[], None);
-        keys.is_ok_and(|keys| keys > MANY_KEYS)
+    /// The number of live keys, or 0 if the root page is not in memory.
+    fn key_count(&self) -> u64 {
+        self.store.count_live(TreeId::Keys, &[], None).unwrap_or(0)
     }
 
-    /// Whether a start would take too long if the checkpoint under way went on as it does.
+    /// Whether the running checkpoint has to speed up to keep the replay after a crash short.
     pub(super) fn is_checkpoint_urgent(&self) -> bool {
-        self.is_checkpoint_late() && self.has_many_keys()
+        self.is_checkpoint_late() && policy::has_many_keys(self.key_count())
     }
 
-    /// Bytes of the log after which a checkpoint begins.
-    fn log_between_checkpoints(&self) -> u64 {
-        let options = &self.options.checkpoints;
-        let part = self.store.used_bytes().saturating_sub(SMALL_STORE) / LOG_PART;
-        let limit = match self.has_many_keys() {
-            true => options.log_limit / 10 * 3,
-            false => options.log_limit,
-        };
-        part.max(options.log_bytes).min(limit)
-    }
-
-    /// Whether what is under way should be complete.
+    /// Whether the running write-out is past its deadline.
     pub(in crate::node) fn is_checkpoint_late(&self) -> bool {
         self.checkpoints.job.is_some() && {
-            let (counted, late) = self.log_until_late();
-            counted >= late
+            let (counted, deadline) = self.log_until_late();
+            counted >= deadline
         }
     }
 
-    /// Bytes of the log that count, and at how many what is under way should be complete: a checkpoint at half of those after which
-    /// the next one begins (a quarter with many keys), and anything else when one is due.
+    /// The counted WAL bytes, and the deadline of the running write-out in the same unit. A write-back or spill only has to end
+    /// before the next checkpoint is due.
     pub(in crate::node) fn log_until_late(&self) -> (u64, u64) {
+        let options = &self.options.checkpoints;
+        let (used, keys) = (self.store.used_bytes(), self.key_count());
         let job = self.checkpoints.job.as_ref();
-        let parts = match job.is_some_and(CheckpointJob::is_checkpoint) {
-            true if self.has_many_keys() => 4,
-            true => 2,
-            false => 1,
+        let deadline = if job.is_some_and(CheckpointJob::is_checkpoint) {
+            policy::checkpoint_deadline(options, used, keys)
+        } else {
+            policy::wal_interval(options, used, keys)
         };
-        (
-            self.counted_log_bytes(),
-            self.log_between_checkpoints() / parts,
-        )
+        (self.counted_log_bytes(), deadline)
     }
 }

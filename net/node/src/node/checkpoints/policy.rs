@@ -1,0 +1,266 @@
+//! The checkpoint policy: [`checkpoint_reason`] decides whether a checkpoint is due, and why.
+//!
+//! Everything here is a pure function of [`CheckpointOptions`] and [`Inputs`]. The `schedule` module collects the inputs.
+
+use crate::CheckpointOptions;
+
+/// The WAL interval is this fraction of the store's size, because a larger store has larger checkpoints.
+const WAL_INTERVAL_DIVISOR: u64 = 6;
+
+/// Store size that does not lengthen the WAL interval. Up to here, a checkpoint writes little compared with the WAL.
+const SMALL_STORE_BYTES: u64 = 256 << 20;
+
+/// Above this many keys, nearly every replayed entry touches pages of its own, so the replay has to be shorter.
+const MANY_KEYS: u64 = 4_000_000;
+
+/// With many keys, the WAL interval is at most this many tenths of `log_limit`.
+const MANY_KEYS_LIMIT_TENTHS: u64 = 3;
+
+/// When the WAL cannot allocate a segment, the interval is this fraction of `log_bytes`. Checkpoints free segments for reuse.
+const FULL_WAL_DIVISOR: u64 = 16;
+
+/// Under client load, defragmentation moves this fraction of `dirty_bytes` between two checkpoints.
+const MOVED_DIVISOR: u64 = 4;
+
+/// A thorough compaction sweep copies this fraction of the store between two checkpoints.
+const SWEPT_DIVISOR: u64 = 64;
+
+/// A checkpoint replaces an early write-back if it writes at most this many eighths more.
+const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
+
+/// Why a checkpoint started. If several reasons apply, the first in this order is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckpointReason {
+    /// Dirty pages reached [`CheckpointOptions::dirty_bytes`].
+    DirtyPages,
+    /// The WAL grew by the interval that bounds the replay time.
+    WalGrowth,
+    /// The WAL cannot allocate another segment.
+    WalFull,
+    /// [`CheckpointOptions::entries`] or [`CheckpointOptions::entries_limit`] was reached.
+    Entries,
+    /// The disk is full, and a checkpoint frees pages or WAL segments.
+    DiskFull,
+    /// Defragmentation waits for the pages that it moved to be written.
+    Defragmentation,
+    /// A compaction sweep waits for the pages that it copied to be written.
+    Compaction,
+    /// An early write-back was due, and a checkpoint costs little more, as during a load in key order.
+    WriteBack,
+}
+
+impl CheckpointReason {
+    /// All reasons, in the order of their discriminants.
+    pub const ALL: [Self; 8] = [
+        Self::DirtyPages,
+        Self::WalGrowth,
+        Self::WalFull,
+        Self::Entries,
+        Self::DiskFull,
+        Self::Defragmentation,
+        Self::Compaction,
+        Self::WriteBack,
+    ];
+
+    /// The value of the `reason` label in metrics.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::DirtyPages => "dirty_pages",
+            Self::WalGrowth => "wal_growth",
+            Self::WalFull => "wal_full",
+            Self::Entries => "entries",
+            Self::DiskFull => "disk_full",
+            Self::Defragmentation => "defragmentation",
+            Self::Compaction => "compaction",
+            Self::WriteBack => "write_back",
+        }
+    }
+}
+
+/// The node's state, as far as the policy depends on it. WAL and page counters run from the start of the last checkpoint.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent observations")]
+pub(super) struct Inputs {
+    /// Bytes of the page file that are in use.
+    pub(super) store_bytes: u64,
+    pub(super) keys: u64,
+    pub(super) dirty_bytes: u64,
+    /// Dirty bytes that are unlikely to be modified again.
+    pub(super) settled_bytes: u64,
+    /// Dirty bytes that are likely to be modified again, mostly index pages.
+    pub(super) unsettled_bytes: u64,
+    /// Bytes written to the WAL, including block padding.
+    pub(super) wal_bytes: u64,
+    /// Bytes written to the WAL, without the padding that `padding_bytes` exempts.
+    pub(super) counted_wal_bytes: u64,
+    /// Bytes that were replayed at startup and are in no checkpoint yet.
+    pub(super) replayed_bytes: u64,
+    /// Entries applied since the newer checkpoint.
+    pub(super) entries_since_newer: u64,
+    /// Entries applied since the older checkpoint.
+    pub(super) entries_since_older: u64,
+    /// Bytes that defragmentation has moved; 0 unless it has to yield to client writes.
+    pub(super) moved_bytes: u64,
+    /// Bytes that a thorough sweep has copied; 0 while the disk is full.
+    pub(super) swept_bytes: u64,
+    /// Nothing was appended for `quiet_ms`.
+    pub(super) is_idle: bool,
+    pub(super) is_wal_full: bool,
+    pub(super) is_disk_full: bool,
+    /// The page file cannot grow, and it is using its reserve or a command waits for free pages.
+    pub(super) needs_free_pages: bool,
+    /// The two checkpoints and the current state are not all identical, so another checkpoint may free space.
+    pub(super) can_free_space: bool,
+    /// A defragmentation pass has ended and waits for its two checkpoints.
+    pub(super) is_pass_finished: bool,
+}
+
+/// Decides whether a checkpoint is due.
+pub(super) fn checkpoint_reason(
+    options: &CheckpointOptions,
+    inputs: &Inputs,
+) -> Option<CheckpointReason> {
+    let interval = wal_interval(options, inputs.store_bytes, inputs.keys);
+    let settled = inputs.settled_bytes;
+    if inputs.dirty_bytes >= options.dirty_bytes {
+        Some(CheckpointReason::DirtyPages)
+    } else if inputs.counted_wal_bytes + inputs.replayed_bytes >= interval {
+        Some(CheckpointReason::WalGrowth)
+    } else if inputs.is_wal_full && inputs.wal_bytes >= options.log_bytes / FULL_WAL_DIVISOR {
+        Some(CheckpointReason::WalFull)
+    } else if (inputs.is_idle && inputs.entries_since_newer >= options.entries.max(1))
+        || inputs.entries_since_older >= options.entries_limit.max(1)
+    {
+        Some(CheckpointReason::Entries)
+    } else if inputs.can_free_space
+        && (inputs.needs_free_pages || (inputs.is_idle && inputs.is_disk_full))
+    {
+        // The WAL is truncated at the older checkpoint, so on a full disk both should be recent.
+        Some(CheckpointReason::DiskFull)
+    } else if inputs.is_pass_finished || inputs.moved_bytes >= move_limit(options) {
+        Some(CheckpointReason::Defragmentation)
+    } else if inputs.swept_bytes >= sweep_limit(options, inputs.store_bytes, inputs.unsettled_bytes)
+    {
+        Some(CheckpointReason::Compaction)
+    } else if settled >= options.settled_bytes
+        && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
+        && inputs.counted_wal_bytes >= options.log_bytes / 2
+    {
+        // Unlike a write-back, a checkpoint truncates the WAL. That is only worthwhile if the WAL has grown.
+        Some(CheckpointReason::WriteBack)
+    } else {
+        None
+    }
+}
+
+/// Whether the store has so many keys that a short replay matters more than write amplification.
+pub(super) fn has_many_keys(keys: u64) -> bool {
+    keys > MANY_KEYS
+}
+
+/// WAL growth, in bytes, after which a checkpoint starts.
+pub(super) fn wal_interval(options: &CheckpointOptions, store_bytes: u64, keys: u64) -> u64 {
+    let by_size = store_bytes.saturating_sub(SMALL_STORE_BYTES) / WAL_INTERVAL_DIVISOR;
+    let limit = if has_many_keys(keys) {
+        options.log_limit / 10 * MANY_KEYS_LIMIT_TENTHS
+    } else {
+        options.log_limit
+    };
+    by_size.max(options.log_bytes).min(limit)
+}
+
+/// WAL growth, in bytes, by which a running checkpoint should be complete. After that it is no longer throttled.
+pub(super) fn checkpoint_deadline(options: &CheckpointOptions, store_bytes: u64, keys: u64) -> u64 {
+    let divisor = if has_many_keys(keys) { 4 } else { 2 };
+    wal_interval(options, store_bytes, keys) / divisor
+}
+
+/// Bytes that defragmentation may move under client load before it waits for a checkpoint.
+pub(super) fn move_limit(options: &CheckpointOptions) -> u64 {
+    (options.dirty_bytes / MOVED_DIVISOR).max(1)
+}
+
+/// Bytes that a thorough sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one dead row,
+/// and the old leaf is freed two checkpoints later. Without a limit, the file would grow by the size of the history.
+pub(super) fn sweep_limit(
+    options: &CheckpointOptions,
+    store_bytes: u64,
+    unsettled_bytes: u64,
+) -> u64 {
+    // Each checkpoint also writes the index pages that puts have dirtied. Those should not be most of it.
+    let limit = (store_bytes / SWEPT_DIVISOR).max(unsettled_bytes);
+    limit.max(options.log_bytes).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CheckpointReason::{
+        Compaction, Defragmentation, DirtyPages, DiskFull, Entries, WalFull, WalGrowth, WriteBack,
+    };
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// A table row: the expected decision, and the inputs that are not zero or false.
+    macro_rules! case {
+        ($expected:expr $(, $field:ident: $value:expr)*) => {
+            ($expected, Inputs { $($field: $value,)* ..Inputs::default() })
+        };
+    }
+
+    #[test]
+    fn each_trigger_fires_at_its_threshold_and_not_before() {
+        let options = CheckpointOptions {
+            entries_limit: 50_000,
+            ..CheckpointOptions::for_dirty_bytes(96 * MIB)
+        };
+        let cases = [
+            case!(None),
+            case!(None, dirty_bytes: 96 * MIB - 1),
+            case!(Some(DirtyPages), dirty_bytes: 96 * MIB),
+            case!(Some(DirtyPages), dirty_bytes: 96 * MIB, counted_wal_bytes: 32 * MIB),
+            // The WAL interval grows with the store, up to a limit that is lower with many keys.
+            case!(None, counted_wal_bytes: 32 * MIB - 1, wal_bytes: 160 * MIB),
+            case!(Some(WalGrowth), counted_wal_bytes: 32 * MIB),
+            case!(Some(WalGrowth), counted_wal_bytes: MIB, replayed_bytes: 31 * MIB),
+            case!(None, counted_wal_bytes: 100 * MIB - 1, store_bytes: 856 * MIB),
+            case!(Some(WalGrowth), counted_wal_bytes: 100 * MIB, store_bytes: 856 * MIB),
+            case!(None, counted_wal_bytes: 160 * MIB - 1, store_bytes: 8192 * MIB, keys: 4_000_000),
+            case!(Some(WalGrowth), counted_wal_bytes: 160 * MIB, store_bytes: 8192 * MIB),
+            case!(None, counted_wal_bytes: 48 * MIB - 1, store_bytes: 8192 * MIB, keys: 4_000_001),
+            case!(Some(WalGrowth), counted_wal_bytes: 48 * MIB, store_bytes: 8192 * MIB, keys: 4_000_001),
+            case!(None, is_wal_full: true, wal_bytes: 2 * MIB - 1),
+            case!(Some(WalFull), is_wal_full: true, wal_bytes: 2 * MIB),
+            case!(None, entries_since_newer: 10_000, entries_since_older: 49_999),
+            case!(None, entries_since_newer: 9_999, is_idle: true),
+            case!(Some(Entries), entries_since_newer: 10_000, is_idle: true),
+            case!(Some(Entries), entries_since_older: 50_000),
+            // A full disk triggers checkpoints only while they can free space.
+            case!(None, needs_free_pages: true, is_disk_full: true, is_idle: true),
+            case!(None, can_free_space: true, is_disk_full: true),
+            case!(None, can_free_space: true, is_idle: true),
+            case!(Some(DiskFull), can_free_space: true, is_disk_full: true, is_idle: true),
+            case!(Some(DiskFull), can_free_space: true, needs_free_pages: true),
+            case!(None, moved_bytes: 24 * MIB - 1),
+            case!(Some(Defragmentation), moved_bytes: 24 * MIB),
+            case!(Some(Defragmentation), is_pass_finished: true),
+            case!(None, swept_bytes: 32 * MIB - 1),
+            case!(Some(Compaction), swept_bytes: 32 * MIB),
+            case!(None, swept_bytes: 32 * MIB, unsettled_bytes: 33 * MIB),
+            case!(None, swept_bytes: 64 * MIB - 1, store_bytes: 4096 * MIB),
+            case!(Some(Compaction), swept_bytes: 64 * MIB, store_bytes: 4096 * MIB),
+            case!(Some(WriteBack), settled_bytes: 24 * MIB, dirty_bytes: 33 * MIB, counted_wal_bytes: 16 * MIB),
+            case!(None, settled_bytes: 23 * MIB, dirty_bytes: 23 * MIB, counted_wal_bytes: 16 * MIB),
+            case!(None, settled_bytes: 24 * MIB, dirty_bytes: 33 * MIB + 1, counted_wal_bytes: 16 * MIB),
+            case!(None, settled_bytes: 24 * MIB, dirty_bytes: 33 * MIB, counted_wal_bytes: 16 * MIB - 1),
+        ];
+        for (expected, inputs) in cases {
+            assert_eq!(checkpoint_reason(&options, &inputs), expected, "{inputs:?}");
+        }
+        for (index, reason) in CheckpointReason::ALL.into_iter().enumerate() {
+            assert_eq!(reason as usize, index);
+            assert!(cases.iter().any(|(expected, _)| *expected == Some(reason)));
+        }
+    }
+}
