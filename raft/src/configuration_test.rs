@@ -27,7 +27,7 @@ fn impossible_configurations_are_refused() {
 }
 
 #[test]
-fn a_configuration_survives_encoding_and_damage_is_refused() {
+fn a_configuration_survives_encoding_and_corruption_is_rejected() {
     let configuration = ConfigurationState::new([7, 3, u64::MAX], [1, 99]).unwrap();
     let bytes = configuration.to_bytes();
     assert_eq!(ConfigurationState::from_bytes(&bytes), Ok(configuration));
@@ -48,7 +48,7 @@ fn a_configuration_survives_encoding_and_damage_is_refused() {
 }
 
 #[test]
-fn a_change_survives_encoding_and_damage_is_refused() {
+fn a_change_survives_encoding_and_corruption_is_rejected() {
     let kinds = [
         ChangeKind::AddVoter,
         ChangeKind::AddLearner,

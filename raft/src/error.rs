@@ -120,7 +120,7 @@ pub enum TransferError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// The message is for somebody else.
-    #[error("message for member {to:x}")]
+    #[error("message is addressed to member {to:x}")]
     WrongRecipient {
         /// The addressee.
         to: MemberId,

@@ -147,8 +147,8 @@ fn step(log: &mut Log, model: &mut Model, random: &mut Random) {
             }
         }
         7 if model.written > model.start.index && random.below(4) == 0 => {
-            let room = (model.written - model.start.index) as u32;
-            let index = model.start.index + u64::from(random.below(room + 1));
+            let capacity = (model.written - model.start.index) as u32;
+            let index = model.start.index + u64::from(random.below(capacity + 1));
             let term = model.term(index).unwrap();
             log.compact(index);
             model.entries.retain(|entry| entry.index > index);

@@ -167,7 +167,7 @@ impl Body {
     }
 
     /// Whether this answers something a leader or candidate has sent.
-    pub(crate) fn is_answer(&self) -> bool {
+    pub(crate) fn is_response(&self) -> bool {
         matches!(
             self,
             Self::PreVoteResponse { .. }

@@ -46,7 +46,7 @@ pub(crate) struct Progress {
     /// Entries for this peer are being read back.
     pub(crate) reading: bool,
     /// The commit index that the peer has been told.
-    pub(crate) told_commit: u64,
+    pub(crate) sent_commit: u64,
     /// The highest commit index that the peer has reported.
     pub(crate) known_commit: u64,
     /// Send something, if only an empty append, so that a lost message is noticed.
@@ -67,7 +67,7 @@ impl Progress {
             inflight: Inflight::default(),
             waiting: false,
             reading: false,
-            told_commit: 0,
+            sent_commit: 0,
             known_commit: 0,
             check_due: false,
             active: false,
@@ -159,7 +159,7 @@ impl Progress {
     /// The peer holds everything up to `index`; `start` is where the leader's log begins. Tells
     /// whether that is news.
     pub(crate) fn acknowledged(&mut self, index: u64, start: u64) -> bool {
-        let news = index > self.matched;
+        let is_new = index > self.matched;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched + 1);
         match self.phase {
@@ -167,12 +167,12 @@ impl Progress {
             PeerPhase::Probe if index >= self.matched => {
                 self.enter(PeerPhase::Replicate, self.matched + 1);
             }
-            PeerPhase::Snapshot { .. } if self.matched >= start && news => {
+            PeerPhase::Snapshot { .. } if self.matched >= start && is_new => {
                 self.enter(PeerPhase::Replicate, self.matched + 1);
             }
             PeerPhase::Probe | PeerPhase::Snapshot { .. } => {}
         }
-        news
+        is_new
     }
 
     /// The peer lacks `previous`, and agrees with the leader at `agreed` at the most. Tells whether

@@ -24,7 +24,7 @@ pub(crate) struct Writes {
     /// The write that holds the current term and vote; perhaps the next one.
     term_sequence: u64,
     /// The commit index is worth a write of its own.
-    commit_matters: bool,
+    must_persist_commit: bool,
 }
 
 impl Writes {
@@ -36,7 +36,7 @@ impl Writes {
             outstanding: VecDeque::new(),
             written: hard,
             term_sequence: 0,
-            commit_matters: false,
+            must_persist_commit: false,
         }
     }
 
@@ -46,8 +46,8 @@ impl Writes {
     }
 
     /// The commit index has passed a configuration entry: it goes into the next write in any case.
-    pub(crate) fn commit_matters(&mut self) {
-        self.commit_matters = true;
+    pub(crate) fn must_persist_commit(&mut self) {
+        self.must_persist_commit = true;
     }
 
     /// The write that must be durable before anything is sent in the current term.
@@ -97,9 +97,9 @@ impl Writes {
             "the written commit index never falls"
         );
         let changed = (hard.term, hard.vote) != (self.written.term, self.written.vote);
-        let commit_counts = with_log || self.commit_matters;
-        let news = changed || commit_counts && commit != self.written.commit;
-        news.then_some(HardState { commit, ..hard })
+        let commit_counts = with_log || self.must_persist_commit;
+        let is_new = changed || commit_counts && commit != self.written.commit;
+        is_new.then_some(HardState { commit, ..hard })
     }
 
     /// The commit index of the latest write.
@@ -114,7 +114,7 @@ impl Writes {
         if let Some(hard) = hard {
             self.written = hard;
         }
-        self.commit_matters &= self.written.commit < commit;
+        self.must_persist_commit &= self.written.commit < commit;
         self.outstanding.push_back(Outstanding {
             sequence,
             last_index,

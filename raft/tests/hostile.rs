@@ -322,7 +322,7 @@ fn beginning(seed: u64) -> Recovered {
 }
 
 #[test]
-fn no_term_leads_to_where_nobody_can_be_elected() {
+fn no_message_raises_the_term_beyond_further_elections() {
     let fresh = || Raft::new(Config::new(1), beginning(1)).unwrap();
     let mut random = Random(SplitMix64::new(1));
     for _ in 0..1000 {
@@ -387,7 +387,7 @@ fn a_read_at_an_index_that_no_log_reaches_is_refused() {
 }
 
 #[test]
-fn no_message_brings_a_member_down() {
+fn no_message_causes_a_panic() {
     let (mut led, mut committed, mut installed, mut removed) = (0, 0, 0, 0);
     for seed in 0..SEEDS {
         let mut random = Random(SplitMix64::new(seed));

@@ -5,7 +5,7 @@
 
 use crate::measured::{AppliedCommands, Measured, count_applied};
 use crate::recent_digests::RecentDigests;
-use crate::{NodeError, NodeOptions, cold_pages};
+use crate::{NodeError, NodeOptions, prefetch};
 use bytes::Bytes;
 use reeve_engine::alarms::Alarm;
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
@@ -21,7 +21,7 @@ use std::time::Instant;
 
 /// What became of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct CommandResult {
     /// Whose command it was.
     pub request: RequestId,
     /// What it did, or why it was refused.
@@ -47,9 +47,9 @@ pub(crate) struct Limits {
     /// Entries that begin.
     pub(crate) entries: usize,
     /// With so many pages free, an entry begins without a closer look.
-    pub(crate) plenty: u64,
+    pub(crate) ample_pages: u64,
     /// The next entry begins however few are free.
-    pub(crate) presses_on: bool,
+    pub(crate) force_next: bool,
     /// The time of the turn.
     pub(crate) now_ms: u64,
 }
@@ -109,7 +109,7 @@ pub(crate) struct Pipeline {
     applier: Applier,
     recent: RecentDigests,
     /// Answers that wait for the root to be published.
-    unpublished: Vec<Answered>,
+    unpublished: Vec<CommandResult>,
     /// Alarms that have ended since somebody has asked.
     ended_alarms: Vec<Alarm>,
     /// What has become of tokens since somebody has asked.
@@ -203,7 +203,7 @@ impl Pipeline {
     }
 
     /// Hands over what was counted since `begun`, if somebody measures.
-    pub(crate) fn hand_over_counts(&mut self, begun: Option<Instant>, measured: &mut Measured) {
+    pub(crate) fn report_counts(&mut self, begun: Option<Instant>, measured: &mut Measured) {
         let put_bytes = self.applier.take_put_bytes();
         match begun {
             Some(begun) => measured.note_applied(begun, &mut self.applied, put_bytes),
@@ -309,9 +309,9 @@ impl Pipeline {
     fn lacks_free_pages(&self, store: &Store, limits: &mut Limits) -> Option<u64> {
         let next = self.entries.front();
         let next = next.filter(|entry| entry.kind == EntryKind::Command)?;
-        let presses_on = std::mem::take(&mut limits.presses_on);
+        let force_next = std::mem::take(&mut limits.force_next);
         let free = store.free_pages();
-        if presses_on || free >= limits.plenty {
+        if force_next || free >= limits.ample_pages {
             return None;
         }
         let wanted = Room::free_before(store, &next.data);
@@ -324,7 +324,7 @@ impl Pipeline {
     }
 
     /// Counts the next entry, which holds no command, as applied, with this answer for who waits for it.
-    pub(crate) fn finish_next(&mut self, answered: Answered) {
+    pub(crate) fn finish_next(&mut self, answered: CommandResult) {
         if let Some(entry) = self.entries.pop_front() {
             self.skip(&entry);
         }
@@ -366,10 +366,10 @@ impl Pipeline {
             Ok(Step::Refused(refusal)) => Err(refusal),
             Err(Stop::NeedPages(mut faults)) => {
                 let next = self.entries.iter();
-                let next = next.filter(|it| it.kind == EntryKind::Command);
+                let next = next.filter(|entry| entry.kind == EntryKind::Command);
                 let commands = [&self.current_command].into_iter();
-                let commands = commands.chain(next.map(|it| &it.data));
-                cold_pages::add_next(store, commands, &mut faults);
+                let commands = commands.chain(next.map(|entry| &entry.data));
+                prefetch::add_upcoming(store, commands, &mut faults);
                 return Ok(Some(Pause::Pages(faults)));
             }
             Err(stop) => return Pause::from_stop(stop).map(Some),
@@ -407,7 +407,7 @@ impl Pipeline {
                 Ok(Applied::LeaseGranted { .. } | Applied::LeaseRevoked { .. })
             )
         {
-            self.unpublished.push(Answered {
+            self.unpublished.push(CommandResult {
                 request,
                 outcome,
                 took_ms,
@@ -436,7 +436,7 @@ impl Pipeline {
     }
 
     /// Takes the answers that may be given. Empty while the root is not published.
-    pub(crate) fn take_answers(&mut self) -> std::vec::Drain<'_, Answered> {
+    pub(crate) fn take_answers(&mut self) -> std::vec::Drain<'_, CommandResult> {
         let all = if self.dirty {
             0
         } else {

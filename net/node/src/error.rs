@@ -60,9 +60,7 @@ pub enum NodeError {
         own: u64,
     },
     /// An entry of a later release.
-    #[error(
-        "entry {index} of the log is of kind {kind}, which this release does not know: it was written by a newer one"
-    )]
+    #[error("entry {index} of the log has unknown kind {kind}: it was written by a newer release")]
     UnknownEntry {
         /// Index of the entry.
         index: u64,
@@ -90,7 +88,7 @@ pub enum NodeError {
     Configuration(#[from] ConfigurationError),
     /// There is no room where none may be missing: while the node starts.
     #[error(
-        "the disk is full and the reserve of the page file is used up: free space on its file system, then restart"
+        "the disk is full and the page file's reserve is exhausted: free space on its file system, then restart"
     )]
     NoSpace,
     /// This member has come to another state than the majority.

@@ -22,11 +22,11 @@ use std::collections::{BTreeMap, VecDeque};
 const GROUP_BYTES: usize = 1 << 20;
 
 /// A refusal that takes longer than so many election timeouts is not passed on: nobody waits any more.
-const PATIENCE: u32 = 20;
+const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 
 /// Stretches of groups that a leader tells apart for one process of a sender. Large groups go another way than small ones,
 /// so that thousands may overtake one; but they do so in a row, and each row is one stretch.
-const STRETCHES: usize = 4096;
+const MAX_RANGES: usize = 4096;
 
 /// Processes of one sender that are remembered in a term: restarts of a member while the same leader leads.
 const PROCESSES: usize = 8;
@@ -64,7 +64,7 @@ pub(crate) struct Forwarding {
     nonce: u64,
     next: ProposalId,
     ticks: u64,
-    patience: u64,
+    timeout_ticks: u64,
 }
 
 impl Forwarding {
@@ -79,7 +79,7 @@ impl Forwarding {
             nonce,
             next: mixed & !u64::from(u32::MAX) | 1,
             ticks: 0,
-            patience: u64::from(election_ticks.saturating_mul(PATIENCE)),
+            timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
         }
     }
 
@@ -191,7 +191,7 @@ impl Forwarding {
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
-        let oldest = self.ticks.saturating_sub(self.patience);
+        let oldest = self.ticks.saturating_sub(self.timeout_ticks);
         while self.open.front().is_some_and(|group| group.tick < oldest) {
             self.open.pop_front();
         }
@@ -201,7 +201,7 @@ impl Forwarding {
 
 /// What this member was sent in the terms that it has led. See the module.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats {
+pub(crate) struct DedupTable {
     /// The last terms in which something was sent, oldest first.
     terms: VecDeque<(u64, Senders)>,
     /// What was sent in this term and before it is forgotten.
@@ -217,10 +217,10 @@ struct Seen {
     /// Everything up to here counts as seen.
     floor: ProposalId,
     /// Stretches without a gap above it: first and last.
-    stretches: BTreeMap<ProposalId, ProposalId>,
+    ranges: BTreeMap<ProposalId, ProposalId>,
 }
 
-impl Repeats {
+impl DedupTable {
     /// Whether a group is sent for the first time in this term, which this member leads. Asked once for each message.
     pub(crate) fn is_new(&mut self, term: u64, from: MemberId, id: ProposalId) -> bool {
         let is_newest = self.terms.back().is_some_and(|(newest, _)| *newest == term);
@@ -232,7 +232,7 @@ impl Repeats {
             self.forgotten = oldest.map_or(self.forgotten, |(term, _)| term);
         }
         let Some((_, senders)) = self.terms.back_mut() else {
-            unreachable!("a term was put there if there was none")
+            unreachable!("a term was just inserted")
         };
         let processes = senders.entry(from).or_default();
         let place = processes.iter().position(|(name, _)| *name == id >> 32);
@@ -248,7 +248,7 @@ impl Repeats {
 
     /// Whether a group may have been taken in a term that this member does not lead (any more), so that it must not be
     /// refused.
-    pub(crate) fn may_be_taken(&self, term: u64, from: MemberId, id: ProposalId) -> bool {
+    pub(crate) fn may_be_accepted(&self, term: u64, from: MemberId, id: ProposalId) -> bool {
         if term <= self.forgotten {
             return true;
         }
@@ -266,8 +266,8 @@ impl Repeats {
 
 impl Seen {
     fn contains(&self, id: ProposalId) -> bool {
-        let stretch = self.stretches.range(..=id).next_back();
-        id <= self.floor || stretch.is_some_and(|(_, last)| id <= *last)
+        let range = self.ranges.range(..=id).next_back();
+        id <= self.floor || range.is_some_and(|(_, last)| id <= *last)
     }
 
     /// Whether it was not there before.
@@ -275,14 +275,14 @@ impl Seen {
         if self.contains(id) {
             return false;
         }
-        let before = self.stretches.range(..id).next_back();
+        let before = self.ranges.range(..id).next_back();
         let first = before.filter(|(_, last)| **last + 1 == id);
         let first = first.map_or(id, |(first, _)| *first);
         let after = id.checked_add(1);
-        let last = after.and_then(|after| self.stretches.remove(&after));
-        self.stretches.insert(first, last.unwrap_or(id));
-        while self.stretches.len() > STRETCHES {
-            let lowest = self.stretches.pop_first();
+        let last = after.and_then(|after| self.ranges.remove(&after));
+        self.ranges.insert(first, last.unwrap_or(id));
+        while self.ranges.len() > MAX_RANGES {
+            let lowest = self.ranges.pop_first();
             self.floor = lowest.map_or(self.floor, |(_, last)| last);
         }
         true
@@ -294,65 +294,71 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_taken_once_in_a_term() {
-        let mut repeats = Repeats::default();
-        assert!(repeats.is_new(1, 7, 5));
-        assert!(!repeats.is_new(1, 7, 5));
-        assert!(repeats.is_new(1, 7, 4), "overtaken is not repeated");
-        assert!(repeats.is_new(1, 8, 5), "another sender's");
-        assert!(repeats.is_new(1, 7, 1 << 32 | 5), "another process's");
-        assert!(repeats.is_new(2, 7, 5), "refused by its term anyway");
+    fn a_group_is_accepted_once_per_term() {
+        let mut dedup = DedupTable::default();
+        assert!(dedup.is_new(1, 7, 5));
+        assert!(!dedup.is_new(1, 7, 5));
+        assert!(
+            dedup.is_new(1, 7, 4),
+            "a reordered group is not a duplicate"
+        );
+        assert!(dedup.is_new(1, 8, 5), "another sender's");
+        assert!(dedup.is_new(1, 7, 1 << 32 | 5), "another process's");
+        assert!(dedup.is_new(2, 7, 5), "Raft rejects it by its term");
     }
 
     #[test]
-    fn one_that_any_number_has_overtaken_in_a_row_is_taken() {
-        let mut repeats = Repeats::default();
-        for id in (1..=10 * STRETCHES as u64).filter(|id| *id != 7) {
-            assert!(repeats.is_new(1, 3, id));
+    fn a_group_is_accepted_after_any_number_of_later_ones() {
+        let mut dedup = DedupTable::default();
+        for id in (1..=10 * MAX_RANGES as u64).filter(|id| *id != 7) {
+            assert!(dedup.is_new(1, 3, id));
         }
-        assert!(repeats.is_new(1, 3, 7));
-        for id in 1..=10 * STRETCHES as u64 {
-            assert!(!repeats.is_new(1, 3, id));
+        assert!(dedup.is_new(1, 3, 7));
+        for id in 1..=10 * MAX_RANGES as u64 {
+            assert!(!dedup.is_new(1, 3, id));
         }
-        assert_eq!(repeats.terms[0].1[&3][0].1.stretches.len(), 1);
+        assert_eq!(dedup.terms[0].1[&3][0].1.ranges.len(), 1);
     }
 
     #[test]
-    fn what_is_forgotten_is_not_taken() {
-        let mut repeats = Repeats::default();
-        for id in 1..=STRETCHES as u64 + 2 {
-            assert!(repeats.is_new(1, 7, 2 * id));
+    fn ids_below_the_floor_count_as_duplicates() {
+        let mut dedup = DedupTable::default();
+        for id in 1..=MAX_RANGES as u64 + 2 {
+            assert!(dedup.is_new(1, 7, 2 * id));
         }
         for id in 1..=4 {
-            assert!(!repeats.is_new(1, 7, id), "{id} is below the floor");
+            assert!(!dedup.is_new(1, 7, id), "{id} is below the floor");
         }
-        assert!(repeats.is_new(1, 7, 5));
+        assert!(dedup.is_new(1, 7, 5));
     }
 
     #[test]
-    fn what_was_taken_in_an_earlier_term_is_not_refused() {
-        let mut repeats = Repeats::default();
-        assert!(!repeats.may_be_taken(1, 7, 1), "it has led nothing");
-        assert!(repeats.is_new(2, 7, 5));
-        assert!(repeats.is_new(4, 7, 6));
-        assert!(repeats.may_be_taken(2, 7, 5) && repeats.may_be_taken(4, 7, 6));
+    fn a_group_accepted_in_an_earlier_term_is_not_rejected() {
+        let mut dedup = DedupTable::default();
+        assert!(!dedup.may_be_accepted(1, 7, 1), "it was never the leader");
+        assert!(dedup.is_new(2, 7, 5));
+        assert!(dedup.is_new(4, 7, 6));
+        assert!(dedup.may_be_accepted(2, 7, 5) && dedup.may_be_accepted(4, 7, 6));
         for (term, from, id) in [(1, 7, 5), (2, 7, 6), (2, 8, 5), (3, 7, 5), (5, 7, 6)] {
-            assert!(!repeats.may_be_taken(term, from, id));
+            assert!(!dedup.may_be_accepted(term, from, id));
         }
-        assert!(repeats.is_new(6, 7, 9));
-        assert!(repeats.may_be_taken(2, 7, 6), "who knows?");
-        assert!(!repeats.may_be_taken(3, 7, 6));
+        assert!(dedup.is_new(6, 7, 9));
+        assert!(dedup.may_be_accepted(2, 7, 6), "the history was evicted");
+        assert!(!dedup.may_be_accepted(3, 7, 6));
     }
 
     #[test]
-    fn a_sender_with_many_processes_takes_no_more_memory_than_one_with_a_few() {
-        let mut repeats = Repeats::default();
+    fn memory_per_sender_is_bounded() {
+        let mut dedup = DedupTable::default();
         for process in 1..1000 {
-            assert!(repeats.is_new(1, 7, process << 32 | 1));
+            assert!(dedup.is_new(1, 7, process << 32 | 1));
         }
-        assert_eq!(repeats.terms[0].1[&7].len(), PROCESSES);
-        assert!(!repeats.is_new(1, 7, 999 << 32 | 1));
-        assert!(repeats.may_be_taken(1, 7, 1 << 32 | 1), "who knows?");
+        assert_eq!(dedup.terms[0].1[&7].len(), PROCESSES);
+        assert!(!dedup.is_new(1, 7, 999 << 32 | 1));
+        assert!(
+            dedup.may_be_accepted(1, 7, 1 << 32 | 1),
+            "the history was evicted"
+        );
     }
 
     #[test]
@@ -375,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn large_commands_leave_in_several_groups_and_are_refused_by_group() {
+    fn large_commands_are_split_into_groups_that_are_rejected_separately() {
         let mut forwarding = Forwarding::new(3, 3, 10);
         for _ in 0..5 {
             forwarding.add(Bytes::from(vec![0; GROUP_BYTES / 2]));

@@ -8,11 +8,11 @@
 //! answer comes when this member has applied the entry itself; [`Node::read`] asks for a linearizable read of this
 //! member's own root. Either may remain without an answer when messages are lost or the leader changes, so the host lets
 //! each request time out; what was refused for certain it is told at once. A command that awaits room it proposes again, after
-//! each [`Node::tick`] and when [`Turn::room_settled`] says so. [`Node::ask_lease`] asks what only the leader
+//! each [`Node::tick`] and when [`Turn::room_settled`] says so. [`Node::submit_lease_request`] asks what only the leader
 //! knows of a lease.
 
 mod apply;
-mod cold_pages;
+mod deprecated;
 mod error;
 mod forwarding;
 pub mod identity;
@@ -22,19 +22,22 @@ mod node;
 mod parcel;
 pub mod phrases;
 mod planted;
+mod prefetch;
 mod reads;
 mod recent_digests;
 mod restored;
 mod writes;
 
-pub use apply::{Answered, LongEntry};
+pub use apply::{CommandResult, LongEntry};
+#[allow(deprecated)]
+pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, TooManyQuestions};
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
 pub use node::{
-    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, CheckpointReason, LeaseAnswer,
-    LeaseQuestion, Node, PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles,
-    SnapshotOptions, Started, Status, StepRefusal, TooManyQuestions, Turn, recover_page_files,
+    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, CheckpointReason, LeaseRequest,
+    LeaseResponse, Node, PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles,
+    SnapshotOptions, Started, Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
 };
 pub use parcel::{Parcel, ParcelError};
 pub use planted::Planted;

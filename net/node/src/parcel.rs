@@ -36,10 +36,10 @@ pub struct Parcel {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParcelError {
     /// The bytes are not those that were sent.
-    #[error("its checksum does not fit")]
+    #[error("checksum mismatch")]
     Checksum,
     /// It is of a later release.
-    #[error("version {version} with flags {flags:#x}, which this release does not know")]
+    #[error("unsupported version {version} with flags {flags:#x}")]
     Version {
         /// Version of its envelope.
         version: u8,
@@ -47,15 +47,15 @@ pub enum ParcelError {
         flags: u16,
     },
     /// It is of a later release.
-    #[error("kind {0}, which this release does not know")]
+    #[error("unknown kind {0}")]
     Kind(u8),
     /// The body is not what its kind says.
-    #[error("its body makes no sense: {0}")]
+    #[error("malformed body: {0}")]
     Malformed(&'static str),
 }
 
 /// Encloses a body.
-pub(crate) fn enclose(kind: u8, body: &[u8]) -> Bytes {
+pub(crate) fn encode_parcel(kind: u8, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len() + CHECKSUM_BYTES);
     bytes.put_slice(&[VERSION, kind, 0, 0]);
     bytes.put_slice(body);
@@ -97,22 +97,22 @@ mod tests {
 
     /// What the release of commit 694e89e says and reads.
     #[test]
-    fn a_release_says_the_same() {
+    fn the_encoding_matches_an_earlier_release() {
         let said = released("01070000626f647950df19f9649c7f5e");
-        assert_eq!(enclose(7, b"body"), said);
+        assert_eq!(encode_parcel(7, b"body"), said);
         assert_eq!(open(&said), Ok((7, Bytes::from_static(b"body"))));
     }
 
     #[test]
-    fn what_was_enclosed_comes_out() {
-        let parcel = enclose(7, b"body");
+    fn parcels_round_trip() {
+        let parcel = encode_parcel(7, b"body");
         assert_eq!(open(&parcel), Ok((7, Bytes::from_static(b"body"))));
-        assert_eq!(open(&enclose(0, b"")), Ok((0, Bytes::new())));
+        assert_eq!(open(&encode_parcel(0, b"")), Ok((0, Bytes::new())));
     }
 
     #[test]
-    fn no_change_of_a_byte_and_no_cut_goes_unnoticed() {
-        let parcel = enclose(7, b"body");
+    fn corruption_and_truncation_are_detected() {
+        let parcel = encode_parcel(7, b"body");
         for at in 0..parcel.len() {
             let mut damaged = parcel.to_vec();
             damaged[at] ^= 1;
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_named() {
+    fn a_newer_version_is_reported() {
         let mut later = vec![VERSION + 1, 7, 0, 0];
         later.extend_from_slice(&xxh3_64(&later).to_le_bytes());
         let refusal = open(&later.into());

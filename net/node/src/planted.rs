@@ -15,7 +15,7 @@ enum Bug {
     /// One of the storage engine, which the host switches on for its thread.
     Engine(reeve_engine::PlantedBug),
     /// A leader takes a forwarded command again when the network repeats it.
-    RepeatTaken,
+    DuplicateAccepted,
     /// A read is answered as soon as its index is known, applied or not.
     ReadBeforeApplied,
     /// A snapshot is used before the log's record of it is durable.
@@ -48,7 +48,7 @@ const NAMED: [(&str, Bug); 14] = [
         "two-configuration-changes",
         Bug::Consensus(reeve_raft::PlantedBug::TwoConfigurationChanges),
     ),
-    ("repeat-taken", Bug::RepeatTaken),
+    ("repeat-taken", Bug::DuplicateAccepted),
     ("read-before-applied", Bug::ReadBeforeApplied),
     ("checkpoint-ahead", Bug::CheckpointAhead),
     ("snapshot-swapped-early", Bug::SnapshotSwappedEarly),
@@ -84,8 +84,8 @@ impl Planted {
         found.map(|(_, bug)| Planted { bug: Some(*bug) })
     }
 
-    pub(crate) fn takes_repeats(self) -> bool {
-        self.bug == Some(Bug::RepeatTaken)
+    pub(crate) fn accepts_duplicates(self) -> bool {
+        self.bug == Some(Bug::DuplicateAccepted)
     }
 
     pub(crate) fn reads_before_applied(self) -> bool {
@@ -141,7 +141,7 @@ impl Planted {
         None
     }
 
-    pub(crate) fn takes_repeats(self) -> bool {
+    pub(crate) fn accepts_duplicates(self) -> bool {
         false
     }
 

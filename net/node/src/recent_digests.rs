@@ -4,7 +4,7 @@ use reeve_engine::mvcc::{Digest, State};
 use std::collections::VecDeque;
 
 /// Digests of the entries applied last: of so many that one turn does not outrun a question.
-const REMEMBERED: usize = 8192;
+const CAPACITY: usize = 8192;
 
 /// The digests at the entries that were applied last.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl RecentDigests {
 
     /// Takes note of the state after one more entry.
     pub(crate) fn note(&mut self, state: &State) {
-        if self.values.len() == REMEMBERED {
+        if self.values.len() == CAPACITY {
             self.values.pop_front();
         }
         self.last = state.applied_index;
@@ -59,9 +59,9 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_applied_not_long_ago_is_known() {
+    fn only_recent_digests_are_kept() {
         let mut recent = RecentDigests::new(&state(5));
-        let last = 5 + REMEMBERED as u64;
+        let last = 5 + CAPACITY as u64;
         (6..=last).for_each(|index| recent.note(&state(index)));
         let known = |index| recent.at(index).map(|digest| digest.value);
         assert_eq!(known(5), None);

@@ -25,7 +25,7 @@ impl RestoredMembers {
     /// # Errors
     /// [`ConfigurationError`]: there is none, or two have the same id.
     pub fn new(records: Vec<MemberRecord>) -> Result<Self, ConfigurationError> {
-        let configuration = ConfigurationState::new(records.iter().map(|it| it.id), [])?;
+        let configuration = ConfigurationState::new(records.iter().map(|record| record.id), [])?;
         Ok(RestoredMembers {
             applied: (records.len() as u64, 1),
             records,

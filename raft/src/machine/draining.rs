@@ -88,7 +88,7 @@ impl Raft {
             self.apply.hand_over(last.index, bytes);
             output.committed.extend(arrived);
         }
-        let Some(room) = self.apply.room(self.config.apply_bytes) else {
+        let Some(capacity) = self.apply.capacity(self.config.apply_bytes) else {
             return;
         };
         let (first, commit) = (self.apply.handed + 1, self.hard.commit);
@@ -97,7 +97,7 @@ impl Raft {
         }
         if first < self.log.memory_first() {
             // A few entries are not worth a reading: the host applies what it has first.
-            if room < self.config.apply_bytes.div_ceil(2) {
+            if capacity < self.config.apply_bytes.div_ceil(2) {
                 return;
             }
             self.apply.reading = true;
@@ -105,16 +105,17 @@ impl Raft {
                 purpose: LogReadPurpose::Apply,
                 first,
                 last: commit.min(self.log.memory_first() - 1),
-                max_bytes: room,
+                max_bytes: capacity,
             });
             return;
         }
         // What a start has found is in memory in any case, as are the few entries behind it, and is applied most quickly in one piece.
-        let room = match first <= self.apply.recovered {
-            true => u64::MAX,
-            false => room,
+        let capacity = if first <= self.apply.recovered {
+            u64::MAX
+        } else {
+            capacity
         };
-        let last = self.log.batch_end(first, commit, room);
+        let last = self.log.batch_end(first, commit, capacity);
         self.log.copy(first, last, &mut output.committed);
         self.apply.hand_over(last, self.log.bytes(first, last));
     }
@@ -122,10 +123,10 @@ impl Raft {
 
 impl Apply {
     /// Bytes that may be handed over now; `None` if the host has enough to do.
-    fn room(&self, limit: u64) -> Option<u64> {
+    fn capacity(&self, limit: u64) -> Option<u64> {
         limit
             .checked_sub(self.window_bytes)
-            .filter(|room| *room > 0)
+            .filter(|capacity| *capacity > 0)
     }
 
     fn hand_over(&mut self, last: u64, bytes: u64) {

@@ -223,17 +223,17 @@ impl Raft {
             (Tally::Lost, Role::PreCandidate) => {}
             (Tally::Lost, _) => {
                 self.become_follower(self.hard.term, None);
-                self.hurry();
+                self.shorten_election_timeout();
             }
         }
         if self.role == Role::Candidate && !granted {
-            self.hurry();
+            self.shorten_election_timeout();
         }
     }
 
     /// A campaign is known to fail, most likely because two have split the votes: the next one begins soon, at a moment that
     /// is drawn anew. A pre-vote comes first, so that nobody's term is raised in vain.
-    fn hurry(&mut self) {
+    fn shorten_election_timeout(&mut self) {
         if self.config.pre_vote {
             let soon = 1 + self
                 .election

@@ -92,7 +92,7 @@ impl Raft {
             self.leading.transfer = None;
         }
         self.lease.confirmed = None;
-        self.lease.void_up_to = self.reads.last_round();
+        self.lease.invalid_up_to = self.reads.last_round();
         self.advance_commit();
         self.confirm_rounds();
     }
@@ -174,7 +174,7 @@ impl Raft {
         if ready && !transfer.asked {
             transfer.asked = true;
             let to = transfer.to;
-            self.leading.disturbed = true;
+            self.leading.may_be_deposed = true;
             self.send(to, Body::TimeoutNow);
         }
     }

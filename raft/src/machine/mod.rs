@@ -130,7 +130,7 @@ struct Leading {
     /// others know.
     leaving: Option<u64>,
     /// A TimeoutNow has left in this term, so somebody may be elected at any time.
-    disturbed: bool,
+    may_be_deposed: bool,
     /// For quorums: one value per voter.
     scratch: Vec<u64>,
 }
@@ -149,7 +149,7 @@ struct Lease {
     /// Begin of the latest confirmed round.
     confirmed: Option<u64>,
     /// Rounds up to here do not count.
-    void_up_to: u64,
+    invalid_up_to: u64,
 }
 
 /// Things for the next output besides messages.
@@ -211,7 +211,7 @@ impl Raft {
 
     /// Sends to a peer: at once if the current term and vote are durable, else as soon as they are.
     fn send(&mut self, to: MemberId, body: Body) {
-        assert!(to != self.config.id, "a member does not talk to itself");
+        assert!(to != self.config.id, "a member does not send to itself");
         let unsynced =
             matches!(body, Body::VoteResponse { .. }) && self.planted(PlantedBug::VoteNotSynced);
         let message = Message {
@@ -283,7 +283,7 @@ impl Raft {
             // Whoever restarts with an outdated configuration may need the vote of a member that has
             // left, so this commitment is not left to the next entry.
             if known.any(|at| at > self.hard.commit && at <= index) {
-                self.writes.commit_matters();
+                self.writes.must_persist_commit();
             }
             self.hard.commit = index;
         }

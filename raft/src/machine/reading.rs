@@ -49,10 +49,10 @@ impl Raft {
         let lease = self.config.lease_nanoseconds?;
         // A member that was told to start an election does not wait for the lease to end, nor does
         // one that a configuration change leaves as the only voter.
-        let disturbed = self.leading.disturbed
+        let may_be_deposed = self.leading.may_be_deposed
             || self.is_leaving()
             || self.apply.first_configuration().is_some();
-        if !self.is_term_committed() || disturbed {
+        if !self.is_term_committed() || may_be_deposed {
             return None;
         }
         let end = if self.is_alone() {
@@ -102,7 +102,7 @@ impl Raft {
         );
         let confirmed = quorum::agreed(scratch);
         while let Some(round) = self.reads.finish(confirmed) {
-            if round.number > self.lease.void_up_to {
+            if round.number > self.lease.invalid_up_to {
                 self.lease.confirmed = self.lease.confirmed.max(Some(round.began));
             }
             self.answer(round.readers, round.index);
@@ -135,14 +135,14 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_read_question(&mut self, from: MemberId, context: ReadContext) {
-        let room = self.reads.len() < self.config.max_waiting_reads;
-        if self.role == Role::Leader && room && self.configuration.contains(from) {
+    pub(super) fn handle_read_index(&mut self, from: MemberId, context: ReadContext) {
+        let capacity = self.reads.len() < self.config.max_waiting_reads;
+        if self.role == Role::Leader && capacity && self.configuration.contains(from) {
             self.reads.add(Reader::Peer(from, context));
         }
     }
 
-    pub(super) fn handle_read_answer(&mut self, context: ReadContext, index: u64) {
+    pub(super) fn handle_read_index_response(&mut self, context: ReadContext, index: u64) {
         if context.incarnation == self.config.incarnation {
             self.reads.answered(context.number, index);
         }

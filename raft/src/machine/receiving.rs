@@ -39,7 +39,7 @@ impl Raft {
             return Ok(());
         }
         if body.is_from_leader() {
-            self.hear_leader(from, term)?;
+            self.accept_leader(from, term)?;
         }
         self.dispatch(from, body)
     }
@@ -56,15 +56,15 @@ impl Raft {
         {
             return false;
         }
-        if self.role == Role::Leader && body.is_answer() && !self.configuration.contains(from) {
+        if self.role == Role::Leader && body.is_response() && !self.configuration.contains(from) {
             return false;
         }
         let waited = (self.election.elapsed, self.election.timeout);
         let lacks_entries =
             matches!(body, Body::Vote { last, .. } if !last.is_up_to_date_with(self.log.last()));
-        let goes_on_waiting = lacks_entries && self.role == Role::Follower;
+        let keeps_timer = lacks_entries && self.role == Role::Follower;
         self.become_follower(term, None);
-        if goes_on_waiting {
+        if keeps_timer {
             // Candidates that lack entries, and whose clocks are quicker, would otherwise hold off for ever those that can win.
             (self.election.elapsed, self.election.timeout) = waited;
         }
@@ -84,14 +84,16 @@ impl Raft {
                 self.send(from, Body::NewerTerm);
             }
             Body::Propose { id, .. } => self.send(from, Body::ProposeRefused { id }),
-            Body::ReadIndexResponse { context, index } => self.handle_read_answer(context, index),
+            Body::ReadIndexResponse { context, index } => {
+                self.handle_read_index_response(context, index)
+            }
             Body::ProposeRefused { id } => self.requests.refused.push(id),
             _ => {}
         }
     }
 
     /// The leader of the current term has spoken.
-    fn hear_leader(&mut self, from: MemberId, term: u64) -> Result<(), StepError> {
+    fn accept_leader(&mut self, from: MemberId, term: u64) -> Result<(), StepError> {
         match (self.role, self.leader) {
             (Role::Leader, _) => {
                 return Err(StepError::TwoLeaders {
@@ -161,8 +163,10 @@ impl Raft {
             }
             Body::Snapshot { point } => self.handle_snapshot(point),
             Body::TimeoutNow => self.handle_timeout_now(),
-            Body::ReadIndex { context } => self.handle_read_question(from, context),
-            Body::ReadIndexResponse { context, index } => self.handle_read_answer(context, index),
+            Body::ReadIndex { context } => self.handle_read_index(from, context),
+            Body::ReadIndexResponse { context, index } => {
+                self.handle_read_index_response(context, index)
+            }
             Body::Propose { id, kind, data } => self.handle_proposal(from, id, kind, data),
             Body::ProposeRefused { id } => self.requests.refused.push(id),
             Body::NewerTerm => {}
@@ -191,7 +195,7 @@ impl Raft {
                 commit,
                 matched,
             } => {
-                self.handle_heartbeat_answer(from, round, commit, matched);
+                self.handle_heartbeat_response(from, round, commit, matched);
                 Ok(())
             }
             _ => unreachable!("only answers to a leader come here"),

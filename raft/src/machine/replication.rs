@@ -187,7 +187,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_heartbeat_answer(
+    pub(super) fn handle_heartbeat_response(
         &mut self,
         from: MemberId,
         round: u64,
@@ -199,7 +199,7 @@ impl Raft {
             return;
         };
         progress.resume(matched, self.log.last_index());
-        progress.told_commit = progress.told_commit.min(commit);
+        progress.sent_commit = progress.sent_commit.min(commit);
         progress.known_commit = progress.known_commit.max(commit);
         progress.round = progress.round.max(round.min(last_round));
         self.confirm_rounds();
@@ -253,7 +253,7 @@ impl Raft {
     pub(super) fn replicate(&mut self) {
         assert!(
             self.writes.is_term_durable(),
-            "a leader speaks in a durable term only"
+            "a leader sends only in a durable term"
         );
         let mut sender = Sender {
             config: &self.config,
@@ -265,7 +265,7 @@ impl Raft {
             last_batch: None,
         };
         for (&peer, progress) in &mut self.leading.progress {
-            sender.supply(peer, progress);
+            sender.replicate_to(peer, progress);
         }
     }
 
@@ -336,7 +336,7 @@ impl Raft {
         let bytes = entries.iter().map(Entry::size).sum();
         let commit = self.hard.commit;
         progress.sent(last, bytes);
-        progress.told_commit = progress.told_commit.max(commit.min(last));
+        progress.sent_commit = progress.sent_commit.max(commit.min(last));
         self.send(
             peer,
             Body::Append {
@@ -376,7 +376,7 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    fn supply(&mut self, peer: MemberId, progress: &mut Progress) {
+    fn replicate_to(&mut self, peer: MemberId, progress: &mut Progress) {
         let last = self.log.last_index();
         if progress.next <= self.log.start().index {
             // Also where the window is full: the point before the next entry is gone as well.
@@ -392,7 +392,7 @@ impl Sender<'_> {
                 break;
             }
             if progress.next < self.log.memory_first() {
-                self.ask_for_entries(peer, progress);
+                self.request_log_read(peer, progress);
             } else {
                 self.send_batch(peer, progress);
             }
@@ -401,18 +401,18 @@ impl Sender<'_> {
             if progress.check_due {
                 self.send(peer, progress, Arc::default());
             }
-            self.tell_commit(peer, progress);
+            self.send_commit(peer, progress);
         }
     }
 
     /// The commit index has moved, and no entries went that way to tell it.
-    fn tell_commit(&mut self, peer: MemberId, progress: &mut Progress) {
+    fn send_commit(&mut self, peer: MemberId, progress: &mut Progress) {
         let index = self.commit.min(progress.next - 1);
-        if index <= progress.told_commit {
+        if index <= progress.sent_commit {
             return;
         }
         if let Some(term) = self.log.term(index) {
-            progress.told_commit = index;
+            progress.sent_commit = index;
             let body = Body::Commit {
                 point: LogPoint { index, term },
             };
@@ -425,7 +425,7 @@ impl Sender<'_> {
         }
     }
 
-    fn ask_for_entries(&mut self, peer: MemberId, progress: &mut Progress) {
+    fn request_log_read(&mut self, peer: MemberId, progress: &mut Progress) {
         progress.reading = true;
         self.requests.log_reads.push(LogRead {
             purpose: LogReadPurpose::Peer(peer),
@@ -460,7 +460,7 @@ impl Sender<'_> {
         let last = index + entries.len() as u64;
         let bytes = self.log.bytes(index + 1, last);
         progress.sent(last, if entries.is_empty() { 0 } else { bytes });
-        progress.told_commit = progress.told_commit.max(self.commit.min(last));
+        progress.sent_commit = progress.sent_commit.max(self.commit.min(last));
         progress.check_due = false;
         let previous = LogPoint { index, term };
         let body = Body::Append {

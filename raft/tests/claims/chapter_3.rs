@@ -126,7 +126,7 @@ fn one_rejection_skips_a_whole_term() {
 
 /// 3.6.1: a candidate that lacks a committed entry is not elected.
 #[test]
-fn only_who_holds_all_committed_entries_can_win() {
+fn only_a_candidate_with_all_committed_entries_can_win() {
     let mut lab = Lab::of(&[1, 2, 3]);
     lab.lead(1);
     lab.cut.insert(3);

@@ -178,7 +178,7 @@ fn a_removed_leader_manages_a_cluster_without_itself() {
     assert_eq!(
         lab.role(1),
         Role::Leader,
-        "the others have not said yet that they know"
+        "the others have not yet reported the commit index"
     );
     assert_eq!(lab.raft(1).configuration().voters(), [2, 3]);
     lab.tick(1, 1);
@@ -263,7 +263,7 @@ fn a_member_that_hears_the_leader_withholds_its_vote() {
 
 /// A change that makes no sense has no effect on any member.
 #[test]
-fn a_change_that_makes_no_sense_changes_nothing() {
+fn an_invalid_change_has_no_effect() {
     let mut lab = Lab::of(&[1, 2]);
     lab.lead(1);
     let before = lab.raft(1).configuration().clone();

@@ -266,7 +266,7 @@ fn a_follower_reads_through_the_leader() {
 
 /// etcd's issue 20418: an answer to an earlier question is not an answer to a repeated one.
 #[test]
-fn a_late_answer_is_not_taken_for_the_answer_to_a_later_question() {
+fn a_late_response_does_not_complete_a_later_read() {
     let mut lab = Lab::of(&[1, 2, 3]);
     lab.lead(1);
     lab.raft(2).read_index(4).unwrap();

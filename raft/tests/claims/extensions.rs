@@ -113,7 +113,7 @@ fn a_pre_vote_for_another_term_does_not_count() {
 
 /// 10.2.1: the leader writes to its disk while it replicates; the others may be enough.
 #[test]
-fn the_leaders_disk_is_one_among_equals() {
+fn a_quorum_commits_without_the_leaders_disk() {
     let mut lab = Lab::of(&[1, 2, 3]);
     lab.lead(1);
     lab.propose(1, "a");
@@ -159,7 +159,7 @@ fn appends_are_batched_and_pipelined_within_a_window() {
     assert_eq!(
         sizes(lab.sent(1, 2)),
         [3],
-        "an answer makes room for as much"
+        "an acknowledgement frees as many bytes of the window"
     );
     lab.give(2, 1, 1, Body::AppendResponse { index: 13 });
     assert_eq!(sizes(lab.sent(1, 2)), [3, 3, 2]);
@@ -225,7 +225,7 @@ fn a_follower_acknowledges_what_is_durable_and_no_more() {
 
 /// An entry and the one that superseded it are not confused by a late report of the disk.
 #[test]
-fn durability_of_a_superseded_entry_is_no_durability() {
+fn the_fsync_of_a_superseded_entry_does_not_count() {
     let mut lab = Lab::of(&[1, 2, 3]);
     lab.ask(1, 2, 1, append(at(0, 0), &[1], 0));
     lab.give(1, 2, 1, append(at(1, 1), &[1, 1, 1], 0));

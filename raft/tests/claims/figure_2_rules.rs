@@ -117,7 +117,7 @@ fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
 }
 
 #[test]
-fn candidates_that_cannot_win_hold_nobody_off() {
+fn candidates_that_cannot_win_do_not_reset_election_timers() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.disk(2, &[1, 2], hard(2, None));
     // The quick one lacks an entry.
@@ -205,7 +205,7 @@ fn a_candidate_whose_election_times_out_starts_another() {
 }
 
 #[test]
-fn a_leader_speaks_at_once_and_then_regularly() {
+fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.heartbeat_ticks = 2);
     lab.cut.insert(3);
     lab.raft(1).campaign();

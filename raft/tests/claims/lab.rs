@@ -168,7 +168,7 @@ impl Lab {
             self.flush(id);
             self.apply(id);
         }
-        panic!("it never becomes quiet");
+        panic!("timed out");
     }
 
     /// Makes a member leader of a quiet cluster.

@@ -78,10 +78,10 @@ fn invariants_hold_under_faults() {
 }
 
 #[test]
-fn a_seed_is_a_whole_story() {
+fn a_seed_is_deterministic() {
     for seed in 1..=5 {
         let runs = [0, 1].map(|_| run(Options::of_seed(seed)).unwrap());
-        assert_eq!(runs[0], runs[1], "seed {seed} took two different ways");
+        assert_eq!(runs[0], runs[1], "seed {seed} is not deterministic");
     }
 }
 

@@ -338,7 +338,7 @@ impl Session {
                 return;
             }
         }
-        panic!("it never becomes quiet");
+        panic!("timed out");
     }
 
     /// Lets the first member with something to write or apply do so.

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 ///
 /// # Errors
 /// [`NodeError`].
-pub(crate) fn stand_alone(
+pub(crate) fn force_new_cluster(
     own: MemberId,
     table: &MemberTable,
     recovered: &mut Recovered,

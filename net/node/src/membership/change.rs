@@ -40,7 +40,7 @@ pub enum MemberAction {
 pub struct MemberChange {
     /// Whom it is about; not 0.
     pub member: MemberId,
-    /// Comes back in [`Answered`](crate::Answered).
+    /// Comes back in [`CommandResult`](crate::Answered).
     pub request: RequestId,
     /// What shall happen.
     pub action: MemberAction,
@@ -60,9 +60,10 @@ impl MemberChange {
             } => {
                 limit = *max_learners;
                 record = added.clone();
-                match added.learner {
-                    true => ChangeKind::AddLearner,
-                    false => ChangeKind::AddVoter,
+                if added.learner {
+                    ChangeKind::AddLearner
+                } else {
+                    ChangeKind::AddVoter
                 }
             }
             MemberAction::Promote => {
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_back() {
+    fn changes_round_trip() {
         for change in changes() {
             let entry = change.to_configuration_change();
             let data = entry.to_bytes();
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_contexts_are_refused_and_never_panic() {
+    fn corrupt_contexts_are_rejected_without_panic() {
         for change in changes() {
             let entry = change.to_configuration_change();
             for length in 1..entry.context.len() {

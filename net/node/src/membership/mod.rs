@@ -12,9 +12,9 @@ mod rules;
 pub use alone::last_known_others;
 pub use change::{MemberAction, MemberChange};
 
-pub(crate) use alone::stand_alone;
+pub(crate) use alone::force_new_cluster;
 pub(crate) use change::is_readable;
-pub(crate) use rules::{Judged, judge};
+pub(crate) use rules::{ChangeOutcome, validate};
 
 use crate::{NodeError, NodeOptions};
 use reeve_engine::btree::{Store, TreeId, View};

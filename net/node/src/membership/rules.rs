@@ -7,7 +7,7 @@ use reeve_raft::{ChangeKind, ConfigurationChange, ConfigurationError, Configurat
 
 /// What a change comes to.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Judged {
+pub(crate) struct ChangeOutcome {
     /// Voters and learners from now on.
     pub(crate) configuration: ConfigurationState,
     /// The member's record from now on; `None` if it is removed.
@@ -15,13 +15,13 @@ pub(crate) struct Judged {
 }
 
 /// Judges a change on the state that the entries before it have made.
-pub(crate) fn judge(
+pub(crate) fn validate(
     table: &MemberTable,
     configuration: &ConfigurationState,
     change: &ConfigurationChange,
-    told: &MemberChange,
-) -> Result<Judged, Refusal> {
-    let id = told.member;
+    requested: &MemberChange,
+) -> Result<ChangeOutcome, Refusal> {
+    let id = requested.member;
     if table.removed.contains(&id) {
         return Err(Refusal::MemberNotFound);
     }
@@ -38,7 +38,7 @@ pub(crate) fn judge(
     let bare_promotion = change.context.is_empty()
         && change.kind == ChangeKind::AddVoter
         && configuration.is_learner(id);
-    let record = match &told.action {
+    let record = match &requested.action {
         MemberAction::Add { .. } if bare_promotion => Some(promoted(known())),
         MemberAction::Add {
             record,
@@ -77,7 +77,7 @@ pub(crate) fn judge(
         | ConfigurationError::ZeroId
         | ConfigurationError::Malformed => Refusal::MemberNotFound,
     })?;
-    Ok(Judged {
+    Ok(ChangeOutcome {
         configuration,
         record,
     })
@@ -119,25 +119,28 @@ mod tests {
     fn state() -> (MemberTable, ConfigurationState) {
         let records = [record(1, false), record(2, false), record(3, true)];
         let table = MemberTable {
-            members: records.into_iter().map(|it| (it.id, it)).collect(),
+            members: records
+                .into_iter()
+                .map(|record| (record.id, record))
+                .collect(),
             removed: [9].into(),
             version: None,
         };
         (table, ConfigurationState::new([1, 2], [3]).unwrap())
     }
 
-    fn judge_on(
+    fn validate_on(
         (table, configuration): &(MemberTable, ConfigurationState),
         member: u64,
         action: MemberAction,
-    ) -> Result<Judged, Refusal> {
-        let told = MemberChange {
+    ) -> Result<ChangeOutcome, Refusal> {
+        let requested = MemberChange {
             member,
             request: RequestId::default(),
             action,
         };
-        let change = told.to_configuration_change();
-        judge(table, configuration, &change, &told)
+        let change = requested.to_configuration_change();
+        validate(table, configuration, &change, &requested)
     }
 
     fn add(record: MemberRecord, max_learners: u32) -> MemberAction {
@@ -148,60 +151,61 @@ mod tests {
     }
 
     #[test]
-    fn members_are_added_with_addresses_of_their_own() {
-        let judge = |record: MemberRecord, limit| judge_on(&state(), record.id, add(record, limit));
-        let added = judge(record(4, false), 0).unwrap();
+    fn added_members_need_unique_ids_and_peer_urls() {
+        let validate =
+            |record: MemberRecord, limit| validate_on(&state(), record.id, add(record, limit));
+        let added = validate(record(4, false), 0).unwrap();
         assert_eq!(added.configuration.voters(), [1, 2, 4]);
         assert_eq!(added.record, Some(record(4, false)));
-        assert_eq!(judge(record(2, false), 1), Err(Refusal::MemberExists));
-        assert_eq!(judge(record(3, false), 1), Err(Refusal::MemberExists));
-        assert_eq!(judge(record(9, false), 1), Err(Refusal::MemberNotFound));
+        assert_eq!(validate(record(2, false), 1), Err(Refusal::MemberExists));
+        assert_eq!(validate(record(3, false), 1), Err(Refusal::MemberExists));
+        assert_eq!(validate(record(9, false), 1), Err(Refusal::MemberNotFound));
         let same_url = MemberRecord {
             id: 4,
             ..record(3, false)
         };
-        assert_eq!(judge(same_url, 1), Err(Refusal::PeerUrlExists));
+        assert_eq!(validate(same_url, 1), Err(Refusal::PeerUrlExists));
     }
 
     #[test]
     fn learners_have_a_limit() {
-        let judge = |limit| judge_on(&state(), 4, add(record(4, true), limit));
-        assert_eq!(judge(1), Err(Refusal::TooManyLearners));
-        let added = judge(2).unwrap();
+        let validate = |limit| validate_on(&state(), 4, add(record(4, true), limit));
+        assert_eq!(validate(1), Err(Refusal::TooManyLearners));
+        let added = validate(2).unwrap();
         assert_eq!(added.configuration.learners(), [3, 4]);
         assert_eq!(added.record, Some(record(4, true)));
     }
 
     #[test]
     fn only_learners_are_promoted() {
-        let judge = |member| judge_on(&state(), member, MemberAction::Promote);
-        let promoted = judge(3).unwrap();
+        let validate = |member| validate_on(&state(), member, MemberAction::Promote);
+        let promoted = validate(3).unwrap();
         assert_eq!(promoted.configuration.voters(), [1, 2, 3]);
         assert_eq!(promoted.record, Some(record(3, false)));
-        assert_eq!(judge(1), Err(Refusal::MemberNotLearner));
-        assert_eq!(judge(4), Err(Refusal::MemberNotFound));
-        assert_eq!(judge(9), Err(Refusal::MemberNotFound));
+        assert_eq!(validate(1), Err(Refusal::MemberNotLearner));
+        assert_eq!(validate(4), Err(Refusal::MemberNotFound));
+        assert_eq!(validate(9), Err(Refusal::MemberNotFound));
     }
 
     #[test]
-    fn the_last_voter_stays() {
-        let judge = |state: &_, member| judge_on(state, member, MemberAction::Remove);
-        let removed = judge(&state(), 1).unwrap();
+    fn the_last_voter_cannot_be_removed() {
+        let validate = |state: &_, member| validate_on(state, member, MemberAction::Remove);
+        let removed = validate(&state(), 1).unwrap();
         assert_eq!(removed.record, None);
         assert_eq!(removed.configuration.voters(), [2]);
         let mut left = state();
         left.0.members.remove(&1);
         left.1 = removed.configuration;
-        assert_eq!(judge(&left, 2), Err(Refusal::LastVoter));
-        assert_eq!(judge(&left, 1), Err(Refusal::MemberNotFound));
-        assert_eq!(judge(&left, 3).unwrap().configuration.learners(), [0; 0]);
+        assert_eq!(validate(&left, 2), Err(Refusal::LastVoter));
+        assert_eq!(validate(&left, 1), Err(Refusal::MemberNotFound));
+        assert_eq!(validate(&left, 3).unwrap().configuration.learners(), [0; 0]);
     }
 
     #[test]
-    fn an_update_changes_the_peer_urls_alone() {
+    fn an_update_changes_only_the_peer_urls() {
         let update = |member, url: &str| {
             let peer_urls = vec![url.to_owned()];
-            judge_on(&state(), member, MemberAction::Update { peer_urls })
+            validate_on(&state(), member, MemberAction::Update { peer_urls })
         };
         let updated = update(3, "http://127.0.0.1:33").unwrap();
         assert_eq!(updated.configuration, state().1);

@@ -24,7 +24,7 @@
 //! Copies of changed pages are not counted, as they come back; but only between two entries. So on every member an entry begins
 //! when as many pages are free as it may take, or when neither the disk nor a checkpoint gives any more.
 
-use super::log_room::Origin;
+use super::wal_space::Origin;
 use super::{Node, ProposalRefusal, Turn};
 use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
@@ -40,16 +40,16 @@ const PAGE: u64 = PAGE_BYTES as u64;
 const OVERHEAD: u64 = 256;
 
 /// Groups of other members that wait here for room, at most. Further ones are refused at once.
-const MOST_HELD: usize = 64;
+const MAX_HELD_GROUPS: usize = 64;
 
 /// Milliseconds after which it is told that nothing is applied any more.
-const LONG_MS: u64 = 3000;
+const STALL_WARNING_MS: u64 = 3000;
 
 /// Milliseconds between two lines about refused deletions.
-const REMINDER_MS: u64 = 10_000;
+const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// What commands take at most, if that can be seen at a glance.
-fn glance(commands: &[Bytes]) -> Option<Demand> {
+fn quick_demand(commands: &[Bytes]) -> Option<Demand> {
     let mut sum = Demand::default();
     for command in commands {
         let demand = Demand::at_a_glance(command)?;
@@ -67,36 +67,36 @@ pub(super) struct Admission {
     /// Entries that were proposed here and are not applied: index, and what they may take.
     open: VecDeque<(u64, Demand)>,
     /// The sum of that.
-    promised: Demand,
+    reserved: Demand,
     /// The last term that this member has led, as far as somebody wanted to propose something.
     term: u64,
     /// Pages that a command lacks. The disk is asked for them at the end of the turn.
-    wished: u64,
+    requested_pages: u64,
     /// A command waits until all that was proposed before is applied. So do those that come after it, or its turn never came.
     awaits_others: bool,
     /// Something was proposed that has found its places between others: until it is applied, nothing else may take them.
-    holds_places: bool,
+    has_reserved_runs: bool,
     /// Since the last tick, a command was put off until a checkpoint brings pages back.
     awaits_checkpoint: bool,
     /// Groups of commands that other members have forwarded, and that wait for room.
     held: Vec<Message>,
     /// The sender of one that there is no room for. A member whose disk is full takes nothing that grows the store, so this one
     /// has more room.
-    roomier: Option<MemberId>,
+    transfer_target: Option<MemberId>,
     /// What was refused, to be told with the next turn.
     refused: Option<String>,
     silent_until_ms: u64,
     /// The entry that is being applied lacks room.
-    pub(super) lacks_room: bool,
+    pub(super) lacks_space: bool,
     /// So many pages should be free before the next entry begins; 0 if it need not wait.
-    pub(super) next_wants: u64,
+    pub(super) next_entry_pages: u64,
     /// Since when, and whether that was told.
-    lacking_since: Option<(u64, bool)>,
+    stalled_since: Option<(u64, bool)>,
 }
 
 impl Admission {
     /// An entry was proposed that may take so much.
-    pub(super) fn promise(&mut self, index: u64, demand: Demand) {
+    pub(super) fn reserve(&mut self, index: u64, demand: Demand) {
         // Whatever stood there was of an earlier term, and is gone.
         while let Some(&(last, lost)) = self.open.back()
             && last >= index
@@ -105,13 +105,13 @@ impl Admission {
             self.release(lost);
         }
         self.open.push_back((index, demand));
-        self.promised.bytes += demand.bytes;
-        self.promised.adjacent += demand.adjacent;
+        self.reserved.bytes += demand.bytes;
+        self.reserved.adjacent += demand.adjacent;
     }
 
     fn release(&mut self, demand: Demand) {
-        self.promised.bytes -= demand.bytes;
-        self.promised.adjacent -= demand.adjacent;
+        self.reserved.bytes -= demand.bytes;
+        self.reserved.adjacent -= demand.adjacent;
     }
 
     /// Entries up to this one are applied.
@@ -135,60 +135,64 @@ impl Admission {
     }
 
     /// Takes the member that should lead because it has more room, if there is one.
-    pub(super) fn take_roomier(&mut self) -> Option<MemberId> {
-        self.roomier.take()
+    pub(super) fn take_transfer_target(&mut self) -> Option<MemberId> {
+        self.transfer_target.take()
     }
 
     /// Takes the number of pages that the next entry has waited for.
-    pub(super) fn take_next_wants(&mut self) -> u64 {
-        std::mem::take(&mut self.next_wants)
+    pub(super) fn take_next_entry_pages(&mut self) -> u64 {
+        std::mem::take(&mut self.next_entry_pages)
     }
 
     /// Takes the pages that the disk is to be asked for because a command lacks them.
-    pub(super) fn take_wish(&mut self) -> u64 {
-        std::mem::take(&mut self.wished)
+    pub(super) fn take_growth_request(&mut self) -> u64 {
+        std::mem::take(&mut self.requested_pages)
     }
 }
 
 impl<D: Disk> Node<D> {
     /// Finds room for commands that are to be proposed: for all of them, or for none. Answers what they may take.
-    pub(super) fn find_room(
+    pub(super) fn admit(
         &mut self,
         commands: &[Bytes],
         origin: Origin,
     ) -> Result<Demand, ProposalRefusal> {
-        self.check_log_room(commands, origin)?;
-        let demand = self.find_pages(commands)?;
-        self.log_room.take(commands, origin);
+        self.check_wal_space(commands, origin)?;
+        let demand = self.admit_pages(commands)?;
+        self.wal_space.take(commands, origin);
         Ok(demand)
     }
 
-    fn find_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
+    fn admit_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
         self.await_inherited();
         if self.admission.awaits_others {
             // What lacks room itself may wait for long: then another member should hear of it, and lead.
-            return Err(match self.waits_for_room() {
-                true => ProposalRefusal::NoSpace,
-                false => ProposalRefusal::AwaitsRoom,
+            return Err(if self.waits_for_room() {
+                ProposalRefusal::NoSpace
+            } else {
+                ProposalRefusal::AwaitsRoom
             });
         }
-        let is_full = self.checkpoints.is_out_of_room();
+        let is_full = self.checkpoints.is_out_of_space();
         let reserve = self.store.reserve_pages();
         let left_by_growth = if is_full { reserve } else { reserve / 2 };
-        let seen = glance(commands);
+        let seen = quick_demand(commands);
         if let Some(demand) = seen
-            && self.lacking(demand, left_by_growth.max(demand.copies(&self.store))) == 0
+            && self.shortfall(demand, left_by_growth.max(demand.copies(&self.store))) == 0
         {
             return Ok(demand);
         }
         let least = seen.unwrap_or_else(|| Demand {
-            bytes: commands.iter().map(|it| it.len() as u64 + OVERHEAD).sum(),
+            bytes: commands
+                .iter()
+                .map(|command| command.len() as u64 + OVERHEAD)
+                .sum(),
             ..Demand::default()
         });
-        let room = match Room::of(&self.store, commands.iter().map(|it| &it[..])) {
+        let room = match Room::of(&self.store, commands.iter().map(|command| &command[..])) {
             Ok(room) => room,
             Err(Stop::NeedPages(faults)) if is_full || self.may_be_large(commands) => {
-                self.foresight.add(faults);
+                self.prefetcher.add(faults);
                 return Err(ProposalRefusal::AwaitsRoom);
             }
             // With room on the disk nobody else waits for pages. Damage is reported by whoever needs what lies there.
@@ -201,15 +205,15 @@ impl<D: Disk> Node<D> {
         };
         let demand = Demand::from(&room);
         let left = left.max(demand.copies(&self.store));
-        let lacking = self.lacking(demand, left);
-        if lacking == 0 {
+        let shortfall = self.shortfall(demand, left);
+        if shortfall == 0 {
             return Ok(demand);
         }
-        if self.checkpoints.may_have(lacking) {
-            self.admission.wished = self.admission.wished.max(lacking);
+        if self.checkpoints.may_grow_by(shortfall) {
+            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
             return Err(ProposalRefusal::AwaitsRoom);
         }
-        self.squeeze_in(&room, left)
+        self.admit_from_reserve(&room, left)
     }
 
     /// Has all commands wait, if this member has just begun to lead, for those before that it has not applied.
@@ -221,7 +225,7 @@ impl<D: Disk> Node<D> {
         let last = self.raft.last_point().index;
         // The last entry is the one with which it begins, and takes nothing.
         if last > self.pipeline.applier().state().applied_index + 1 {
-            self.admission.promise(last, Demand::default());
+            self.admission.reserve(last, Demand::default());
             self.admission.awaits_others = true;
         }
     }
@@ -233,16 +237,16 @@ impl<D: Disk> Node<D> {
             bytes: 3 * self.store.used_bytes(),
             ..Demand::default()
         };
-        self.lacking(most, self.store.reserve_pages() / 4) > 0
-            && Room::may_be_large(&self.store, commands.iter().map(|it| &it[..]))
+        self.shortfall(most, self.store.reserve_pages() / 4) > 0
+            && Room::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
     }
 
     /// Takes commands that another member has forwarded, all of them or none: they need room like this member's own.
-    pub(super) fn take_group(&mut self, message: Message) -> Result<(), StepError> {
+    pub(super) fn admit_group(&mut self, message: Message) -> Result<(), StepError> {
         let leads = self.raft.is_leader() && message.term == self.raft.term();
         let found = match &message.body {
             Body::Propose { id, data, .. } if leads => {
-                Some((*id, self.find_room(data, Origin::Forwarded)))
+                Some((*id, self.admit(data, Origin::Forwarded)))
             }
             // The core refuses it.
             _ => None,
@@ -252,14 +256,14 @@ impl<D: Disk> Node<D> {
             None => Demand::default(),
             Some((_, Ok(demand))) => demand,
             Some((_, Err(ProposalRefusal::AwaitsRoom)))
-                if self.admission.held.len() < MOST_HELD =>
+                if self.admission.held.len() < MAX_HELD_GROUPS =>
             {
                 self.admission.held.push(message);
                 return Ok(());
             }
             Some((id, Err(refusal))) => {
                 if refusal == ProposalRefusal::NoSpace {
-                    self.admission.roomier = Some(from);
+                    self.admission.transfer_target = Some(from);
                 }
                 self.raft.refuse(from, id);
                 return Ok(());
@@ -269,7 +273,7 @@ impl<D: Disk> Node<D> {
         self.raft.step(message)?;
         let last = self.raft.last_point().index;
         if last > before {
-            self.admission.promise(last, demand);
+            self.admission.reserve(last, demand);
         }
         Ok(())
     }
@@ -286,32 +290,32 @@ impl<D: Disk> Node<D> {
     }
 
     /// Looks again at what waits for room.
-    pub(super) fn take_held_groups(&mut self) {
+    pub(super) fn retry_held_groups(&mut self) {
         for message in std::mem::take(&mut self.admission.held) {
             // An error had no effect, and its sender is at fault.
-            let _ = self.take_group(message);
+            let _ = self.admit_group(message);
         }
     }
 
     /// Pages that have to be free for this and for all that was proposed before.
     fn wanted(&self, bytes: u64, left: u64) -> u64 {
-        (self.admission.promised.bytes + bytes).div_ceil(PAGE) + left
+        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + left
     }
 
     /// So many pages more at the end of the file are room enough.
-    fn lacking(&self, demand: Demand, left: u64) -> u64 {
-        let lacking = self.wanted(demand.bytes, left);
-        let lacking = lacking.saturating_sub(self.store.free_pages());
+    fn shortfall(&self, demand: Demand, left: u64) -> u64 {
+        let shortfall = self.wanted(demand.bytes, left);
+        let shortfall = shortfall.saturating_sub(self.store.free_pages());
         if demand.adjacent == 0 {
-            return lacking;
+            return shortfall;
         }
         // Twice its own: a change that has to wait for a page is made anew, while its first copy is still there.
-        let at_end = self.admission.promised.adjacent + 2 * demand.adjacent;
-        lacking.max(at_end.saturating_sub(self.store.free_pages_at_end()))
+        let at_end = self.admission.reserved.adjacent + 2 * demand.adjacent;
+        shortfall.max(at_end.saturating_sub(self.store.free_pages_at_end()))
     }
 
     /// Finds room in a file that the disk does not let grow.
-    fn squeeze_in(&mut self, room: &Room, left: u64) -> Result<Demand, ProposalRefusal> {
+    fn admit_from_reserve(&mut self, room: &Room, left: u64) -> Result<Demand, ProposalRefusal> {
         let demand = Demand::from(room);
         let wanted = self.wanted(demand.bytes, left);
         if wanted <= self.store.free_pages() {
@@ -327,7 +331,7 @@ impl<D: Disk> Node<D> {
             {
                 return Err(ProposalRefusal::NoSpace);
             }
-            self.admission.holds_places = !room.runs.is_empty();
+            self.admission.has_reserved_runs = !room.runs.is_empty();
             return Ok(demand);
         }
         if room.purpose != RoomFor::Deletion {
@@ -346,10 +350,10 @@ impl<D: Disk> Node<D> {
         );
         self.admission.refused = Some(match room.deleted {
             0 => format!(
-                "{DISK_FULL}, and a change takes up to {most} MiB of which {free} are left: compact"
+                "{DISK_FULL}: a write needs up to {most} MiB, but only {free} MiB are free; run a compaction"
             ),
             keys => format!(
-                "{DISK_FULL}, and to delete {keys} keys at once takes up to {most} MiB of which {free} are left: delete fewer \
+                "{DISK_FULL}: deleting {keys} keys needs up to {most} MiB, but only {free} MiB are free; delete fewer \
                  keys at once, and compact"
             ),
         });
@@ -357,26 +361,27 @@ impl<D: Disk> Node<D> {
     }
 
     /// With so many pages free, the next entry begins without a closer look: a disk that has never refused any gives more in time.
-    pub(super) fn plenty_of_pages(&self) -> u64 {
-        match self.store.was_refused_space() {
-            true => u64::MAX,
-            false => self.store.reserve_pages(),
+    pub(super) fn ample_pages(&self) -> u64 {
+        if self.store.was_refused_space() {
+            u64::MAX
+        } else {
+            self.store.reserve_pages()
         }
     }
 
     /// Whether the next entry waits for free pages: the disk may give some, or else checkpoints.
     pub(super) fn awaits_free_pages(&mut self) -> bool {
-        if self.admission.next_wants == 0 {
+        if self.admission.next_entry_pages == 0 {
             return false;
         }
         self.store.catch_up();
         let free = self.store.free_pages();
-        let lacking = self.admission.next_wants.saturating_sub(free);
-        if lacking == 0 {
+        let shortfall = self.admission.next_entry_pages.saturating_sub(free);
+        if shortfall == 0 {
             return false;
         }
-        if self.checkpoints.may_have(lacking) {
-            self.admission.wished = self.admission.wished.max(lacking);
+        if self.checkpoints.may_grow_by(shortfall) {
+            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
             return true;
         }
         let can_wait = self.can_regain_pages();
@@ -385,24 +390,24 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whoever waits for room goes on if the disk has answered.
-    pub(super) fn tell_who_waits(&self, has_answered: bool, turn: &mut Turn) {
-        turn.room_settled |= has_answered;
-        turn.work_left |= has_answered && self.admission.next_wants > 0;
+    pub(super) fn wake_waiters(&self, has_resize_finished: bool, turn: &mut Turn) {
+        turn.room_settled |= has_resize_finished;
+        turn.work_left |= has_resize_finished && self.admission.next_entry_pages > 0;
     }
 
     /// Whether nothing has been applied for a while because there is no room for it.
     pub(super) fn waits_for_room(&self) -> bool {
-        matches!(self.admission.lacking_since, Some((_, true)))
+        matches!(self.admission.stalled_since, Some((_, true)))
     }
 
     /// Whether pages are kept for what is to be applied next, so that no upkeep may take any. What there is no room for all the
     /// same can only get some by upkeep.
-    pub(super) fn holds_places(&self) -> bool {
-        self.admission.holds_places && !self.admission.lacks_room
+    pub(super) fn has_reserved_runs(&self) -> bool {
+        self.admission.has_reserved_runs && !self.admission.lacks_space
     }
 
     /// Counts what has been applied.
-    pub(super) fn settle_room(&mut self, turn: &mut Turn) {
+    pub(super) fn release_reservations(&mut self, turn: &mut Turn) {
         let applied = match self.raft.is_leader() {
             true => self.pipeline.applier().state().applied_index,
             // What becomes of the others is the next leader's business.
@@ -412,7 +417,7 @@ impl<D: Disk> Node<D> {
         if !self.admission.open.is_empty() {
             return;
         }
-        self.admission.holds_places = false;
+        self.admission.has_reserved_runs = false;
         if std::mem::take(&mut self.admission.awaits_others) {
             turn.room_settled = true;
             turn.work_left |= !self.admission.held.is_empty();
@@ -420,23 +425,23 @@ impl<D: Disk> Node<D> {
     }
 
     /// Tells what lacks room.
-    pub(super) fn tell_of_room(&mut self, now_ms: u64, turn: &mut Turn) {
+    pub(super) fn report_space(&mut self, now_ms: u64, turn: &mut Turn) {
         if let Some(refused) = self.admission.refused.take()
             && now_ms >= self.admission.silent_until_ms
         {
-            self.admission.silent_until_ms = now_ms + REMINDER_MS;
+            self.admission.silent_until_ms = now_ms + WARNING_INTERVAL_MS;
             turn.notices.push(refused);
         }
-        if !self.admission.lacks_room {
-            self.admission.lacking_since = None;
+        if !self.admission.lacks_space {
+            self.admission.stalled_since = None;
             return;
         }
-        let (since, is_told) = self.admission.lacking_since.get_or_insert((now_ms, false));
-        if !*is_told && now_ms.saturating_sub(*since) >= LONG_MS {
-            *is_told = true;
+        let (since, is_logged) = self.admission.stalled_since.get_or_insert((now_ms, false));
+        if !*is_logged && now_ms.saturating_sub(*since) >= STALL_WARNING_MS {
+            *is_logged = true;
             turn.notices.push(format!(
-                "{APPLY_STALLED} for what the log holds next: nothing more is applied until there is some; serializable \
-                 reads go on")
+                "{APPLY_STALLED} for the next committed entry: applying is paused until space is freed; serializable \
+                 reads continue")
             );
         }
     }
@@ -455,24 +460,24 @@ mod tests {
     }
 
     #[test]
-    fn what_was_promised_is_free_again_when_it_is_applied_or_lost() {
+    fn a_reservation_is_released_when_its_entry_is_applied_or_lost() {
         let mut admission = Admission::default();
         for index in [3, 4, 7] {
-            admission.promise(index, pages(index));
+            admission.reserve(index, pages(index));
         }
         admission.applied(2);
-        assert_eq!(admission.promised, pages(14));
+        assert_eq!(admission.reserved, pages(14));
         admission.applied(3);
-        assert_eq!(admission.promised, pages(11));
+        assert_eq!(admission.reserved, pages(11));
         // A later term has other entries in these places.
-        admission.promise(4, pages(1));
-        assert_eq!(admission.promised, pages(1));
+        admission.reserve(4, pages(1));
+        assert_eq!(admission.reserved, pages(1));
         admission.applied(9);
-        assert_eq!(admission.promised, pages(0));
+        assert_eq!(admission.reserved, pages(0));
     }
 
     #[test]
-    fn no_checkpoint_is_made_for_who_has_given_up() {
+    fn a_checkpoint_request_expires_after_a_tick() {
         let mut admission = Admission {
             awaits_checkpoint: true,
             ..Admission::default()

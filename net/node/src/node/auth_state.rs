@@ -8,7 +8,7 @@
 //! The request has no body. The response is the applied index (u64), the auth revision (u64) and the switch (u8), little-endian.
 
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, ParcelError, enclose};
+use crate::parcel::{Parcel, ParcelError, encode_parcel};
 use crate::reads::WaitingReads;
 use bytes::{Buf, BufMut, BytesMut};
 use reeve_engine::auth::AuthState;
@@ -92,7 +92,7 @@ impl<D: Disk> Node<D> {
         let confirmed = confirmed.max(self.raft.applied_index());
         confirmations.waiting.take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
-            let (bulk, bytes) = (false, enclose(kind, body));
+            let (bulk, bytes) = (false, encode_parcel(kind, body));
             turn.parcels.push(Parcel { to, bulk, bytes });
         };
         if std::mem::take(&mut confirmations.is_stalled)

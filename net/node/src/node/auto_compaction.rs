@@ -18,19 +18,19 @@ pub enum AutoCompaction {
 }
 
 /// A longer time is kept to by a compaction each hour.
-const LONGEST_PAUSE_MS: u64 = 60 * 60 * 1000;
+const MAX_INTERVAL_MS: u64 = 60 * 60 * 1000;
 
 /// The revisions are noted so many times in the time between two compactions.
-const LOOKS: u64 = 10;
+const SAMPLES_PER_INTERVAL: u64 = 10;
 
 /// The time between two compactions by number of revisions.
-const REVISION_PAUSE_MS: u64 = 5 * 60 * 1000;
+const REVISION_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 #[derive(Debug)]
-pub(crate) struct Timetable {
+pub(crate) struct CompactionSchedule {
     what: AutoCompaction,
     /// Unset until time has been heard of.
-    next_look_ms: Option<u64>,
+    next_sample_ms: Option<u64>,
     /// The revisions at the last looks, the oldest first.
     seen: VecDeque<i64>,
     /// The revision of the last compaction, and when it took effect; before the first one, the beginning.
@@ -51,11 +51,11 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Timetable {
+impl CompactionSchedule {
     pub(crate) fn new(what: AutoCompaction) -> Self {
-        Timetable {
+        CompactionSchedule {
             what,
-            next_look_ms: None,
+            next_sample_ms: None,
             seen: VecDeque::new(),
             last: (0, 0),
             has_compacted: false,
@@ -64,33 +64,34 @@ impl Timetable {
     }
 
     /// The time between two compactions, and between two looks.
-    fn pauses(&self) -> (u64, u64) {
+    fn intervals(&self) -> (u64, u64) {
         match self.what {
             AutoCompaction::Periodic(age) => {
-                let pause = milliseconds(age).clamp(LOOKS, LONGEST_PAUSE_MS);
-                (pause, pause / LOOKS)
+                let pause = milliseconds(age).clamp(SAMPLES_PER_INTERVAL, MAX_INTERVAL_MS);
+                (pause, pause / SAMPLES_PER_INTERVAL)
             }
-            AutoCompaction::Revision(_) => (REVISION_PAUSE_MS, REVISION_PAUSE_MS),
+            AutoCompaction::Revision(_) => (REVISION_INTERVAL_MS, REVISION_INTERVAL_MS),
         }
     }
 
     /// The revision to compact now, if it is time to.
-    fn look(&mut self, now_ms: u64, history: History, leads: bool) -> Option<i64> {
-        let (pause, between_looks) = self.pauses();
-        match self.next_look_ms {
+    fn sample(&mut self, now_ms: u64, history: History, leads: bool) -> Option<i64> {
+        let (pause, sample_interval) = self.intervals();
+        match self.next_sample_ms {
             Some(due) if now_ms < due => return None,
             Some(_) => {}
             None => self.last.1 = now_ms,
         }
-        let is_first = self.next_look_ms.is_none();
-        self.next_look_ms = Some(now_ms.saturating_add(between_looks));
+        let is_first = self.next_sample_ms.is_none();
+        self.next_sample_ms = Some(now_ms.saturating_add(sample_interval));
         let wanted = match self.what {
             _ if is_first => None,
             AutoCompaction::Periodic(age) => {
                 // The whole time has to pass once; then there is a compaction each hour at least.
-                let wait = match self.has_compacted {
-                    true => pause,
-                    false => milliseconds(age),
+                let wait = if self.has_compacted {
+                    pause
+                } else {
+                    milliseconds(age)
                 };
                 let is_time = now_ms.saturating_sub(self.last.1) >= wait;
                 self.seen.front().copied().filter(|_| is_time)
@@ -102,7 +103,7 @@ impl Timetable {
         };
         if let AutoCompaction::Periodic(age) = self.what {
             self.seen.push_back(history.revision);
-            let most = milliseconds(age) / between_looks + 1;
+            let most = milliseconds(age) / sample_interval + 1;
             if self.seen.len() as u64 > most {
                 self.seen.pop_front();
             }
@@ -126,8 +127,8 @@ impl Timetable {
 
 impl<D: Disk> Node<D> {
     /// Proposes a compaction when it is time to, and tells what has become of it.
-    pub(crate) fn compact_by_timetable(&mut self, now_ms: u64, turn: &mut Turn) {
-        let Some(timetable) = &mut self.auto_compaction else {
+    pub(crate) fn run_auto_compaction(&mut self, now_ms: u64, turn: &mut Turn) {
+        let Some(schedule) = &mut self.auto_compaction else {
             return;
         };
         let state = self.pipeline.applier().state();
@@ -135,14 +136,14 @@ impl<D: Disk> Node<D> {
             revision: state.revision,
             compacted: state.compacted,
         };
-        let how = match timetable.what {
+        let how = match schedule.what {
             AutoCompaction::Periodic(_) => "periodic",
             AutoCompaction::Revision(_) => "revision",
         };
-        if let Some((revision, begun_ms)) = timetable.proposed
+        if let Some((revision, begun_ms)) = schedule.proposed
             && revision <= history.compacted
         {
-            timetable.done(revision, now_ms);
+            schedule.done(revision, now_ms);
             let took = now_ms.saturating_sub(begun_ms);
             turn.reports.push(format!(
                 "completed auto {how} compaction at revision {revision} after {took} ms"
@@ -150,12 +151,12 @@ impl<D: Disk> Node<D> {
         }
         let leads = self.raft.is_leader();
         if !leads {
-            timetable.proposed = None;
+            schedule.proposed = None;
         }
-        let Some(revision) = timetable.look(now_ms, history, leads) else {
+        let Some(revision) = schedule.sample(now_ms, history, leads) else {
             return;
         };
-        if let Some((revision, _)) = timetable.proposed.take() {
+        if let Some((revision, _)) = schedule.proposed.take() {
             turn.notices.push(format!(
                 "{AUTO_COMPACTION_FAILED} {how} compaction at revision {revision}; trying again"
             ));
@@ -172,7 +173,7 @@ impl<D: Disk> Node<D> {
         };
         // If it is refused now, it is tried again at the next look.
         let _ = self.raft.propose(command);
-        timetable.proposed = Some((revision, now_ms));
+        schedule.proposed = Some((revision, now_ms));
     }
 }
 
@@ -184,16 +185,17 @@ mod tests {
 
     /// Every minute one revision, from 1 at the beginning; the compactions with their minutes, as the leader makes them.
     fn compactions(what: AutoCompaction, minutes: u64, leads: fn(u64) -> bool) -> Vec<(u64, i64)> {
-        let (mut timetable, mut compacted, mut all) = (Timetable::new(what), -1, Vec::new());
+        let (mut schedule, mut compacted, mut all) =
+            (CompactionSchedule::new(what), -1, Vec::new());
         for second in 0..=minutes * 60 {
             let (minute, now_ms) = (second / 60, 7 + second * 1000);
             let history = History {
                 revision: 1 + minute as i64,
                 compacted,
             };
-            if let Some(revision) = timetable.look(now_ms, history, leads(minute)) {
+            if let Some(revision) = schedule.sample(now_ms, history, leads(minute)) {
                 compacted = revision;
-                timetable.done(revision, now_ms);
+                schedule.done(revision, now_ms);
                 all.push((minute, revision));
             }
         }
@@ -202,7 +204,7 @@ mod tests {
 
     /// What etcd's loop does with the same clock and revisions.
     #[test]
-    fn a_period_is_kept_in_tenths() {
+    fn periodic_mode_samples_ten_times_per_period() {
         let periodic = |minutes: u64| AutoCompaction::Periodic(Duration::from_secs(minutes * 60));
         let always = |_| true;
         assert_eq!(
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_later_goes_on() {
+    fn a_new_leader_continues_the_schedule() {
         let ten = AutoCompaction::Periodic(Duration::from_secs(600));
         let never = compactions(ten, 100, |_| false);
         assert_eq!(never, []);
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_revisions_is_kept_every_five_minutes() {
+    fn revision_mode_compacts_every_five_minutes() {
         let kept = compactions(AutoCompaction::Revision(7), 21, |_| true);
         assert_eq!(kept, [(10, 4), (15, 9), (20, 14)]);
         assert_eq!(
@@ -240,14 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compacted_already_is_not_compacted_again() {
-        let mut timetable = Timetable::new(AutoCompaction::Revision(0));
+    fn a_compacted_revision_is_not_compacted_again() {
+        let mut schedule = CompactionSchedule::new(AutoCompaction::Revision(0));
         let mut at = |minute: u64, revision, compacted| {
             let history = History {
                 revision,
                 compacted,
             };
-            timetable.look(minute * MINUTE, history, true)
+            schedule.sample(minute * MINUTE, history, true)
         };
         assert_eq!(at(0, 9, -1), None);
         assert_eq!(at(5, 9, 9), None);

@@ -22,7 +22,7 @@ const OWNER: u64 = 2;
 /// Writes and flushes of a checkpoint.
 const TOKEN_JOB: u64 = OWNER << 56 | 1;
 /// Allocation of room.
-const TOKEN_ROOM: u64 = OWNER << 56 | 2;
+const TOKEN_RESIZE: u64 = OWNER << 56 | 2;
 
 /// Page images that the store takes back from a checkpoint in one turn.
 const IMAGES_PER_TURN: usize = 1024;
@@ -31,30 +31,30 @@ const IMAGES_PER_TURN: usize = 1024;
 const RETRY_MS: u64 = 1000;
 
 /// Bytes by which the page file becomes shorter at once. While the kernel is at it, no flush of the log begins.
-pub(super) const CUT_BYTES: u64 = 8 << 20;
+pub(super) const SHRINK_STEP_BYTES: u64 = 8 << 20;
 
 /// Room in the page file for pages to come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Room {
-    Enough,
+enum FileSpace {
+    Sufficient,
     /// The disk has been asked for more, and whether it had refused before.
-    Asked(SpaceRequest, bool),
+    Growing(SpaceRequest, bool),
     /// It has been asked for so many pages more that a command waits for. A refusal of these does not make the disk full.
-    Wished(SpaceRequest, u64),
+    GrowingOnDemand(SpaceRequest, u64),
     /// What a refused request may have taken all the same goes back. A disk that counts as full is asked again at this time.
-    GivingBack(Option<u64>),
+    Releasing(Option<u64>),
     /// The disk is full. It is asked again at this time, in milliseconds.
     Refused(u64),
     /// The file becomes shorter, piece by piece: to the first of these lengths now, to the second in the end.
-    Cutting(u64, u64),
+    Shrinking(u64, u64),
     /// It has the first of these lengths, and is to have the second.
-    Longer(u64, u64),
+    ShrinkPending(u64, u64),
 }
 
 /// Room for what a write-out overwrites. It is there, unless the file system takes new room for that, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WriteRoom {
-    Enough,
+enum OverwriteSpace {
+    Sufficient,
     /// The disk was full. The write-out begins again at this time, in milliseconds.
     Refused(u64),
     /// It has begun again, and has not ended.
@@ -67,21 +67,21 @@ pub(crate) struct Checkpoints {
     job: Option<CheckpointJob>,
     /// The job has to hear of what it has submitted before it can go on.
     waits_for_disk: bool,
-    write_room: WriteRoom,
-    room: Room,
+    overwrite_space: OverwriteSpace,
+    file_space: FileSpace,
     /// So many pages that a command waited for were refused. Until this time, in milliseconds, no more are asked for.
-    wish_refused: Option<(u64, u64)>,
+    denied_growth: Option<(u64, u64)>,
     /// Who waits for room may ask again.
-    has_answered: bool,
+    has_resize_finished: bool,
     /// When the log is asked to try again to make its next segment.
     log_retry_ms: u64,
     /// The last checkpoint to begin holds what the one before holds: no further one brings pages back.
     is_repeated: bool,
     /// What the log had written when the last checkpoint began.
-    log_at_last: Statistics,
+    wal_at_last: Statistics,
     /// Bytes that the log had more than the page file at the start, until a checkpoint with all of them begins. Otherwise a member
     /// that is killed again and again would have ever more to apply.
-    inherited_bytes: u64,
+    replayed_bytes: u64,
     /// Since when a checkpoint is due that cannot begin, as more is applied than this member's log has durable.
     ahead_since_ms: Option<u64>,
     /// The last entry of the log, and since when it is the last.
@@ -91,19 +91,19 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(file: FileHandle, inherited_bytes: u64) -> Self {
+    pub(crate) fn new(file: FileHandle, replayed_bytes: u64) -> Self {
         Checkpoints {
             file,
             job: None,
             waits_for_disk: false,
-            write_room: WriteRoom::Enough,
-            room: Room::Enough,
-            wish_refused: None,
-            has_answered: false,
+            overwrite_space: OverwriteSpace::Sufficient,
+            file_space: FileSpace::Sufficient,
+            denied_growth: None,
+            has_resize_finished: false,
             log_retry_ms: 0,
             is_repeated: false,
-            log_at_last: Statistics::default(),
-            inherited_bytes,
+            wal_at_last: Statistics::default(),
+            replayed_bytes,
             ahead_since_ms: None,
             quiet_since: (0, 0),
             was_quiet: false,
@@ -112,9 +112,9 @@ impl Checkpoints {
 
     /// Goes on with another file; nothing may be under way in the old one, which is given back.
     pub(crate) fn replace_file(&mut self, file: FileHandle) -> FileHandle {
-        assert!(self.is_idle(), "the old file is at rest");
+        assert!(self.is_idle(), "no I/O is in flight on the old file");
         let old = std::mem::replace(&mut self.file, file);
-        self.room = Room::Enough;
+        self.file_space = FileSpace::Sufficient;
         self.is_repeated = false;
         old
     }
@@ -132,20 +132,23 @@ impl Checkpoints {
 
     fn is_changing_length(&self) -> bool {
         matches!(
-            self.room,
-            Room::Asked(..) | Room::Wished(..) | Room::GivingBack(_) | Room::Cutting(..)
+            self.file_space,
+            FileSpace::Growing(..)
+                | FileSpace::GrowingOnDemand(..)
+                | FileSpace::Releasing(_)
+                | FileSpace::Shrinking(..)
         )
     }
 
     /// Whether no change of the file's length is under way.
-    pub(crate) fn is_room_settled(&self) -> bool {
-        !self.is_changing_length() && !matches!(self.room, Room::Longer(..))
+    pub(crate) fn is_length_settled(&self) -> bool {
+        !self.is_changing_length() && !matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
     /// Has the file, which is `present` bytes long, end at `length` bytes.
     pub(crate) fn cut(&mut self, present: u64, length: u64) {
-        assert!(self.is_room_settled(), "one change at a time");
-        self.room = Room::Longer(present, length);
+        assert!(self.is_length_settled(), "one change at a time");
+        self.file_space = FileSpace::ShrinkPending(present, length);
     }
 
     /// Whether a completion with this token is of the page file.
@@ -154,32 +157,35 @@ impl Checkpoints {
     }
 
     /// Whether the disk has refused room that the page file wants.
-    pub(crate) fn is_out_of_room(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         matches!(
-            self.room,
-            Room::Refused(_) | Room::Asked(_, true) | Room::GivingBack(Some(_))
-        ) || self.write_room != WriteRoom::Enough
+            self.file_space,
+            FileSpace::Refused(_) | FileSpace::Growing(_, true) | FileSpace::Releasing(Some(_))
+        ) || self.overwrite_space != OverwriteSpace::Sufficient
     }
 
     /// Whether the disk may have room for so many pages more that a command waits for.
-    pub(crate) fn may_have(&self, pages: u64) -> bool {
-        !self.is_out_of_room() && self.wish_refused.is_none_or(|(_, refused)| pages < refused)
+    pub(crate) fn may_grow_by(&self, pages: u64) -> bool {
+        !self.is_out_of_space()
+            && self
+                .denied_growth
+                .is_none_or(|(_, refused)| pages < refused)
     }
 
     /// Takes note that so many pages were refused, which a command waits for.
-    fn refuse_wish(&mut self, pages: u64, now_ms: u64) {
-        self.wish_refused = Some((now_ms + RETRY_MS, pages));
+    fn deny_growth(&mut self, pages: u64, now_ms: u64) {
+        self.denied_growth = Some((now_ms + RETRY_MS, pages));
     }
 
     /// Whether the file is to become shorter, and nothing is under way for that.
-    pub(crate) fn awaits_cut(&self) -> bool {
-        matches!(self.room, Room::Longer(..))
+    pub(crate) fn awaits_shrink(&self) -> bool {
+        matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
     /// Some file systems keep what a request took before it was refused. It goes back: the log needs room, too.
-    fn give_back(&self, store: &Store, disk: &mut impl Disk) {
+    fn release_partial_allocation(&self, store: &Store, disk: &mut impl Disk) {
         let (file, length) = (self.file, store.file_bytes().max(store.occupied_bytes()));
-        disk.submit(TOKEN_ROOM, Operation::Truncate { file, length });
+        disk.submit(TOKEN_RESIZE, Operation::Truncate { file, length });
     }
 
     /// Takes the end of an operation on the page file.
@@ -192,104 +198,113 @@ impl Checkpoints {
     ) -> Result<(), NodeError> {
         if completion.token == TOKEN_JOB {
             let Some(job) = &mut self.job else {
-                unreachable!("a job is kept until all it has submitted has ended")
+                unreachable!("a job is kept until all its I/O has completed")
             };
             job.on_completion(completion);
             self.waits_for_disk = false;
             return Ok(());
         }
-        self.room = match (self.room, completion.result) {
-            (Room::Asked(request, _) | Room::Wished(request, _), Ok(_)) => {
+        self.file_space = match (self.file_space, completion.result) {
+            (FileSpace::Growing(request, _) | FileSpace::GrowingOnDemand(request, _), Ok(_)) => {
                 store.space_granted(request);
-                Room::Enough
+                FileSpace::Sufficient
             }
-            (Room::Asked(..), Err(DiskError::NoSpace { .. })) => {
+            (FileSpace::Growing(..), Err(DiskError::NoSpace { .. })) => {
                 // The first time it was asked for much at once: there may be room for less.
                 let is_full = store.space_refused();
-                self.give_back(store, disk);
-                Room::GivingBack(is_full.then_some(now_ms + RETRY_MS))
+                self.release_partial_allocation(store, disk);
+                FileSpace::Releasing(is_full.then_some(now_ms + RETRY_MS))
             }
-            (Room::Wished(_, pages), Err(DiskError::NoSpace { .. })) => {
+            (FileSpace::GrowingOnDemand(_, pages), Err(DiskError::NoSpace { .. })) => {
                 if store.space_refused() {
-                    self.refuse_wish(pages, now_ms);
+                    self.deny_growth(pages, now_ms);
                 }
-                self.give_back(store, disk);
-                Room::GivingBack(None)
+                self.release_partial_allocation(store, disk);
+                FileSpace::Releasing(None)
             }
-            (Room::GivingBack(again_at), Ok(_) | Err(DiskError::NoSpace { .. })) => {
-                again_at.map_or(Room::Enough, Room::Refused)
+            (FileSpace::Releasing(again_at), Ok(_) | Err(DiskError::NoSpace { .. })) => {
+                again_at.map_or(FileSpace::Sufficient, FileSpace::Refused)
             }
-            (Room::Cutting(now, end), Ok(_)) if now > end => Room::Longer(now, end),
+            (FileSpace::Shrinking(now, end), Ok(_)) if now > end => {
+                FileSpace::ShrinkPending(now, end)
+            }
             // Some file systems need room for that, too. A file that stays longer does no harm.
-            (Room::Cutting(..), Ok(_) | Err(DiskError::NoSpace { .. })) => Room::Enough,
+            (FileSpace::Shrinking(..), Ok(_) | Err(DiskError::NoSpace { .. })) => {
+                FileSpace::Sufficient
+            }
             (_, Err(error)) => return Err(error.into()),
-            _ => unreachable!("nobody has asked for a change of the file's length"),
+            _ => unreachable!("no resize was requested"),
         };
-        self.has_answered |= !self.is_changing_length();
+        self.has_resize_finished |= !self.is_changing_length();
         Ok(())
     }
 
     /// Has the log ask a disk that was full again.
-    fn keep_log_room(&mut self, wal: &mut Wal, now_ms: u64) {
+    fn retry_wal_allocation(&mut self, wal: &mut Wal, now_ms: u64) {
         if wal.space() == Space::Full && now_ms >= self.log_retry_ms {
             self.log_retry_ms = now_ms + RETRY_MS;
             wal.retry_space();
         }
     }
 
-    /// Asks for room if it runs low, and asks a disk that was full again. While it is not, commands may wait for `wished` pages.
+    /// Asks for room if it runs low, and asks a disk that was full again. While it is not, commands may wait for `requested_pages` pages.
     /// Otherwise the file becomes shorter, if it is to and may.
-    fn keep_room(
+    fn resize_file(
         &mut self,
         store: &mut Store,
         disk: &mut impl Disk,
-        (wished, may_cut): (u64, bool),
+        (requested_pages, may_shrink): (u64, bool),
         now_ms: u64,
     ) {
-        self.wish_refused = self.wish_refused.filter(|(until_ms, _)| now_ms < *until_ms);
-        match self.room {
+        self.denied_growth = self
+            .denied_growth
+            .filter(|(until_ms, _)| now_ms < *until_ms);
+        match self.file_space {
             _ if self.is_changing_length() => return,
-            Room::Refused(at) if now_ms < at => return,
+            FileSpace::Refused(at) if now_ms < at => return,
             _ => {}
         }
         let needed = store.space_wanted();
-        let is_wish = needed.is_none() && self.may_have(wished);
-        let wanted = needed.or_else(|| store.space_for(wished).filter(|_| is_wish));
-        if let Room::Longer(present, end) = self.room
+        let is_on_demand = needed.is_none() && self.may_grow_by(requested_pages);
+        let wanted = needed.or_else(|| store.space_for(requested_pages).filter(|_| is_on_demand));
+        if let FileSpace::ShrinkPending(present, end) = self.file_space
             && wanted.is_none()
         {
-            if !may_cut {
+            if !may_shrink {
                 return;
             }
-            let length = present.saturating_sub(CUT_BYTES).max(end);
-            self.room = Room::Cutting(length, end);
+            let length = present.saturating_sub(SHRINK_STEP_BYTES).max(end);
+            self.file_space = FileSpace::Shrinking(length, end);
             let file = self.file;
-            return disk.submit(TOKEN_ROOM, Operation::Truncate { file, length });
+            return disk.submit(TOKEN_RESIZE, Operation::Truncate { file, length });
         }
-        if let (Room::Longer(present, end), Some(request)) = (self.room, wanted)
+        if let (FileSpace::ShrinkPending(present, end), Some(request)) = (self.file_space, wanted)
             && request.offset + request.length <= present
         {
             // What was to be given back next is still there.
             store.space_granted(request);
-            self.room = Room::Longer(present, end.max(request.offset + request.length));
-            self.has_answered = true;
+            self.file_space =
+                FileSpace::ShrinkPending(present, end.max(request.offset + request.length));
+            self.has_resize_finished = true;
             return;
         }
         let Some(request) = wanted else {
             // Nothing is wanted either when the file is as long as it can become.
-            if wished > 0 {
-                self.refuse_wish(wished, now_ms);
-                self.has_answered = true;
+            if requested_pages > 0 {
+                self.deny_growth(requested_pages, now_ms);
+                self.has_resize_finished = true;
             }
-            self.room = match store.is_short_of_space() {
-                true => Room::Refused(now_ms + RETRY_MS),
-                false => Room::Enough,
+            self.file_space = if store.is_short_of_space() {
+                FileSpace::Refused(now_ms + RETRY_MS)
+            } else {
+                FileSpace::Sufficient
             };
             return;
         };
-        self.room = match is_wish {
-            true => Room::Wished(request, wished),
-            false => Room::Asked(request, matches!(self.room, Room::Refused(_))),
+        self.file_space = if is_on_demand {
+            FileSpace::GrowingOnDemand(request, requested_pages)
+        } else {
+            FileSpace::Growing(request, matches!(self.file_space, FileSpace::Refused(_)))
         };
         let (file, offset, length) = (self.file, request.offset, request.length);
         let operation = Operation::Allocate {
@@ -297,19 +312,19 @@ impl Checkpoints {
             offset,
             length,
         };
-        disk.submit(TOKEN_ROOM, operation);
+        disk.submit(TOKEN_RESIZE, operation);
     }
 }
 
 impl<D: Disk> Node<D> {
     /// Whether so many pages wait to be written that applying has to wait.
-    pub(crate) fn is_behind_with_pages(&self) -> bool {
+    pub(crate) fn is_over_dirty_limit(&self) -> bool {
         self.store.dirty_bytes() >= self.options.checkpoints.dirty_limit
     }
 
     /// Whether so many pages wait to be written that work which can wait has to: clients must never meet
-    /// [`Node::is_behind_with_pages`] because of it.
-    pub(crate) fn has_pages_enough(&self) -> bool {
+    /// [`Node::is_over_dirty_limit`] because of it.
+    pub(crate) fn is_over_background_dirty_limit(&self) -> bool {
         let options = &self.options.checkpoints;
         self.store.dirty_bytes() >= options.dirty_limit.midpoint(options.dirty_bytes)
     }
@@ -317,7 +332,7 @@ impl<D: Disk> Node<D> {
     /// Whether the disk is full and the room is used that is kept for what frees space. That copies pages, too, and what
     /// it leaves comes back when two further checkpoints are complete: these must not wait until much has changed.
     pub(crate) fn is_short_of_pages(&self) -> bool {
-        self.checkpoints.is_out_of_room() && self.store.is_short_of_space()
+        self.checkpoints.is_out_of_space() && self.store.is_short_of_space()
     }
 
     /// Whether a checkpoint is under way whose end brings pages back that are short. One that waits for room may wait for
@@ -325,7 +340,7 @@ impl<D: Disk> Node<D> {
     pub(crate) fn is_regaining_pages(&self) -> bool {
         self.is_short_of_pages()
             && self.checkpoints.job.is_some()
-            && !matches!(self.checkpoints.write_room, WriteRoom::Refused(_))
+            && !matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_))
             && !self.pipeline.is_inside_entry()
     }
 
@@ -342,7 +357,7 @@ impl<D: Disk> Node<D> {
 
     /// Whether a checkpoint that can be written may bring pages back.
     pub(crate) fn can_regain_pages(&self) -> bool {
-        let is_held_up = matches!(self.checkpoints.write_room, WriteRoom::Refused(_));
+        let is_held_up = matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_));
         !is_held_up && (self.checkpoints.job.is_some() || self.would_checkpoint_help())
     }
 
@@ -350,9 +365,9 @@ impl<D: Disk> Node<D> {
     pub(crate) fn write_out(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         // What the file in use holds is of no use any more once a snapshot is being installed.
         let is_installing = self.incoming.is_installing();
-        if is_installing && matches!(self.checkpoints.write_room, WriteRoom::Refused(_)) {
+        if is_installing && matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_)) {
             self.checkpoints.job = None;
-            self.checkpoints.write_room = WriteRoom::Enough;
+            self.checkpoints.overwrite_space = OverwriteSpace::Sufficient;
         }
         if !is_installing && self.checkpoints.job.is_none() {
             self.start_due_job(now_ms, turn);
@@ -360,17 +375,20 @@ impl<D: Disk> Node<D> {
         let slice = self.slice(now_ms);
         self.continue_write_out(now_ms, slice, turn)?;
         // The record of a snapshot may wait for it.
-        self.checkpoints.keep_log_room(&mut self.wal, now_ms);
+        self.checkpoints.retry_wal_allocation(&mut self.wal, now_ms);
         if is_installing {
             return Ok(());
         }
-        let wanted = (self.admission.take_wish(), self.may_cut(now_ms, turn));
+        let wanted = (
+            self.admission.take_growth_request(),
+            self.may_shrink(now_ms, turn),
+        );
         self.checkpoints
-            .keep_room(&mut self.store, &mut self.disk, wanted, now_ms);
-        let has_answered = std::mem::take(&mut self.checkpoints.has_answered);
-        self.tell_who_waits(has_answered, turn);
-        self.watch_disk_room(turn);
-        self.tell_of_room(now_ms, turn);
+            .resize_file(&mut self.store, &mut self.disk, wanted, now_ms);
+        let has_resize_finished = std::mem::take(&mut self.checkpoints.has_resize_finished);
+        self.wake_waiters(has_resize_finished, turn);
+        self.update_disk_full(turn);
+        self.report_space(now_ms, turn);
         Ok(())
     }
 
@@ -380,7 +398,7 @@ impl<D: Disk> Node<D> {
         let reason = self.due_checkpoint(now_ms);
         // A checkpoint that only replaces a write-back is optional: if it cannot start now, the write-back runs.
         let is_required = reason.is_some_and(|reason| reason != CheckpointReason::WriteBack);
-        self.note_lead_over_log(is_required, now_ms, turn);
+        self.track_wal_lag(is_required, now_ms, turn);
         if let Some(reason) = reason
             && self.begin_write_out()
         {
@@ -435,7 +453,7 @@ impl<D: Disk> Node<D> {
         let options = &self.options.checkpoints;
         let is_urgent = self.is_checkpoint_urgent();
         let bytes = match self.store.dirty_bytes() {
-            _ if is_urgent || self.has_pages_enough() => options.slice_bytes * 8,
+            _ if is_urgent || self.is_over_background_dirty_limit() => options.slice_bytes * 8,
             dirty if dirty >= options.dirty_bytes => options.slice_bytes * 4,
             _ => options.slice_bytes,
         };
@@ -467,8 +485,8 @@ impl<D: Disk> Node<D> {
             None
         };
         if is_whole && job.is_some() {
-            self.checkpoints.log_at_last = self.wal.statistics();
-            self.checkpoints.inherited_bytes -= self.inherited_bytes();
+            self.checkpoints.wal_at_last = self.wal.statistics();
+            self.checkpoints.replayed_bytes -= self.replayed_bytes();
             self.checkpoints.is_repeated = is_repeated;
             self.defragmentation.checkpoint_begun();
             self.housekeeping.checkpoint_begun();
@@ -491,12 +509,12 @@ impl<D: Disk> Node<D> {
         let Some(job) = &mut checkpoints.job else {
             return Ok(());
         };
-        if let WriteRoom::Refused(at) = checkpoints.write_room {
+        if let OverwriteSpace::Refused(at) = checkpoints.overwrite_space {
             if now_ms < at {
                 return Ok(());
             }
             job.begin_again();
-            checkpoints.write_room = WriteRoom::Retrying;
+            checkpoints.overwrite_space = OverwriteSpace::Retrying;
         }
         let before = job.written_bytes();
         job.sync_after(slice.sync_bytes);
@@ -510,7 +528,7 @@ impl<D: Disk> Node<D> {
             Progress::Paced if slice.bytes == 0 => turn.work_later = true,
             Progress::Paced => turn.work_left = true,
             Progress::Finished if job.is_out_of_space() => {
-                checkpoints.write_room = WriteRoom::Refused(now_ms + RETRY_MS);
+                checkpoints.overwrite_space = OverwriteSpace::Refused(now_ms + RETRY_MS);
                 // Applying may have waited for its end.
                 turn.work_left = true;
             }
@@ -519,7 +537,7 @@ impl<D: Disk> Node<D> {
                 turn.work_left = true;
             }
             Progress::Finished => {
-                checkpoints.write_room = WriteRoom::Enough;
+                checkpoints.overwrite_space = OverwriteSpace::Sufficient;
                 self.end_write_out()?;
                 // Applying may have waited for this.
                 turn.work_left = true;
@@ -545,7 +563,7 @@ impl<D: Disk> Node<D> {
                 term: kept.applied_term,
                 data: bytes::Bytes::new(),
             }))?;
-            self.cut_log();
+            self.truncate_log();
         }
         Ok(())
     }
@@ -577,7 +595,8 @@ impl<D: Disk> Node<D> {
     }
 
     fn finish_job(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        let is_refused = |it: &Checkpoints| matches!(it.write_room, WriteRoom::Refused(_));
+        let is_refused =
+            |state: &Checkpoints| matches!(state.overwrite_space, OverwriteSpace::Refused(_));
         while self.checkpoints.job.is_some() && !is_refused(&self.checkpoints) {
             if self.checkpoints.waits_for_disk {
                 self.wait_for_disk(now_ms)?;

@@ -101,14 +101,14 @@ impl<D: Disk> Node<D> {
     }
 
     /// Does the next slice, if one is due.
-    pub(crate) fn defragment_further(
+    pub(crate) fn advance_defragmentation(
         &mut self,
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
         match self.defragmentation.stage {
             Stage::Waiting(sweep)
-                if self.can_do_upkeep() && !self.housekeeping.is_under_way(sweep) =>
+                if self.can_run_background_work() && !self.housekeeping.is_under_way(sweep) =>
             {
                 let in_runs = self.defragmentation.in_runs;
                 let task = match in_runs {
@@ -119,16 +119,18 @@ impl<D: Disk> Node<D> {
                 turn.work_left = true;
                 Ok(())
             }
-            Stage::Moving(_) if self.can_do_upkeep() => match self.pages_to_move(SLICE, now_ms) {
-                Some(pages) => self.move_pages(pages, turn),
-                None => {
-                    turn.work_later = true;
-                    Ok(())
+            Stage::Moving(_) if self.can_run_background_work() => {
+                match self.pages_to_move(SLICE, now_ms) {
+                    Some(pages) => self.move_pages(pages, turn),
+                    None => {
+                        turn.work_later = true;
+                        Ok(())
+                    }
                 }
-            },
+            }
             Stage::Settling {
                 left: 0, has_moved, ..
-            } if self.checkpoints.is_room_settled() && !self.incoming.is_installing() => {
+            } if self.checkpoints.is_length_settled() && !self.incoming.is_installing() => {
                 if self.store.collect() {
                     turn.work_left = true;
                     return Ok(());
@@ -148,7 +150,7 @@ impl<D: Disk> Node<D> {
                 }
                 Ok(())
             }
-            Stage::Cutting if self.checkpoints.is_room_settled() => {
+            Stage::Cutting if self.checkpoints.is_length_settled() => {
                 self.store.prefer_low_pages(false);
                 self.defragmentation.stage = Stage::Idle;
                 Ok(())

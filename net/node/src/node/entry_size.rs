@@ -11,7 +11,7 @@ use reeve_raft::{Body, ProposeError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalRefusal {
     /// It is larger than an entry of the log may be; it never will be taken.
-    #[error("it has {bytes} bytes, and an entry of the log has {limit} at most")]
+    #[error("entry of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -20,10 +20,10 @@ pub enum ProposalRefusal {
     },
     /// It may be taken shortly: the log is behind, the page file is being given more room, or it is being looked up how much the
     /// command takes.
-    #[error("it waits for room in the log or the page file: propose it again")]
+    #[error("waiting for space in the WAL or the page file: retry the proposal")]
     AwaitsRoom,
     /// The disk is full, and the page file has no room for what the command takes.
-    #[error("the disk has no room for it")]
+    #[error("not enough disk space for the proposal")]
     NoSpace,
     /// The consensus core does not take it, now.
     #[error(transparent)]
@@ -34,9 +34,10 @@ impl<D: Disk> Node<D> {
     /// Refuses what the log would not take as an entry.
     pub(crate) fn check_entry_size(&self, bytes: usize) -> Result<(), ProposalRefusal> {
         let limit = self.wal.largest_entry();
-        match bytes <= limit {
-            true => Ok(()),
-            false => Err(ProposalRefusal::TooLarge { bytes, limit }),
+        if bytes <= limit {
+            Ok(())
+        } else {
+            Err(ProposalRefusal::TooLarge { bytes, limit })
         }
     }
 

@@ -17,7 +17,7 @@ impl<D: Disk> Node<D> {
             self.raft.drain(&mut self.output);
             if self.output.is_empty() {
                 self.snapshot_refused();
-                self.log_room.note_appended(&self.wal);
+                self.wal_space.note_appended(&self.wal);
                 return Ok(());
             }
             // What the core gives out may leave before this write is durable: it holds back what may not. What it says of
@@ -39,14 +39,14 @@ impl<D: Disk> Node<D> {
             }
             if let Some(leadership) = self.output.leadership {
                 self.follow_leadership(leadership, now_ms);
-                turn.work_left |= self.lease_questions.are_due();
+                turn.work_left |= self.lease_requests.are_due();
                 turn.leadership = Some(leadership);
             }
         }
     }
 
     fn follow_leadership(&mut self, leadership: Leadership, now_ms: u64) {
-        self.lease_questions.restart();
+        self.lease_requests.restart();
         self.expiry.restart();
         match leadership.role {
             Role::Leader if !self.lessor.is_primary() => {
@@ -120,7 +120,7 @@ impl<D: Disk> Node<D> {
             position = Some(self.log_snapshot(&point)?);
         }
         for entry in self.output.entries.drain(..) {
-            self.foresight.look_at(&self.store, &entry);
+            self.prefetcher.inspect(&self.store, &entry);
             let record = LogEntry {
                 index: entry.index,
                 term: entry.term,

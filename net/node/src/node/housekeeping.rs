@@ -2,7 +2,7 @@
 
 use super::{Node, Turn};
 use crate::NodeError;
-use crate::cold_pages::with_pages;
+use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, CompactTask, SeparateTask, Step, Thoroughness};
@@ -27,15 +27,15 @@ pub(crate) struct Housekeeping {
     /// Sweeps that somebody has waited for, and that are over.
     awaited_sweeps: u64,
     /// There was no room for the last step.
-    lacks_room: bool,
+    lacks_space: bool,
     /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
     pub(super) swept_bytes: u64,
     /// Space is dearer than the work that it takes.
     pub(crate) saves_space: bool,
     /// The keys are being given their places.
-    pub(crate) separation: Option<SeparateTask>,
+    pub(crate) migration: Option<SeparateTask>,
     /// When it is looked at next whether they should be, in milliseconds.
-    pub(crate) separation_look_ms: u64,
+    pub(crate) next_migration_check_ms: u64,
     /// Pages are being brought in for it, while all else goes on.
     waits_for_pages: bool,
 }
@@ -58,11 +58,11 @@ impl Housekeeping {
             awaited_revision: None,
             is_awaited_again: false,
             awaited_sweeps: 0,
-            lacks_room: false,
+            lacks_space: false,
             swept_bytes: 0,
             saves_space: false,
-            separation: None,
-            separation_look_ms: 0,
+            migration: None,
+            next_migration_check_ms: 0,
             waits_for_pages: false,
         })
     }
@@ -82,9 +82,10 @@ impl Housekeeping {
 
     /// Up to which revision space is given back now, when the store is compacted at `compacted`.
     fn target(&mut self, compacted: i64) -> i64 {
-        match self.is_awaited {
-            true => *self.awaited_revision.get_or_insert(compacted),
-            false => compacted,
+        if self.is_awaited {
+            *self.awaited_revision.get_or_insert(compacted)
+        } else {
+            compacted
         }
     }
 
@@ -98,7 +99,7 @@ impl Housekeeping {
 
     /// Whether it is not over, and can go on.
     pub(crate) fn is_under_way(&self, sweep: AwaitedSweep) -> bool {
-        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_room
+        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_space
     }
 
     /// Whether nothing is to be given back now.
@@ -126,15 +127,15 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether the store may be changed by what no entry asks for.
-    pub(crate) fn can_do_upkeep(&self) -> bool {
+    pub(crate) fn can_run_background_work(&self) -> bool {
         !(self.incoming.is_installing()
             || self.waits_for_pages
             || self.housekeeping.waits_for_pages
             || self.pipeline.is_inside_entry()
             || self.pipeline.is_dirty()
-            || self.has_pages_enough()
+            || self.is_over_background_dirty_limit()
             || self.is_regaining_pages()
-            || self.holds_places())
+            || self.has_reserved_runs())
     }
 
     /// Has pages brought in that only work of this kind waits for.
@@ -152,16 +153,19 @@ impl<D: Disk> Node<D> {
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
         let is_wanted = self.housekeeping.is_awaited || self.housekeeping.saves_space;
-        let thoroughness = match is_wanted || self.is_quiet() || self.is_disk_full {
-            true => Thoroughness::Everything,
-            false => Thoroughness::Worthwhile,
+        let thoroughness = if is_wanted || self.is_quiet() || self.is_disk_full {
+            Thoroughness::Everything
+        } else {
+            Thoroughness::Worthwhile
         };
         let has_more = compacted > self.housekeeping.compacted
             || (self.housekeeping.has_left_some && thoroughness == Thoroughness::Everything);
         if self.housekeeping.compaction.is_none() && has_more {
             self.housekeeping.compaction = Some(CompactTask::new());
         }
-        if !self.can_do_upkeep() || (!self.housekeeping.is_idle() && self.has_swept_enough()) {
+        if !self.can_run_background_work()
+            || (!self.housekeeping.is_idle() && self.is_over_sweep_limit())
+        {
             return Ok(());
         }
         let target = self.housekeeping.target(compacted);
@@ -170,7 +174,7 @@ impl<D: Disk> Node<D> {
             self.housekeeping.awaited_revision = None;
             return Ok(());
         };
-        self.housekeeping.lacks_room = false;
+        self.housekeeping.lacks_space = false;
         let (begun, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
         let step = task.step(
             &mut self.store,
@@ -190,10 +194,10 @@ impl<D: Disk> Node<D> {
                 self.housekeeping.finish(target, has_left_some);
                 turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
-            Ok(Step::Refused(_)) => unreachable!("nobody is asked"),
+            Ok(Step::Refused(_)) => unreachable!("a sweep is never rejected"),
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // The next turn with room goes on.
-            Err(Stop::NoSpace(_)) => self.housekeeping.lacks_room = true,
+            Err(Stop::NoSpace(_)) => self.housekeeping.lacks_space = true,
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }
         self.store.publish();

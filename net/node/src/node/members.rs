@@ -2,8 +2,8 @@
 
 use super::{Node, Turn};
 use crate::apply::Pause;
-use crate::membership::{CONFIGURATION_KEY, Judged, MemberChange, MembersChanged, judge};
-use crate::{Answered, NodeError};
+use crate::membership::{CONFIGURATION_KEY, ChangeOutcome, MemberChange, MembersChanged, validate};
+use crate::{CommandResult, NodeError};
 use reeve_engine::apply::Applied;
 use reeve_engine::btree::{Store, TreeId};
 use reeve_engine::disk::Disk;
@@ -40,31 +40,32 @@ impl<D: Disk> Node<D> {
         let index = entry.index;
         let change = ConfigurationChange::from_bytes(&entry.data)
             .map_err(|source| NodeError::UnreadableChange { index, source })?;
-        let told = MemberChange::from_configuration_change(&change)
+        let requested = MemberChange::from_configuration_change(&change)
             .map_err(|source| NodeError::UnreadableChange { index, source })?;
-        let judged = judge(
+        let validated = validate(
             self.pipeline.members(),
             self.raft.configuration(),
             &change,
-            &told,
+            &requested,
         );
-        if let Ok(judged) = &judged
-            && let Err(stop) = write(&mut self.store, told.member, judged)
+        if let Ok(validated) = &validated
+            && let Err(stop) = write(&mut self.store, requested.member, validated)
         {
             // Nothing was noted yet: the same is written again when the pages are there.
             return Pause::from_stop(stop).map(Some);
         }
-        let outcome = match judged {
-            Ok(judged) => {
-                self.pipeline.note_member(told.member, judged.record);
-                Ok(judged.configuration)
+        let outcome = match validated {
+            Ok(validated) => {
+                self.pipeline
+                    .note_member(requested.member, validated.record);
+                Ok(validated.configuration)
             }
             Err(refusal) => Err(refusal),
         };
         self.raft
             .apply_configuration(outcome.is_ok().then_some(&change));
-        self.pipeline.finish_next(Answered {
-            request: told.request,
+        self.pipeline.finish_next(CommandResult {
+            request: requested.request,
             outcome: match &outcome {
                 Ok(_) => Ok(Applied::MembersChanged),
                 Err(refusal) => Err(*refusal),
@@ -81,11 +82,11 @@ impl<D: Disk> Node<D> {
 }
 
 /// Writes what a change comes to. May be repeated.
-fn write(store: &mut Store, member: u64, judged: &Judged) -> pages::Outcome<()> {
-    match &judged.record {
+fn write(store: &mut Store, member: u64, validated: &ChangeOutcome) -> pages::Outcome<()> {
+    match &validated.record {
         Some(record) => save_member(store, record)?,
         None => remove_member(store, member)?,
     }
-    let row = judged.configuration.to_bytes();
+    let row = validated.configuration.to_bytes();
     store.insert(TreeId::Members, CONFIGURATION_KEY, &[], Some(&row), true)
 }

@@ -5,7 +5,7 @@ mod auth_state;
 mod auto_compaction;
 mod checkpoint_options;
 mod checkpoints;
-mod comparison;
+mod corruption_check;
 mod defragmentation;
 mod entry_size;
 mod exchange;
@@ -13,7 +13,6 @@ mod full_disk;
 mod housekeeping;
 mod large_store;
 mod leases;
-mod log_room;
 mod members;
 mod pace;
 mod recovery;
@@ -22,12 +21,13 @@ mod snapshots;
 mod step;
 mod turn;
 mod version;
+mod wal_space;
 
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use checkpoints::CheckpointReason;
 pub use entry_size::ProposalRefusal;
-pub use leases::{LeaseAnswer, LeaseQuestion, TooManyQuestions};
+pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 pub use recovery::Started;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use step::StepRefusal;
@@ -35,21 +35,20 @@ pub use turn::{PublishedRoot, Turn};
 pub use version::CLUSTER_VERSION;
 
 use crate::apply::{Limits, Pause, Pipeline};
-use crate::cold_pages::Foresight;
-use crate::forwarding::{Forwarding, Repeats};
+use crate::forwarding::{DedupTable, Forwarding};
+use crate::prefetch::Prefetcher;
 use crate::reads::WaitingReads;
 use crate::writes::Writes;
 use crate::{NodeError, NodeOptions};
 use admission::Admission;
 use auth_state::AuthConfirmations;
-use auto_compaction::Timetable;
+use auto_compaction::CompactionSchedule;
 use bytes::Bytes;
 use checkpoints::Checkpoints;
-use comparison::Comparisons;
+use corruption_check::CorruptionChecks;
 use defragmentation::Defragmentation;
 use housekeeping::Housekeeping;
-use leases::{Expiry, LeaseQuestions, note_lease};
-use log_room::{LogRoom, Origin};
+use leases::{Expiry, LeaseRequests, note_lease};
 use pace::WritePace;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthState;
@@ -64,6 +63,7 @@ use reeve_raft::{LogReadPurpose, Output, Raft};
 use slow_disk::SlowDisk;
 use snapshots::{Incoming, Outgoing};
 use version::VersionProposals;
+use wal_space::{Origin, WalSpace};
 
 /// Records that one turn applies before others have their turn.
 const APPLY_BUDGET: u32 = 4096;
@@ -87,11 +87,11 @@ pub struct Node<D> {
     pipeline: Pipeline,
     lessor: Lessor,
     housekeeping: Housekeeping,
-    foresight: Foresight,
+    prefetcher: Prefetcher,
     checkpoints: Checkpoints,
     pace: WritePace,
     admission: Admission,
-    log_room: LogRoom,
+    wal_space: WalSpace,
     defragmentation: Defragmentation,
     writes: Writes,
     output: Output,
@@ -111,15 +111,15 @@ pub struct Node<D> {
     reads: WaitingReads,
     auth_confirmations: AuthConfirmations,
     forwarding: Forwarding,
-    repeats: Repeats,
-    lease_questions: LeaseQuestions,
+    dedup: DedupTable,
+    lease_requests: LeaseRequests,
     slow_disk: SlowDisk,
     page_files: Box<dyn PageFiles>,
     /// Snapshots on their way to other members, and to this one.
     outgoing: Outgoing,
     incoming: Incoming,
-    comparisons: Comparisons,
-    auto_compaction: Option<Timetable>,
+    corruption_checks: CorruptionChecks,
+    auto_compaction: Option<CompactionSchedule>,
 }
 
 impl<D: Disk> Node<D> {
@@ -143,16 +143,16 @@ impl<D: Disk> Node<D> {
                 options.request_nonce,
                 options.election_ticks,
             ),
-            repeats: Repeats::default(),
+            dedup: DedupTable::default(),
             slow_disk: SlowDisk::default(),
-            lease_questions: LeaseQuestions::new(options.incarnation, options.election_ticks),
+            lease_requests: LeaseRequests::new(options.incarnation, options.election_ticks),
             reads: WaitingReads::default(),
             auth_confirmations: AuthConfirmations::default(),
             page_files,
             outgoing: Outgoing::default(),
             incoming: Incoming::default(),
-            comparisons: Comparisons::default(),
-            auto_compaction: options.auto_compaction.map(Timetable::new),
+            corruption_checks: CorruptionChecks::default(),
+            auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
             options,
             disk,
             raft,
@@ -162,11 +162,11 @@ impl<D: Disk> Node<D> {
             pipeline,
             lessor,
             housekeeping,
-            foresight: Foresight::default(),
+            prefetcher: Prefetcher::default(),
             checkpoints,
             pace: WritePace::default(),
             admission: Admission::default(),
-            log_room: LogRoom::default(),
+            wal_space: WalSpace::default(),
             defragmentation: Defragmentation::default(),
             writes: Writes::default(),
             output: Output::default(),
@@ -212,9 +212,9 @@ impl<D: Disk> Node<D> {
     pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
         self.check_entry_size(command.len())?;
         if self.raft.is_leader() {
-            let demand = self.find_room(std::slice::from_ref(&command), Origin::Clients)?;
+            let demand = self.admit(std::slice::from_ref(&command), Origin::Clients)?;
             let point = self.raft.propose(command)?;
-            self.admission.promise(point.index, demand);
+            self.admission.reserve(point.index, demand);
         } else if self.raft.leader().is_none() {
             self.raft.propose(command)?;
         } else {
@@ -227,11 +227,11 @@ impl<D: Disk> Node<D> {
     pub fn tick(&mut self) {
         self.raft.tick();
         self.forwarding.tick();
-        self.lease_questions.tick(self.raft.is_leader());
+        self.lease_requests.tick(self.raft.is_leader());
         self.auth_confirmations.tick();
         self.incoming.tick();
-        self.comparisons.tick();
-        self.tick_sendings();
+        self.corruption_checks.tick();
+        self.tick_outgoing();
         self.tick_admission();
     }
 
@@ -260,11 +260,11 @@ impl<D: Disk> Node<D> {
         (turn.work_left, turn.work_later) = (false, false);
         self.check_fence()?;
         self.collect_completions(now_ms)?;
-        self.take_held_groups();
+        self.retry_held_groups();
         self.expire_leases(now_ms);
         self.propose_version();
         self.receive_snapshot(now_ms, turn)?;
-        self.begin_lease_questions(now_ms, turn);
+        self.start_lease_requests(now_ms, turn);
         self.exchange(now_ms, turn)?;
         self.apply(now_ms, turn)?;
         // What has been applied may let the core go on, and what it then wants written should not wait.
@@ -281,16 +281,16 @@ impl<D: Disk> Node<D> {
         self.advance_auth_confirmations(turn);
         turn.work_left |= self.can_expire_more(now_ms);
         self.send_snapshots(turn)?;
-        self.compare(turn);
-        self.compact_by_timetable(now_ms, turn);
+        self.check_corruption(turn);
+        self.run_auto_compaction(now_ms, turn);
         self.housekeep(turn)?;
-        self.separate_keys(now_ms, turn)?;
-        self.defragment_further(now_ms, turn)?;
+        self.migrate_layout(now_ms, turn)?;
+        self.advance_defragmentation(now_ms, turn)?;
         self.write_out(now_ms, turn)?;
-        self.give_way(now_ms, turn)?;
+        self.transfer_leadership_if_needed(now_ms, turn)?;
         self.wal.pump(&mut self.disk)?;
-        turn.room_settled |= self.log_room.take_news();
-        turn.early_faults = self.foresight.take();
+        turn.room_settled |= self.wal_space.take_wakeup();
+        turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
         // Whatever comes next may take long: what readers have left behind must not wait for it.
         self.store.rest();
@@ -306,7 +306,7 @@ impl<D: Disk> Node<D> {
                 let event = self.wal.on_completion(&mut self.disk, completion)?;
                 match event {
                     Some(LogEvent::Read { ticket, entries }) => self.read_back(ticket, entries)?,
-                    Some(_) => self.log_room.note_progress(&self.wal),
+                    Some(_) => self.wal_space.note_progress(&self.wal),
                     None => {}
                 }
             } else if Checkpoints::owns(completion.token) {
@@ -316,7 +316,7 @@ impl<D: Disk> Node<D> {
             } else if snapshots::owns(completion.token) {
                 self.on_snapshot_completion(completion)?;
             } else {
-                unreachable!("an operation of nobody has ended: {completion:?}");
+                unreachable!("completion with an unknown token: {completion:?}");
             }
         }
         self.completions = completions;
@@ -332,9 +332,9 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         if !self.waits_for_pages
-            && (self.is_behind_with_pages()
+            && (self.is_over_dirty_limit()
                 || self.is_regaining_pages()
-                || self.awaits_own_log(now_ms)
+                || self.awaits_wal(now_ms)
                 || self.awaits_free_pages())
         {
             // What is finished is answered; the rest follows when pages have been written.
@@ -358,8 +358,8 @@ impl<D: Disk> Node<D> {
                 turn.leases_expired += u64::from(has_expired && self.lessor.is_primary());
             }
             if note_lease(&mut self.lessor, &answered, now_ms) {
-                self.lease_questions.changed();
-                turn.work_left |= self.lease_questions.wait_for_an_end();
+                self.lease_requests.changed();
+                turn.work_left |= self.lease_requests.awaits_revoke();
             }
             if answered.request.member == self.options.request_nonce {
                 if let Ok(Applied::Compacted { physical: true, .. }) = answered.outcome {
@@ -374,31 +374,32 @@ impl<D: Disk> Node<D> {
                 .applied(self.pipeline.applier().state().applied_index);
             self.report_lost_requests(turn);
         }
-        self.settle_room(turn);
+        self.release_reservations(turn);
         Ok(())
     }
 
     fn run_pipeline(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
-        self.admission.lacks_room = false;
+        self.admission.lacks_space = false;
         if self.pipeline.is_idle() {
             return Ok(Pause::Idle);
         }
         let begun = turn.measured.begin();
         let pause = self.apply_entries(now_ms, turn)?;
-        self.pipeline.hand_over_counts(begun, &mut turn.measured);
+        self.pipeline.report_counts(begun, &mut turn.measured);
         Ok(pause)
     }
 
     fn apply_entries(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
         let mut limits = Limits {
             budget: Budget::new(self.records_at_once()),
-            entries: match self.is_short_of_pages() {
-                true => ENTRIES_WHEN_SHORT,
-                false => usize::MAX,
+            entries: if self.is_short_of_pages() {
+                ENTRIES_WHEN_SHORT
+            } else {
+                usize::MAX
             },
-            plenty: self.plenty_of_pages(),
+            ample_pages: self.ample_pages(),
             // Whoever has waited for free pages has got them, or all that there are.
-            presses_on: self.admission.take_next_wants() > 0,
+            force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,
         };
         loop {
@@ -454,12 +455,11 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         let after_revision = std::mem::replace(&mut self.published_revision, revision);
-        let events = match self.events.has_gap() {
-            false => Some(std::mem::take(&mut self.events)),
-            true => {
-                self.events.clear();
-                None
-            }
+        let events = if self.events.has_gap() {
+            self.events.clear();
+            None
+        } else {
+            Some(std::mem::take(&mut self.events))
         };
         turn.published.push(PublishedRoot {
             after_revision,
@@ -472,14 +472,14 @@ impl<D: Disk> Node<D> {
     fn wait(&mut self, pause: Pause, turn: &mut Turn) {
         match pause {
             Pause::Pages(faults) => {
-                self.foresight.note_wait();
+                self.prefetcher.activate();
                 self.waits_for_pages = true;
                 turn.faults = faults;
             }
             // It is asked for at the end of the turn, and its arrival begins another.
-            Pause::Room => self.admission.lacks_room = true,
+            Pause::Room => self.admission.lacks_space = true,
             Pause::FreePages(pages) => {
-                self.admission.next_wants = pages;
+                self.admission.next_entry_pages = pages;
                 turn.work_left = true;
             }
             Pause::Idle | Pause::Budget | Pause::Configuration => {}

@@ -7,14 +7,14 @@
 //! One client's put takes a flush and little more, so it notices pieces that a thousand clients do not. It meets far smaller
 //! ones, at a slower pace, as long as the pages are written in time all the same.
 
-use super::checkpoints::CUT_BYTES;
+use super::checkpoints::SHRINK_STEP_BYTES;
 use crate::node::{Node, Turn};
 use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::pages::PAGE_BYTES;
 use std::iter::zip;
 
 /// Milliseconds after an append for which clients are taken to go on writing.
-const LATELY_MS: u64 = 200;
+const ACTIVE_WINDOW_MS: u64 = 200;
 
 /// What may be written at once after a while without a turn.
 const CREDIT_LIMIT: i64 = 1 << 20;
@@ -29,18 +29,18 @@ const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 const GENTLE_SYNC_BYTES: u64 = 64 << 10;
 
 /// and is written at this part of the pace.
-const GENTLE_PART: u64 = 4;
+const GENTLE_PACE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct WritePace {
     /// Bytes that may be written; less than none after a large piece.
     credit: i64,
     /// Up to when it was reckoned.
-    reckoned_ms: u64,
+    updated_ms: u64,
     /// The last entry of the log, and since when it is the last.
     last_append: (u64, u64),
     /// When the file may become shorter again.
-    next_cut_ms: u64,
+    next_shrink_ms: u64,
     /// When pages were moved the last time.
     moved_ms: u64,
     /// The amounts of the deadlines when the last write-out began.
@@ -67,13 +67,13 @@ impl WritePace {
     }
 
     fn is_written_to(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.last_append.1) < LATELY_MS
+        now_ms.saturating_sub(self.last_append.1) < ACTIVE_WINDOW_MS
     }
 
     /// What may be written by now, at so many bytes a millisecond.
     fn credit(&mut self, bytes_per_ms: u64, now_ms: u64) -> u64 {
-        let passed = now_ms.saturating_sub(self.reckoned_ms);
-        self.reckoned_ms = now_ms;
+        let passed = now_ms.saturating_sub(self.updated_ms);
+        self.updated_ms = now_ms;
         let earned = i64::try_from(passed.saturating_mul(bytes_per_ms)).unwrap_or(i64::MAX);
         self.credit = self.credit.saturating_add(earned).min(CREDIT_LIMIT);
         u64::try_from(self.credit).unwrap_or(0)
@@ -88,7 +88,7 @@ impl WritePace {
 
 impl<D: Disk> Node<D> {
     /// Whether clients write, and nothing makes it urgent that pages are written.
-    pub(super) fn has_time_to_write(&self, now_ms: u64) -> bool {
+    pub(super) fn should_throttle(&self, now_ms: u64) -> bool {
         self.options.checkpoints.pace > 0
             && self.pace.is_written_to(now_ms)
             && !self.awaits_written_pages()
@@ -98,37 +98,42 @@ impl<D: Disk> Node<D> {
     pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
         self.pace.look(self.wal.last_index(), now_ms);
         let options = self.options.checkpoints;
-        let (pace, sync_bytes) = match self.may_write_gently() {
-            true => (options.pace.div_ceil(GENTLE_PART), GENTLE_SYNC_BYTES),
-            false => (options.pace, SYNC_BYTES),
+        let (pace, sync_bytes) = if self.may_write_gently() {
+            (
+                options.pace.div_ceil(GENTLE_PACE_DIVISOR),
+                GENTLE_SYNC_BYTES,
+            )
+        } else {
+            (options.pace, SYNC_BYTES)
         };
         let credit = self.pace.credit(pace, now_ms);
-        let is_calm =
-            self.store.dirty_bytes() < self.most_dirty_bytes() && !self.is_checkpoint_late();
-        match is_calm && self.has_time_to_write(now_ms) {
-            true => Slice {
+        let is_calm = self.store.dirty_bytes() < self.max_throttled_dirty_bytes()
+            && !self.is_checkpoint_late();
+        if is_calm && self.should_throttle(now_ms) {
+            Slice {
                 bytes: credit,
                 sync_bytes: options.sync_bytes.min(sync_bytes),
                 is_urgent: false,
-            },
-            false => self.largest_slice(),
+            }
+        } else {
+            self.largest_slice()
         }
     }
 
     /// What brings the time nearer at which a write-out gives up the pace, each with the amount at which it does: the log that counts,
     /// all of the log, whose padding begins to count at some point, and changed pages.
     fn deadlines(&self) -> [(u64, u64); 3] {
-        let (counted, late) = self.log_until_late();
+        let (counted, late) = self.wal_deadline();
         let padded = late.saturating_add(self.options.checkpoints.padding_bytes);
         [
             (counted, late),
-            (self.written_log_bytes(), padded),
-            (self.store.dirty_bytes(), self.most_dirty_bytes()),
+            (self.written_wal_bytes(), padded),
+            (self.store.dirty_bytes(), self.max_throttled_dirty_bytes()),
         ]
     }
 
     /// What is being written counts until all of it is, and clients change others meanwhile.
-    fn most_dirty_bytes(&self) -> u64 {
+    fn max_throttled_dirty_bytes(&self) -> u64 {
         let dirty_bytes = self.options.checkpoints.dirty_bytes;
         dirty_bytes + dirty_bytes / 2
     }
@@ -157,10 +162,10 @@ impl<D: Disk> Node<D> {
     /// How many pages a defragmentation may look at now, `most` if nobody else writes: what it moves has to be written, and while it
     /// is at it, puts wait.
     pub(super) fn pages_to_move(&mut self, most: u32, now_ms: u64) -> Option<u32> {
-        if !self.has_time_to_write(now_ms) {
+        if !self.should_throttle(now_ms) {
             return Some(most);
         }
-        if self.has_moved_enough(now_ms) || now_ms == self.pace.moved_ms {
+        if self.is_over_move_limit(now_ms) || now_ms == self.pace.moved_ms {
             return None;
         }
         self.pace.moved_ms = now_ms;
@@ -170,17 +175,17 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether the file may become shorter by a further piece: the disk is busy with what is let go of, too.
-    pub(super) fn may_cut(&mut self, now_ms: u64, turn: &mut Turn) -> bool {
-        if !self.checkpoints.awaits_cut() {
+    pub(super) fn may_shrink(&mut self, now_ms: u64, turn: &mut Turn) -> bool {
+        if !self.checkpoints.awaits_shrink() {
             return false;
         }
-        if self.has_time_to_write(now_ms) && now_ms < self.pace.next_cut_ms {
+        if self.should_throttle(now_ms) && now_ms < self.pace.next_shrink_ms {
             turn.work_later = true;
             return false;
         }
         let pace = self.options.checkpoints.pace.max(1);
         // It costs a disk less than to write as much.
-        self.pace.next_cut_ms = now_ms + CUT_BYTES / pace / 4;
+        self.pace.next_shrink_ms = now_ms + SHRINK_STEP_BYTES / pace / 4;
         true
     }
 }
@@ -197,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_follows_the_time_that_passes() {
+    fn credit_accumulates_with_time() {
         let mut pace = WritePace::default();
         assert_eq!(pace.credit(1000, 5), 5000);
         pace.spend(7500);
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_write_until_a_while_after_the_last_append() {
+    fn clients_count_as_active_for_a_window_after_the_last_append() {
         let mut pace = WritePace::default();
         pace.look(7, 1000);
         pace.look(7, 1150);

@@ -5,7 +5,7 @@ use super::checkpoints::Checkpoints;
 use super::housekeeping::Housekeeping;
 use super::snapshots::PageFiles;
 use crate::apply::Pipeline;
-use crate::cold_pages::with_pages;
+use crate::prefetch::with_pages;
 use crate::{NodeError, NodeOptions, membership};
 use bytes::Bytes;
 use reeve_engine::apply::Applier;
@@ -70,19 +70,22 @@ impl<D: Disk> Node<D> {
             recovered.hard_state.commit = recovered.entries.len() as u64;
         } else if options.force_new_cluster {
             let own = options.member_id;
-            membership::stand_alone(own, &members, &mut recovered, &mut wal, &mut disk)?;
+            membership::force_new_cluster(own, &members, &mut recovered, &mut wal, &mut disk)?;
         }
         let entries_to_apply = wal.last_index() - state.applied_index;
         let entries = recovered.entries.iter();
         let commands_to_apply: Vec<Bytes> = entries
-            .filter(|it| it.index > state.applied_index && it.kind == EntryKind::Command)
-            .map(|it| it.data.clone())
+            .filter(|entry| entry.index > state.applied_index && entry.kind == EntryKind::Command)
+            .map(|entry| entry.data.clone())
             .collect();
-        let inherited_bytes = commands_to_apply.iter().map(|it| it.len() as u64).sum();
+        let replayed_bytes = commands_to_apply
+            .iter()
+            .map(|command| command.len() as u64)
+            .sum();
         let raft = Raft::new(consensus_config(&options), recovered)?;
         let pipeline = Pipeline::new(applier, members, &options)?;
         let housekeeping = Housekeeping::new(&store)?;
-        make_room(&mut store, file, &mut disk)?;
+        allocate_initial_space(&mut store, file, &mut disk)?;
         // Requests that grow the store are refused before they get here; what is committed has to be applied.
         store.use_reserve(true);
         let node = Node::assemble(
@@ -94,7 +97,7 @@ impl<D: Disk> Node<D> {
             pipeline,
             lessor,
             housekeeping,
-            Checkpoints::new(file, inherited_bytes),
+            Checkpoints::new(file, replayed_bytes),
             page_files,
         );
         Ok(Started {
@@ -106,7 +109,11 @@ impl<D: Disk> Node<D> {
 }
 
 /// Has the room allocated with which the store begins. A full disk is not an error: reads do without.
-fn make_room(store: &mut Store, file: FileHandle, disk: &mut impl Disk) -> Result<(), NodeError> {
+fn allocate_initial_space(
+    store: &mut Store,
+    file: FileHandle,
+    disk: &mut impl Disk,
+) -> Result<(), NodeError> {
     let Some(request) = store.space_wanted() else {
         return Ok(());
     };

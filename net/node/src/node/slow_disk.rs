@@ -13,16 +13,16 @@ use reeve_raft::MemberId;
 use std::collections::BTreeSet;
 
 /// A flush is slow that takes longer than so many milliseconds.
-const SLOW_MS: u64 = 500;
+const SLOW_FSYNC_MS: u64 = 500;
 
 /// So many milliseconds of slow flushes are enough.
-const ENOUGH_MS: u64 = 3000;
+const TRANSFER_AFTER_MS: u64 = 3000;
 
 /// After so many milliseconds without a flush what was seen before counts no more.
-const FORGOTTEN_MS: u64 = 3000;
+const IDLE_RESET_MS: u64 = 3000;
 
 /// So many milliseconds lie between two attempts: while one is under way, nothing can be proposed.
-const NEXT_ATTEMPT_MS: u64 = 5000;
+const TRANSFER_INTERVAL_MS: u64 = 5000;
 
 /// What the flushes of the log were like lately.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct SlowDisk {
     slow_since: Option<u64>,
     /// When the last flush ended.
     ended: u64,
-    peers: QuickPeers,
+    peers: FastPeers,
     /// Not before this moment leadership is handed over again.
     next_attempt: u64,
 }
@@ -46,18 +46,18 @@ impl SlowDisk {
             if flushes > done || !is_flushing {
                 self.begun = None;
                 self.ended = now_ms;
-                if now_ms.saturating_sub(since) <= SLOW_MS {
+                if now_ms.saturating_sub(since) <= SLOW_FSYNC_MS {
                     self.slow_since = None;
                 }
             }
-            if now_ms.saturating_sub(since) > SLOW_MS {
+            if now_ms.saturating_sub(since) > SLOW_FSYNC_MS {
                 self.slow_since.get_or_insert(since);
             }
         }
         if is_flushing && self.begun.is_none() {
             self.begun = Some((now_ms, flushes));
         }
-        let is_idle = self.begun.is_none() && now_ms.saturating_sub(self.ended) > FORGOTTEN_MS;
+        let is_idle = self.begun.is_none() && now_ms.saturating_sub(self.ended) > IDLE_RESET_MS;
         if is_idle {
             self.slow_since = None;
         }
@@ -68,55 +68,59 @@ impl SlowDisk {
 
 /// Which peers make new entries durable in good time. One entry is followed at a time, from the turn in which it came.
 #[derive(Debug, Default)]
-struct QuickPeers {
+struct FastPeers {
     /// The last index in the turn before.
     last: u64,
     /// The entry that is followed, and since when.
     target: u64,
     since: u64,
     /// Peers that had it in good time, and those that had the one before.
-    quick: [BTreeSet<MemberId>; 2],
+    fast: [BTreeSet<MemberId>; 2],
 }
 
-impl QuickPeers {
+impl FastPeers {
     /// Looks at the end of the log, each turn.
     fn observe(&mut self, now_ms: u64, last: u64) {
-        let is_done = self.target == 0 || now_ms.saturating_sub(self.since) > SLOW_MS;
+        let is_done = self.target == 0 || now_ms.saturating_sub(self.since) > SLOW_FSYNC_MS;
         if last > self.last && is_done {
             (self.target, self.since) = (last, now_ms);
-            self.quick.swap(0, 1);
-            self.quick[0].clear();
+            self.fast.swap(0, 1);
+            self.fast[0].clear();
         }
         self.last = last;
     }
 
     /// A peer has everything up to an index on its disk. It is quick if it takes half the time that makes a flush slow.
     fn has(&mut self, peer: MemberId, matched: u64, now_ms: u64) {
-        let is_prompt = now_ms.saturating_sub(self.since) <= SLOW_MS / 2;
+        let is_prompt = now_ms.saturating_sub(self.since) <= SLOW_FSYNC_MS / 2;
         if self.target > 0 && matched >= self.target && is_prompt {
-            self.quick[0].insert(peer);
+            self.fast[0].insert(peer);
         }
     }
 
-    fn is_quick(&self, peer: MemberId) -> bool {
-        self.quick.iter().any(|quick| quick.contains(&peer))
+    fn is_fast(&self, peer: MemberId) -> bool {
+        self.fast.iter().any(|fast| fast.contains(&peer))
     }
 }
 
 impl<D: Disk> Node<D> {
     /// A voter whose disk is not slow.
-    fn quick_voter(&self) -> Option<MemberId> {
+    fn fast_voter(&self) -> Option<MemberId> {
         self.raft
             .peers()
             .filter(|peer| {
-                !peer.learner && peer.active && self.slow_disk.peers.is_quick(peer.member)
+                !peer.learner && peer.active && self.slow_disk.peers.is_fast(peer.member)
             })
             .max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.member)))
             .map(|peer| peer.member)
     }
 
     /// Hands leadership over if the disk has been slow for long enough and another voter's is not, or to who has more room.
-    pub(crate) fn give_way(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+    pub(crate) fn transfer_leadership_if_needed(
+        &mut self,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) -> Result<(), NodeError> {
         let flushes = self.wal.statistics().flushes;
         // A log that has no room for its next group is no better than one whose flush does not end.
         let is_flushing = self.wal.is_pending();
@@ -127,25 +131,25 @@ impl<D: Disk> Node<D> {
             let peers = &mut self.slow_disk.peers;
             peers.has(peer.member, peer.matched, now_ms);
         }
-        let roomier = self.admission.take_roomier();
-        let is_due = slow_ms >= ENOUGH_MS || roomier.is_some();
+        let transfer_target = self.admission.take_transfer_target();
+        let is_due = slow_ms >= TRANSFER_AFTER_MS || transfer_target.is_some();
         let is_early = now_ms < self.slow_disk.next_attempt;
         let leads = self.raft.is_leader() && self.raft.transferring_to().is_none();
         if !is_due || is_early || !leads {
             return Ok(());
         }
-        let Some(next) = roomier.or_else(|| self.quick_voter()) else {
+        let Some(next) = transfer_target.or_else(|| self.fast_voter()) else {
             return Ok(());
         };
         if self.raft.transfer_leadership(next).is_ok() {
-            self.slow_disk.next_attempt = now_ms + NEXT_ATTEMPT_MS;
-            turn.notices.push(match roomier {
+            self.slow_disk.next_attempt = now_ms + TRANSFER_INTERVAL_MS;
+            turn.notices.push(match transfer_target {
                 Some(_) => format!(
-                    "{DISK_FULL}, and has no room for what member {next:x} forwards: leadership is handed over to it"
+                    "{DISK_FULL} and cannot take the writes that member {next:x} forwards: transferring leadership to it"
                 ),
                 None => format!(
-                    "{SLOW_DISK}: its flushes have taken over {SLOW_MS} ms each for {slow_ms} ms; leadership is \
-                     handed over to member {next:x}"
+                    "{SLOW_DISK}: each WAL fsync has taken over {SLOW_FSYNC_MS} ms for the last {slow_ms} ms; transferring \
+                     leadership to member {next:x}"
                 ),
             });
             // What it has asked the other for leaves at once.
@@ -160,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_of_slow_flushes_counts_from_the_first() {
+    fn consecutive_slow_fsyncs_count_from_the_first() {
         let mut disk = SlowDisk::default();
         assert_eq!(disk.observe(1000, 0, true), 0);
         assert_eq!(disk.observe(1400, 0, true), 0);
@@ -172,34 +176,34 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_flush_or_a_long_rest_ends_the_row() {
+    fn a_fast_fsync_or_an_idle_period_resets_the_count() {
         let mut disk = SlowDisk::default();
         disk.observe(1000, 0, true);
         disk.observe(1700, 1, true);
-        assert_eq!(disk.observe(1710, 2, false), 0, "a quick one");
+        assert_eq!(disk.observe(1710, 2, false), 0, "a fast fsync");
         disk.observe(2000, 2, true);
         assert_eq!(disk.observe(2700, 3, false), 700);
         assert_eq!(disk.observe(5600, 3, false), 3600);
-        assert_eq!(disk.observe(5800, 3, false), 0, "a rest");
+        assert_eq!(disk.observe(5800, 3, false), 0, "an idle period");
     }
 
     #[test]
-    fn who_has_a_new_entry_in_half_the_time_is_quick() {
-        let mut peers = QuickPeers::default();
+    fn a_peer_is_fast_if_it_acknowledges_within_half_the_threshold() {
+        let mut peers = FastPeers::default();
         peers.observe(1000, 9);
         peers.has(1, 9, 1100);
         peers.has(2, 8, 1100);
         peers.has(2, 9, 1300);
-        assert!(peers.is_quick(1) && !peers.is_quick(2));
+        assert!(peers.is_fast(1) && !peers.is_fast(2));
         // The next one to be followed is one that comes in the very turn.
         peers.observe(1400, 12);
         peers.observe(1600, 12);
         peers.has(2, 12, 1600);
-        assert!(!peers.is_quick(2));
+        assert!(!peers.is_fast(2));
         peers.observe(1700, 13);
-        assert!(peers.is_quick(1), "the time before");
+        assert!(peers.is_fast(1), "it was fast for the previous entry");
         peers.has(2, 13, 1800);
         peers.observe(2400, 15);
-        assert!(!peers.is_quick(1) && peers.is_quick(2));
+        assert!(!peers.is_fast(1) && peers.is_fast(2));
     }
 }

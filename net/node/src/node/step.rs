@@ -1,11 +1,12 @@
 //! What comes from other members and from operators.
 
 use super::auth_state::{KIND_AUTH_STATE_REQUEST, KIND_AUTH_STATE_RESPONSE};
-use super::comparison::{
-    Finding, KIND_FINDING, KIND_QUESTION, KIND_REPLY, KIND_VERDICT, Question, Reply,
+use super::corruption_check::{
+    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_LEGACY_REPORT,
+    KIND_REPORT, Report,
 };
-use super::leases::{KIND_LEASE_ANSWERS, KIND_LEASE_QUESTIONS};
-use super::snapshots::{KIND_PART, KIND_RECEIPT, Part, Receipt};
+use super::leases::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
+use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
 use super::{Node, Turn};
 use crate::forwarding::Group;
 use crate::membership::{MemberChange, is_readable};
@@ -23,7 +24,7 @@ use reeve_raft::{
 #[derive(Debug, thiserror::Error)]
 pub enum StepRefusal {
     /// The message names another sender than the link it came by.
-    #[error("a message from member {from:x} says that it is from {named:x}")]
+    #[error("message from member {from:x} claims to be from member {named:x}")]
     Sender {
         /// Who sent it.
         from: MemberId,
@@ -34,7 +35,7 @@ pub enum StepRefusal {
     #[error(transparent)]
     Consensus(#[from] StepError),
     /// A forwarded command cannot be read, so no member could apply it.
-    #[error("member {from:x} forwards a command that cannot be read: {source}")]
+    #[error("member {from:x} forwarded an invalid command: {source}")]
     Command {
         /// Who sent it.
         from: MemberId,
@@ -42,7 +43,7 @@ pub enum StepRefusal {
         source: CommandError,
     },
     /// A parcel cannot be read.
-    #[error("member {from:x} sends a parcel that cannot be taken: {source}")]
+    #[error("member {from:x} sent an invalid parcel: {source}")]
     Parcel {
         /// Who sent it.
         from: MemberId,
@@ -50,13 +51,13 @@ pub enum StepRefusal {
         source: ParcelError,
     },
     /// A forwarded change of the members cannot be read, so no member could apply it.
-    #[error("member {from:x} forwards a change of the members that cannot be read")]
+    #[error("member {from:x} forwarded an invalid membership change")]
     Change {
         /// Who sent it.
         from: MemberId,
     },
     /// An entry, or what is to become one, is larger than this member's log takes.
-    #[error("member {from:x} sends what this member cannot write to its log: {source}")]
+    #[error("member {from:x} sent an entry that does not fit in the WAL: {source}")]
     Size {
         /// Who sent it.
         from: MemberId,
@@ -64,7 +65,7 @@ pub enum StepRefusal {
         source: ProposalRefusal,
     },
     /// The core's own message for a snapshot, which travels in parcels instead.
-    #[error("member {from:x} sends a snapshot as a message; snapshots travel in parcels")]
+    #[error("member {from:x} sent a snapshot as a Raft message instead of as parcels")]
     Snapshot {
         /// Who sent it.
         from: MemberId,
@@ -98,11 +99,11 @@ impl<D: Disk> Node<D> {
                 if *kind == EntryKind::Configuration && !data.iter().all(is_readable) {
                     return Err(StepRefusal::Change { from });
                 }
-                if self.has_a_fate(message.term, from, *id) {
+                if self.is_duplicate(message.term, from, *id) {
                     return Ok(());
                 }
             }
-            _ if !self.has_room_for(&message.body) => return Ok(()),
+            _ if !self.has_space_for(&message.body) => return Ok(()),
             _ => {}
         }
         let holds_commands = matches!(
@@ -112,9 +113,10 @@ impl<D: Disk> Node<D> {
                 ..
             }
         );
-        match holds_commands {
-            true => Ok(self.take_group(message)?),
-            false => Ok(self.raft.step(message)?),
+        if holds_commands {
+            Ok(self.admit_group(message)?)
+        } else {
+            Ok(self.raft.step(message)?)
         }
     }
 
@@ -127,23 +129,27 @@ impl<D: Disk> Node<D> {
         let (kind, body) = open(bytes).map_err(refuse)?;
         match kind {
             KIND_PART => match Part::decode(body.clone()) {
-                Ok(part) => self.take_part(from, part),
+                Ok(part) => self.handle_snapshot_part(from, part),
                 Err(source) => {
-                    self.part_is_unreadable(from, &body);
+                    self.handle_unreadable_part(from, &body);
                     return Err(refuse(source));
                 }
             },
-            KIND_RECEIPT => self.take_receipt(from, Receipt::decode(body).map_err(refuse)?),
-            KIND_LEASE_QUESTIONS => self.take_lease_questions(from, &body).map_err(refuse)?,
-            KIND_LEASE_ANSWERS => self.take_lease_answers(&body).map_err(refuse)?,
+            KIND_ACK => self.handle_snapshot_ack(from, Ack::decode(body).map_err(refuse)?),
+            KIND_LEASE_REQUESTS => self.handle_lease_requests(from, &body).map_err(refuse)?,
+            KIND_LEASE_RESPONSES => self.handle_lease_responses(&body).map_err(refuse)?,
             KIND_AUTH_STATE_REQUEST => self.take_auth_state_request(from),
             KIND_AUTH_STATE_RESPONSE => self.take_auth_state_response(&body).map_err(refuse)?,
-            KIND_QUESTION => self.take_question(from, &Question::decode(body).map_err(refuse)?),
-            KIND_REPLY => self.take_reply(from, &Reply::decode(body).map_err(refuse)?),
-            KIND_VERDICT => {
-                self.take_finding(from, &Finding::decode_verdict(body).map_err(refuse)?);
+            KIND_DIGEST_REQUEST => {
+                self.handle_digest_request(from, &DigestRequest::decode(body).map_err(refuse)?)
             }
-            KIND_FINDING => self.take_finding(from, &Finding::decode(body).map_err(refuse)?),
+            KIND_DIGEST_RESPONSE => {
+                self.handle_digest_response(from, &DigestResponse::decode(body).map_err(refuse)?)
+            }
+            KIND_LEGACY_REPORT => {
+                self.handle_report(from, &Report::decode_legacy(body).map_err(refuse)?);
+            }
+            KIND_REPORT => self.handle_report(from, &Report::decode(body).map_err(refuse)?),
             kind => return Err(refuse(ParcelError::Kind(kind))),
         }
         Ok(())
@@ -151,15 +157,16 @@ impl<D: Disk> Node<D> {
 
     /// Whether a group of forwarded proposals was taken or refused before, as far as is known: then it is neither taken
     /// nor refused now.
-    fn has_a_fate(&mut self, term: u64, from: MemberId, id: ProposalId) -> bool {
+    fn is_duplicate(&mut self, term: u64, from: MemberId, id: ProposalId) -> bool {
         let leads = self.raft.is_leader() && term == self.raft.term();
         // Of others nothing is taken. (One that was removed never comes back.)
         let is_member = self.raft.configuration().contains(from);
-        let has_a_fate = match leads && is_member {
-            true => !self.repeats.is_new(term, from, id),
-            false => self.repeats.may_be_taken(term, from, id),
+        let is_duplicate = if leads && is_member {
+            !self.dedup.is_new(term, from, id)
+        } else {
+            self.dedup.may_be_accepted(term, from, id)
         };
-        has_a_fate && !self.options.planted.takes_repeats()
+        is_duplicate && !self.options.planted.accepts_duplicates()
     }
 
     /// Sends to the leader what was proposed here since the last time.

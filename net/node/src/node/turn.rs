@@ -1,7 +1,7 @@
 //! What one turn of a node gives out.
 
-use super::leases::LeaseAnswer;
-use crate::apply::{Answered, LongEntry};
+use super::leases::LeaseResponse;
+use crate::apply::{CommandResult, LongEntry};
 use crate::measured::Measured;
 use crate::membership::MembersChanged;
 use crate::parcel::Parcel;
@@ -27,7 +27,7 @@ pub struct PublishedRoot {
 #[derive(Debug, Default)]
 pub struct Turn {
     /// Answers that may leave now: what they speak of is durable on a quorum, applied and published.
-    pub answers: Vec<Answered>,
+    pub answers: Vec<CommandResult>,
     /// Roots that were published, oldest first; only those that changed the history.
     pub published: Vec<PublishedRoot>,
     /// Pages that must be brought in before applying goes on. Call [`Node::pages_arrived`](super::Node::pages_arrived) then.
@@ -64,7 +64,7 @@ pub struct Turn {
     /// Changes of the members that have taken effect here, or turned out not to fit.
     pub members: Vec<MembersChanged>,
     /// Answers to questions about leases, by the host's names for them.
-    pub lease_answers: Vec<(u64, LeaseAnswer)>,
+    pub lease_answers: Vec<(u64, LeaseResponse)>,
     /// Commands that were refused as [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost with their
     /// leader, may be proposed again now. Set until the host takes it.
     pub room_settled: bool,

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_read_is_agreed_and_no_more() {
+    fn the_highest_format_that_all_members_support_is_proposed() {
         assert_eq!(wanted(&table(&[], 0), 1), Some(1));
         assert_eq!(wanted(&table(&[0, 0, 0], 0), 2), Some(1));
         assert_eq!(wanted(&table(&[2, 2, 0], 1), 2), None);

@@ -26,11 +26,13 @@ fn write(cluster: &mut Cluster, seconds: u64) {
 
 fn compacted(cluster: &Cluster) -> Vec<i64> {
     let members = cluster.members.values();
-    members.map(|it| it.node.state().compacted).collect()
+    members
+        .map(|member| member.node.state().compacted)
+        .collect()
 }
 
 #[test]
-fn what_is_older_than_the_period_is_given_up_everywhere() {
+fn revisions_older_than_the_period_are_compacted_on_all_members() {
     let (mut cluster, _) = cluster();
     write(&mut cluster, 8);
     assert_eq!(
@@ -45,12 +47,12 @@ fn what_is_older_than_the_period_is_given_up_everywhere() {
         revision - 22 <= all[0] && all[0] <= revision - 10,
         "{all:?} of {revision}"
     );
-    assert!(all.iter().all(|it| *it == all[0]), "{all:?}");
+    assert!(all.iter().all(|revision| *revision == all[0]), "{all:?}");
     let told = |what: &str| {
         cluster
             .reports
             .iter()
-            .filter(|it| it.starts_with(what))
+            .filter(|line| line.starts_with(what))
             .count()
     };
     let begun = told("starting auto periodic compaction");
@@ -59,7 +61,7 @@ fn what_is_older_than_the_period_is_given_up_everywhere() {
 }
 
 #[test]
-fn the_next_leader_goes_on_and_one_that_is_cut_off_does_not() {
+fn the_next_leader_continues_and_a_partitioned_one_does_not() {
     let (mut cluster, leader) = cluster();
     write(&mut cluster, 12);
     let before = compacted(&cluster)[0];
@@ -72,6 +74,6 @@ fn the_next_leader_goes_on_and_one_that_is_cut_off_does_not() {
     cluster.cut.clear();
     cluster.wait_until(|cluster| {
         let all = compacted(cluster);
-        all.iter().all(|it| *it == all[0])
+        all.iter().all(|revision| *revision == all[0])
     });
 }

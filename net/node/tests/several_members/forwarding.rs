@@ -4,7 +4,7 @@ use super::*;
 use reeve_raft::Body as Said;
 
 #[test]
-fn what_the_leader_refuses_is_told() {
+fn a_rejection_by_the_leader_is_reported() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     // A leader that hands over to a member out of reach takes nothing for an election timeout.
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_large_group_that_thousands_have_overtaken_is_taken() {
+fn a_large_group_is_accepted_after_thousands_of_later_ones() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let term = cluster.node(leader).consensus().term();
@@ -86,7 +86,7 @@ fn a_large_group_that_thousands_have_overtaken_is_taken() {
 }
 
 #[test]
-fn what_was_taken_is_not_refused_when_it_comes_again() {
+fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let term = cluster.node(leader).consensus().term();
@@ -114,7 +114,7 @@ fn what_was_taken_is_not_refused_when_it_comes_again() {
 
 /// With so little room nearly all that is applied has been read back.
 #[test]
-fn members_that_may_hold_hardly_any_entries_in_memory_apply_them_all() {
+fn members_with_a_tiny_entry_cache_apply_all_entries() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.apply_bytes = 200;
     cluster.recovered_bytes = 0;

@@ -24,7 +24,7 @@ fn overwrite(cluster: &mut Cluster, times: u64) {
 /// What the log keeps for members that lag is given up for the room, so that the member needs no more than the others
 /// for what they hold: it has everything in the end without one more byte.
 #[test]
-fn a_follower_with_a_full_disk_goes_on_in_the_room_of_its_log() {
+fn a_follower_with_a_full_disk_reuses_its_wal_segments() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
     overwrite(&mut cluster, 20);
     let follower = cluster.follower();
@@ -43,7 +43,7 @@ fn a_follower_with_a_full_disk_goes_on_in_the_room_of_its_log() {
 /// A member whose disk cannot even hold what the others have does not keep in memory what it cannot write, and has it soon
 /// after it has got room.
 #[test]
-fn a_follower_with_a_full_disk_catches_up_when_there_is_room() {
+fn a_follower_with_a_full_disk_catches_up_when_space_is_freed() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
@@ -66,7 +66,7 @@ fn a_follower_with_a_full_disk_catches_up_when_there_is_room() {
 
 /// On a full disk every quiet moment makes the log as short as it can be, not only the first.
 #[test]
-fn a_member_with_a_full_disk_cuts_its_log_again_and_again() {
+fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.checkpoint_entries = 1 << 40;
@@ -102,14 +102,15 @@ fn a_member_with_a_full_disk_cuts_its_log_again_and_again() {
 
 /// What the page file of the leader has no room for is not committed, whoever has proposed it. It goes on through its sender.
 #[test]
-fn a_leader_with_a_full_disk_takes_no_more_from_others_and_hands_over() {
+fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.media[&leader].set_host(|request: &Request<'_>| {
         let grows = request.action == Action::Allocate && request.path == Path::new("/pages");
-        match grows {
-            true => Verdict::fault(Fault::NoSpace),
-            false => Verdict::PROMPT,
+        if grows {
+            Verdict::fault(Fault::NoSpace)
+        } else {
+            Verdict::PROMPT
         }
     });
     let value = vec![7; 200_000];

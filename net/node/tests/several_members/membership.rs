@@ -27,7 +27,7 @@ impl Cluster {
         self.node(by).change_member(&change).unwrap();
         self.settle();
         let answers = &mut self.members.get_mut(&by).unwrap().turn.answers;
-        let mut mine = answers.drain(..).filter(|it| it.request == request);
+        let mut mine = answers.drain(..).filter(|answer| answer.request == request);
         mine.next().unwrap().outcome
     }
 
@@ -89,7 +89,7 @@ fn a_cluster_begins_with_its_founders_and_agrees_on_a_version() {
 }
 
 #[test]
-fn changes_are_judged_alike_everywhere_and_answered_where_they_were_asked_for() {
+fn changes_are_validated_identically_and_answered_by_the_proposer() {
     let mut cluster = Cluster::new(3, 1, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     for by in [follower, leader] {
@@ -135,7 +135,7 @@ fn changes_are_judged_alike_everywhere_and_answered_where_they_were_asked_for() 
 }
 
 #[test]
-fn who_was_removed_does_not_return_even_after_restarts() {
+fn a_removed_member_cannot_return_even_after_restarts() {
     for quiet_ticks in [0, 20] {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.follower();
@@ -168,7 +168,7 @@ fn who_was_removed_does_not_return_even_after_restarts() {
 }
 
 #[test]
-fn what_an_older_member_could_not_read_waits_until_it_can() {
+fn a_new_command_format_waits_for_all_members() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.formats = [(1, 2), (2, 2)].into();
     for id in 1..=2 {
@@ -196,7 +196,7 @@ fn what_an_older_member_could_not_read_waits_until_it_can() {
 }
 
 #[test]
-fn a_member_that_is_too_old_stops_before_it_meets_what_it_cannot_read() {
+fn a_member_that_is_too_old_stops_before_an_unreadable_entry() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.formats = [(1, 2), (2, 2), (3, 2)].into();
     for id in 1..=3 {
@@ -222,7 +222,7 @@ fn a_member_that_is_too_old_stops_before_it_meets_what_it_cannot_read() {
 }
 
 #[test]
-fn a_member_whose_cluster_is_lost_goes_on_alone_with_all_it_has() {
+fn force_new_cluster_keeps_all_entries() {
     for (quiet_ticks, learner) in [(0, false), (20, false), (0, true), (20, true)] {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.leader().unwrap();

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod auto_compaction;
-mod comparison;
+mod corruption_check;
 mod forwarding;
 mod full_disks;
 mod leases;
@@ -356,7 +356,7 @@ impl Cluster {
             }
             self.tick();
         }
-        panic!("it never comes to that");
+        panic!("timed out");
     }
 
     fn command(&mut self, id: MemberId, body: &Body<'_>) -> (RequestId, Bytes) {
@@ -441,7 +441,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_follower_answers_what_it_has_handed_to_the_leader_once_it_has_applied_it() {
+fn a_follower_responds_to_a_forwarded_write_after_applying_it() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let follower = cluster.follower();
     assert_eq!(cluster.put(follower, b"a", b"1"), 2);
@@ -449,7 +449,7 @@ fn a_follower_answers_what_it_has_handed_to_the_leader_once_it_has_applied_it() 
 }
 
 #[test]
-fn a_read_on_a_follower_waits_for_a_leader_and_for_what_was_written_elsewhere() {
+fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.cut.insert(follower);
@@ -460,7 +460,7 @@ fn a_read_on_a_follower_waits_for_a_leader_and_for_what_was_written_elsewhere() 
     }
     assert!(
         cluster.members[&follower].turn.reads.is_empty(),
-        "nobody could be asked"
+        "no leader was reachable"
     );
     assert_eq!(cluster.value(follower, b"a"), None);
     cluster.cut.clear();
@@ -485,7 +485,9 @@ fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
         cluster.wait_until(|cluster| {
             let members = cluster.members.values();
             cluster.leader().is_some()
-                && members.into_iter().all(|it| it.node.state().revision == 2)
+                && members
+                    .into_iter()
+                    .all(|member| member.node.state().revision == 2)
         });
         for (id, member) in &cluster.members {
             assert_eq!(member.node.members().voters(), [1, 2, 3, 4], "member {id}");
@@ -519,7 +521,7 @@ fn a_follower_that_lagged_catches_up_from_the_log_even_after_the_leader_was_rest
 }
 
 #[test]
-fn a_lease_outlives_its_leader_and_runs_out_under_the_next() {
+fn a_lease_survives_its_leader_and_expires_under_the_next() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
@@ -538,19 +540,19 @@ fn a_lease_outlives_its_leader_and_runs_out_under_the_next() {
     cluster.wait_until(|cluster| cluster.value(next, b"held").is_none());
     assert!(
         cluster.now_ms >= elected + 5000,
-        "it has its whole life again"
+        "the lease gets its full TTL again"
     );
     assert!(!cluster.members[&leader].node.lessor().is_primary());
     assert!(
         cluster.value(leader, b"held").is_some(),
-        "an old leader ends no lease"
+        "a former leader must not revoke leases"
     );
     cluster.cut.clear();
     cluster.wait_until(|cluster| cluster.value(leader, b"held").is_none());
 }
 
 #[test]
-fn messages_that_no_member_sends_are_refused() {
+fn invalid_messages_are_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let term = cluster.node(leader).consensus().term();

@@ -17,7 +17,7 @@ fn command(cluster: &mut Cluster, id: MemberId, length: usize) -> Bytes {
 }
 
 #[test]
-fn a_command_that_no_entry_can_hold_is_refused_whoever_is_asked() {
+fn an_oversized_command_is_rejected_by_every_member() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let limit = largest_entry(cluster.segment_bytes);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
@@ -43,7 +43,7 @@ fn a_command_that_no_entry_can_hold_is_refused_whoever_is_asked() {
 }
 
 #[test]
-fn a_message_with_what_no_entry_can_hold_is_refused() {
+fn a_message_with_an_oversized_entry_is_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let limit = largest_entry(cluster.segment_bytes);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());

@@ -36,7 +36,7 @@ fn until_another_leads(cluster: &mut Cluster, old: MemberId, longest_ms: u64) ->
 }
 
 #[test]
-fn a_leader_whose_disk_is_slow_hands_over() {
+fn a_leader_with_a_slow_disk_transfers_leadership() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
@@ -52,7 +52,7 @@ fn a_leader_whose_disk_is_slow_hands_over() {
 }
 
 #[test]
-fn among_slow_disks_nobody_hands_over() {
+fn leadership_stays_if_all_disks_are_slow() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
@@ -63,7 +63,7 @@ fn among_slow_disks_nobody_hands_over() {
 }
 
 #[test]
-fn a_disk_that_is_slow_for_a_moment_is_no_reason_to_hand_over() {
+fn a_briefly_slow_disk_causes_no_transfer() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
@@ -74,7 +74,7 @@ fn a_disk_that_is_slow_for_a_moment_is_no_reason_to_hand_over() {
 }
 
 #[test]
-fn a_member_whose_log_is_always_behind_the_others_cuts_it_all_the_same() {
+fn a_member_whose_wal_always_lags_still_truncates_it() {
     for leads in [false, true] {
         let mut cluster = Cluster::with_segments(3, 0, 0, 4 << 20);
         cluster.checkpoint_log_bytes = 32 << 10;

@@ -91,7 +91,7 @@ fn with_a_follower_left_behind(puts: u32) -> (Cluster, MemberId, MemberId) {
 }
 
 #[test]
-fn a_follower_that_the_log_cannot_help_gets_a_snapshot() {
+fn a_follower_behind_the_retained_log_gets_a_snapshot() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(200);
     cluster.cut.clear();
     cluster.wait_for_agreement(&[1, 2, 3]);
@@ -108,7 +108,7 @@ fn a_follower_that_the_log_cannot_help_gets_a_snapshot() {
     cluster.tick();
     let steps = |id: MemberId| {
         let transfers = cluster.members[&id].turn.measured.transfers.iter();
-        transfers.map(|it| it.step).collect::<Vec<_>>()
+        transfers.map(|transfer| transfer.step).collect::<Vec<_>>()
     };
     let (begun, done) = (TransferStep::Begun, TransferStep::Done);
     assert_eq!(steps(follower), [begun, TransferStep::Installing, done]);
@@ -141,7 +141,7 @@ fn a_new_member_gets_a_snapshot() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_the_snapshot_comes_again_when_there_is_room() {
+fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
     let used = cluster.media[&follower].used();
     cluster.media[&follower].set_capacity(used + (1 << 20));
@@ -165,7 +165,7 @@ fn a_full_disk_is_told_and_the_snapshot_comes_again_when_there_is_room() {
 
 /// Each attempt fills the disk to its end, so they become rarer; and a link that was lost may mean that there is room.
 #[test]
-fn a_disk_that_stays_full_is_not_filled_again_and_again() {
+fn retries_back_off_while_the_disk_stays_full() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
     let used = cluster.media[&follower].used();
     cluster.media[&follower].set_capacity(used + (1 << 20));
@@ -185,7 +185,7 @@ fn a_disk_that_stays_full_is_not_filled_again_and_again() {
 }
 
 #[test]
-fn a_part_that_this_release_cannot_read_ends_the_snapshot() {
+fn an_unreadable_part_aborts_the_snapshot() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     // Version, kind, flags; incarnation, number, term, place; the last part, with more trees.
@@ -196,11 +196,18 @@ fn a_part_that_this_release_cannot_read_ends_the_snapshot() {
     parcel.extend(checksum.to_le_bytes());
     let taken = cluster.node(follower).take_parcel(leader, &parcel.into());
     let refusal = taken.unwrap_err().to_string();
-    assert!(refusal.contains("a snapshot with other trees"), "{refusal}");
+    assert!(
+        refusal.contains("unexpected number of trees in the snapshot"),
+        "{refusal}"
+    );
     let now_ms = cluster.now_ms;
     let member = cluster.members.get_mut(&follower).unwrap();
     member.node.turn(now_ms, &mut member.turn).unwrap();
-    let mut receipts = member.turn.parcels.iter().filter(|it| it.bytes[1] == 2);
+    let mut receipts = member
+        .turn
+        .parcels
+        .iter()
+        .filter(|parcel| parcel.bytes[1] == 2);
     let receipt = receipts.next().unwrap();
     assert_eq!(receipt.to, leader);
     let mut expected = [7, 8, 0].map(u64::to_le_bytes).concat();
@@ -210,7 +217,7 @@ fn a_part_that_this_release_cannot_read_ends_the_snapshot() {
 }
 
 #[test]
-fn a_part_that_was_damaged_on_its_way_is_refused() {
+fn a_corrupt_part_is_rejected() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(5);
     cluster.cut.clear();
     cluster.damaging = true;
@@ -223,7 +230,7 @@ fn a_part_that_was_damaged_on_its_way_is_refused() {
 }
 
 #[test]
-fn lost_and_repeated_parts_come_to_the_same() {
+fn lost_and_duplicated_parts_do_not_change_the_result() {
     for lose in [2, 3, 5] {
         let (mut cluster, _, follower) = with_a_follower_left_behind(40);
         cluster.lose_one_in = lose;
@@ -234,7 +241,7 @@ fn lost_and_repeated_parts_come_to_the_same() {
 }
 
 #[test]
-fn another_leader_begins_anew() {
+fn a_new_leader_restarts_the_transfer() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(40);
     // Nothing but the first part arrives.
     cluster.lose_one_in = 1;
@@ -251,7 +258,7 @@ fn another_leader_begins_anew() {
 /// Whatever the disk was doing when the power failed, the member starts with what it had or with the snapshot, and
 /// catches up.
 #[test]
-fn power_may_fail_at_every_operation_of_the_disk() {
+fn power_may_fail_at_every_disk_operation() {
     let mut installed = 0;
     for fatal in 0.. {
         let (mut cluster, _, follower) = with_a_follower_left_behind(12);
@@ -285,12 +292,12 @@ fn power_may_fail_at_every_operation_of_the_disk() {
     }
     assert!(
         installed > 0,
-        "no crash came between the record and the name"
+        "no crash happened between the WAL record and the rename"
     );
 }
 
 #[test]
-fn the_log_may_be_cut_while_entries_are_read_back_for_a_follower() {
+fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
     let mut cluster = Cluster::new(3, 0, 60);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.cut.insert(follower);
@@ -300,9 +307,10 @@ fn the_log_may_be_cut_while_entries_are_read_back_for_a_follower() {
     // What the follower needs is still in the log, but it is read so slowly that it is gone before it has been read.
     cluster.media[&leader].set_host(|request: &Request<'_>| {
         let is_slow = request.action == Action::Read && request.path.starts_with("/wal");
-        match is_slow {
-            true => Verdict::after(5_000_000_000),
-            false => Verdict::PROMPT,
+        if is_slow {
+            Verdict::after(5_000_000_000)
+        } else {
+            Verdict::PROMPT
         }
     });
     cluster.cut.clear();

@@ -46,7 +46,7 @@ fn rest(member: &mut Member) {
 }
 
 #[test]
-fn commands_that_come_together_wait_for_the_disk_together() {
+fn page_faults_of_a_batch_are_served_together() {
     let mut member = filled();
     let before = member.faults;
     propose(&mut member, (0..KEYS).step_by(40));
@@ -58,7 +58,7 @@ fn commands_that_come_together_wait_for_the_disk_together() {
 }
 
 #[test]
-fn pages_are_asked_for_while_the_entry_is_being_flushed() {
+fn pages_are_prefetched_during_the_wal_fsync() {
     let mut member = filled();
     // It has met cold pages just now.
     propose(&mut member, 7..8);
@@ -74,7 +74,7 @@ fn pages_are_asked_for_while_the_entry_is_being_flushed() {
 }
 
 #[test]
-fn a_start_tells_what_it_will_apply_before_it_needs_the_pages() {
+fn startup_returns_the_commands_to_replay_for_prefetching() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -103,7 +103,7 @@ fn a_start_tells_what_it_will_apply_before_it_needs_the_pages() {
 }
 
 #[test]
-fn compaction_waits_for_many_pages_at_once_and_holds_up_nobody() {
+fn compaction_batches_its_page_faults_and_blocks_no_writes() {
     let mut member = filled();
     for first in (0..KEYS).step_by(50) {
         propose(&mut member, first..first + 50);
@@ -146,7 +146,7 @@ fn compaction_waits_for_many_pages_at_once_and_holds_up_nobody() {
 }
 
 #[test]
-fn reads_wait_for_many_values_at_once() {
+fn reads_batch_their_page_faults() {
     let mut member = Member::start(&fresh());
     member.settle();
     // In another order than that of the keys.

@@ -55,7 +55,7 @@ fn leave_some(mut member: Member) -> Member {
 }
 
 #[test]
-fn all_goes_when_nothing_else_is_to_be_done() {
+fn all_dead_rows_are_removed_when_idle() {
     let mut member = with_some_left();
     for _ in 0..10 {
         member.now_ms += 100;
@@ -65,7 +65,7 @@ fn all_goes_when_nothing_else_is_to_be_done() {
 }
 
 #[test]
-fn all_goes_for_a_client_that_waits() {
+fn a_physical_compaction_removes_all_dead_rows() {
     let mut member = with_some_left();
     put(&mut member, 0..1);
     compact(&mut member, true);
@@ -76,7 +76,7 @@ fn all_goes_for_a_client_that_waits() {
 }
 
 #[test]
-fn all_goes_while_space_is_short() {
+fn all_dead_rows_are_removed_when_space_is_short() {
     let mut member = with_some_left();
     member.node.save_space(true);
     member.settle();
@@ -84,7 +84,7 @@ fn all_goes_while_space_is_short() {
 }
 
 #[test]
-fn all_goes_before_a_defragmentation_moves_what_is_left() {
+fn all_dead_rows_are_removed_before_defragmentation() {
     let mut member = with_some_left();
     let before = member.node.status().used_bytes;
     member.node.defragment();
@@ -94,7 +94,7 @@ fn all_goes_before_a_defragmentation_moves_what_is_left() {
 }
 
 #[test]
-fn the_file_does_not_grow_by_all_the_history_that_is_swept() {
+fn a_sweep_does_not_grow_the_file_by_the_whole_history() {
     const KEYS: u32 = 20_000;
     let mut options = options();
     options.checkpoints.log_bytes = 256 << 10;
@@ -110,7 +110,7 @@ fn the_file_does_not_grow_by_all_the_history_that_is_swept() {
 }
 
 #[test]
-fn a_client_that_waits_is_not_kept_waiting_by_later_compactions() {
+fn later_compactions_do_not_delay_a_physical_compaction() {
     let options = NodeOptions {
         // With room for changed pages, or the puts would leave the sweep none.
         checkpoints: CheckpointOptions::default(),
@@ -137,7 +137,7 @@ fn a_client_that_waits_is_not_kept_waiting_by_later_compactions() {
 }
 
 #[test]
-fn all_goes_for_a_second_client_that_begins_to_wait_meanwhile() {
+fn a_second_physical_compaction_during_a_sweep_removes_all_dead_rows() {
     let mut member = with_some_left();
     put(&mut member, (1..KEYS).step_by(5));
     let revision = member.node.state().revision;
@@ -153,7 +153,7 @@ fn all_goes_for_a_second_client_that_begins_to_wait_meanwhile() {
 }
 
 #[test]
-fn a_defragmentation_is_not_kept_waiting_by_clients_that_wait_for_later_compactions() {
+fn later_physical_compactions_do_not_delay_defragmentation() {
     let options = NodeOptions {
         checkpoints: CheckpointOptions::default(),
         ..options()

@@ -77,11 +77,11 @@ fn defragment(member: &mut Member) {
             return;
         }
     }
-    panic!("it never ends");
+    panic!("timed out");
 }
 
 #[test]
-fn the_file_becomes_as_short_as_what_it_holds() {
+fn the_file_shrinks_to_its_contents() {
     let medium = fresh();
     let (mut member, pairs) = mostly_free(&medium);
     let (before, length) = (member.node.status(), file_bytes(&medium));
@@ -116,7 +116,7 @@ fn the_file_becomes_as_short_as_what_it_holds() {
 
 /// As operators do it: delete, compact and defragment, without a pause. The file's checkpoints still hold all that was deleted.
 #[test]
-fn what_was_deleted_a_moment_ago_is_given_back_too() {
+fn space_deleted_just_before_is_released_too() {
     let mut rare = options();
     rare.checkpoints = CheckpointOptions {
         dirty_bytes: 64 << 20,
@@ -140,7 +140,7 @@ fn what_was_deleted_a_moment_ago_is_given_back_too() {
 
 /// Free pages that lie apart are no place for a large value, however many they are.
 #[test]
-fn large_values_find_a_place_behind_single_pages() {
+fn large_values_are_moved_behind_single_pages() {
     let mut member = Member::start(&fresh());
     member.settle();
     let mut put = |group: u8, count: u32, bytes: usize| {
@@ -188,7 +188,7 @@ fn turns(member: &mut Member, number: u32) {
 
 /// Whatever moves has to be written. As long as that takes, nothing that clients want waits for it.
 #[test]
-fn a_slow_page_file_does_not_hold_clients_up_because_pages_move() {
+fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     let medium = fresh();
     drop(mostly_free(&medium));
     let mut roomy = options();
@@ -196,9 +196,10 @@ fn a_slow_page_file_does_not_hold_clients_up_because_pages_move() {
     let mut member = Member::start_with(&medium, roomy);
     member.settle();
     medium.set_host(|request: &Request<'_>| Verdict {
-        delay: match request.action == Action::Write && request.path == Path::new(PAGES) {
-            true => Delay::Held,
-            false => Delay::Nanoseconds(0),
+        delay: if request.action == Action::Write && request.path == Path::new(PAGES) {
+            Delay::Held
+        } else {
+            Delay::Nanoseconds(0)
         },
         fault: None,
     });
@@ -218,7 +219,7 @@ fn a_slow_page_file_does_not_hold_clients_up_because_pages_move() {
 
 /// A flush of the log waits for what the disk was given before.
 #[test]
-fn clients_that_write_meanwhile_meet_a_disk_with_little_to_do() {
+fn defragmentation_is_throttled_while_clients_write() {
     const PACE: u64 = 16 << 10;
     let medium = fresh();
     drop(mostly_free(&medium));
@@ -250,7 +251,7 @@ fn clients_that_write_meanwhile_meet_a_disk_with_little_to_do() {
         let passed = member.now_ms - begun;
         member.put(b"meanwhile", b"1");
         assert!(written.get() <= passed * PACE + (2 << 20));
-        assert!(passed < 20_000, "it never ends");
+        assert!(passed < 20_000, "timed out");
     }
     assert!(written.get() > 3 << 20, "{} bytes", written.get());
     assert_shortened(&member, &medium);
@@ -264,7 +265,7 @@ fn assert_shortened(member: &Member, medium: &SimulatedMedium) {
 }
 
 #[test]
-fn a_file_that_wants_room_while_it_becomes_shorter_goes_on_becoming_so() {
+fn shrinking_continues_after_the_file_needs_to_grow() {
     let medium = fresh();
     let mut steady = options();
     steady.checkpoints.pace = 16 << 10;
@@ -289,7 +290,10 @@ fn a_file_that_wants_room_while_it_becomes_shorter_goes_on_becoming_so() {
             break;
         }
     }
-    assert!(member.node.is_defragmenting(), "it is being cut");
+    assert!(
+        member.node.is_defragmenting(),
+        "the file is being truncated"
+    );
     large(&mut member, b'b', 40);
     rest(&mut member);
     assert!(!member.node.is_defragmenting());
@@ -298,7 +302,7 @@ fn a_file_that_wants_room_while_it_becomes_shorter_goes_on_becoming_so() {
 
 /// Some file systems need room to make a file shorter.
 #[test]
-fn a_file_that_cannot_become_shorter_stays_as_it_is() {
+fn a_failed_truncation_leaves_the_file_unchanged() {
     let medium = fresh();
     let (mut member, pairs) = mostly_free(&medium);
     let length = file_bytes(&medium);
@@ -319,7 +323,7 @@ fn a_file_that_cannot_become_shorter_stays_as_it_is() {
 }
 
 #[test]
-fn writes_go_on_meanwhile_and_a_loss_of_power_loses_nothing() {
+fn writes_continue_and_survive_a_power_loss() {
     let original = fresh();
     drop(mostly_free(&original));
     for seed in 0..16 {

@@ -29,7 +29,7 @@ pub(super) fn eager() -> reeve_node::NodeOptions {
 
 /// A new page file has parts that nothing was written to yet. The first checkpoints do that, and find their room.
 #[test]
-fn a_member_whose_disk_is_full_from_the_first_moment_goes_on() {
+fn a_member_works_on_a_disk_that_is_full_from_the_start() {
     for entries in 0..6 {
         let medium = fresh();
         let mut member = Member::start_with(&medium, eager());
@@ -58,16 +58,17 @@ pub(super) fn copying_medium(is_full: &Rc<Cell<bool>>, refused: Action) -> Simul
     let is_full = Rc::clone(is_full);
     medium.set_host(move |request: &Request<'_>| {
         let is_refused = request.action == refused && request.path == Path::new(PAGES);
-        match is_refused && is_full.get() {
-            true => Verdict::fault(Fault::NoSpace),
-            false => Verdict::PROMPT,
+        if is_refused && is_full.get() {
+            Verdict::fault(Fault::NoSpace)
+        } else {
+            Verdict::PROMPT
         }
     });
     medium
 }
 
 #[test]
-fn a_checkpoint_that_finds_the_disk_full_is_written_again_until_it_is_whole() {
+fn a_checkpoint_is_retried_after_enospc() {
     for refused in [Action::Write, Action::Sync] {
         let is_full = Rc::new(Cell::new(false));
         let medium = copying_medium(&is_full, refused);
@@ -78,13 +79,16 @@ fn a_checkpoint_that_finds_the_disk_full_is_written_again_until_it_is_whole() {
         }
         is_full.set(true);
         pass(&mut member, 5);
-        assert!(member.node.status().no_space, "nobody is told");
+        assert!(
+            member.node.status().no_space,
+            "the full disk was not reported"
+        );
         assert_eq!(member.all().len(), 100);
         // What is committed is still applied.
         member.put(b"meanwhile", b"1");
         is_full.set(false);
         pass(&mut member, 5);
-        assert!(!member.node.status().no_space, "there is room again");
+        assert!(!member.node.status().no_space, "space was freed");
         drop(member);
         medium.lose_power_by_chance(1);
         let mut again = Member::start_with(&medium, eager());
@@ -117,7 +121,7 @@ fn a_member_stops_while_no_checkpoint_can_be_written() {
 fn fill(member: &mut Member) -> usize {
     let mut number = 0_u32;
     while !member.node.status().no_space {
-        assert!(number < 20_000, "nobody is told");
+        assert!(number < 20_000, "the full disk was not reported");
         member.put(&number.to_be_bytes(), &[7; 2000]);
         member.now_ms += 1;
         number += 1;
@@ -127,7 +131,7 @@ fn fill(member: &mut Member) -> usize {
 
 /// Reads wait for what is committed before them: a delete that waits for a checkpoint, which waits for room, would stop them.
 #[test]
-fn deletes_go_on_while_no_checkpoint_can_be_written() {
+fn deletes_continue_while_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
     let medium = copying_medium(&is_full, Action::Write);
     let mut member = Member::start_in(&medium, eager(), 24 << 20);
@@ -163,7 +167,7 @@ fn deletes_go_on_while_no_checkpoint_can_be_written() {
 
 /// The file cannot outgrow the addresses that it is mapped to: that is no other state than a full disk, and is told.
 #[test]
-fn a_page_file_that_cannot_grow_any_more_is_told_and_left_again() {
+fn a_page_file_at_its_maximum_size_is_reported_and_recovers() {
     let mut member = Member::start_in(&fresh(), eager(), 24 << 20);
     member.settle();
     let pairs = fill(&mut member);
@@ -183,6 +187,6 @@ fn a_page_file_that_cannot_grow_any_more_is_told_and_left_again() {
         pass(&mut member, 2);
     }
     assert_eq!(member.all(), []);
-    assert!(!member.node.status().no_space, "there is room again");
+    assert!(!member.node.status().no_space, "space was freed");
     member.put(b"after", b"1");
 }

@@ -63,7 +63,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
 }
 
 #[test]
-fn the_pages_of_a_checkpoint_are_neither_gathered_nor_taken_back_in_one_turn() {
+fn a_large_checkpoint_collects_and_releases_its_pages_in_slices() {
     let (few, many) = (turns_around_writing(10), turns_around_writing(2500));
     assert!(many.0 >= few.0 + 2, "gathered: {few:?}, {many:?}");
     assert!(many.1 >= few.1 + 2, "taken back: {few:?}, {many:?}");

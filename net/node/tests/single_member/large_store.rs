@@ -13,7 +13,7 @@ fn is_due(member: &Member) -> bool {
 }
 
 #[test]
-fn what_is_left_of_the_quota_is_not_used_for_it() {
+fn the_layout_migration_does_not_use_the_remaining_quota() {
     let mut member = Member::start(&fresh());
     member.node.save_space(true);
     member.settle();

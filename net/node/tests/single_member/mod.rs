@@ -2,18 +2,18 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod answers;
+mod admission;
 mod cold_pages;
 mod compaction;
-mod crowded;
 mod defragmentation;
 mod full_disk;
 mod large_checkpoint;
 mod large_store;
-mod log_room;
+mod nearly_full_disk;
 mod pace;
 mod page_file;
-mod room;
+mod responses;
+mod wal_space;
 
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
@@ -200,7 +200,7 @@ impl Member {
             self.now_ms += 100;
             self.node.tick();
         }
-        panic!("it waits for room for ever");
+        panic!("the proposal waits for space forever");
     }
 
     fn propose_once(&mut self, body: &Body<'_>) -> Result<u64, ProposalRefusal> {
@@ -330,7 +330,7 @@ fn a_member_alone_elects_itself_and_counts_revisions_from_two() {
 }
 
 #[test]
-fn a_start_publishes_seldom_what_it_applies_again() {
+fn replay_publishes_few_roots() {
     let medium = fresh();
     let options = || NodeOptions {
         checkpoints: CheckpointOptions {
@@ -356,7 +356,7 @@ fn a_start_publishes_seldom_what_it_applies_again() {
 }
 
 #[test]
-fn events_are_given_out_if_somebody_wants_them() {
+fn events_are_returned_only_if_requested() {
     let mut member = Member::start(&fresh());
     member.settle();
     let last = |member: &mut Member| {
@@ -372,7 +372,7 @@ fn events_are_given_out_if_somebody_wants_them() {
 }
 
 #[test]
-fn nothing_is_answered_while_its_flush_is_under_way() {
+fn no_response_is_sent_before_the_wal_fsync() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -401,7 +401,7 @@ fn nothing_is_answered_while_its_flush_is_under_way() {
 }
 
 #[test]
-fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
+fn acknowledged_writes_survive_a_power_loss_at_any_point() {
     for seed in 0..50 {
         let medium = fresh();
         let mut member = Member::start(&medium);
@@ -435,7 +435,7 @@ fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
 }
 
 #[test]
-fn a_lease_that_runs_out_takes_its_keys_with_it() {
+fn an_expired_lease_deletes_its_keys() {
     let mut member = Member::start(&fresh());
     member.settle();
     let granted = member.answer(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));

@@ -77,20 +77,23 @@ fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen
         member.put(b"meanwhile", &vec![1; value_bytes]);
         let mut seen = seen.borrow_mut();
         seen.milliseconds += u64::from(seen.unflushed > 0 || !seen.flushes.is_empty());
-        assert!(member.now_ms < 20_000, "it never ends");
+        assert!(member.now_ms < 20_000, "timed out");
     }
     seen.take()
 }
 
 #[test]
-fn one_client_meets_small_pieces_with_time_between_them() {
+fn a_single_client_sees_small_spaced_writes() {
     let seen = checkpoint_beside(300, after_log(6 << 20, 160 << 20));
-    assert!(seen.flushes.iter().all(|it| *it <= 128 << 10), "{seen:?}");
+    assert!(
+        seen.flushes.iter().all(|bytes| *bytes <= 128 << 10),
+        "{seen:?}"
+    );
     assert!(seen.milliseconds > 3 * CHANGED / PACE, "{seen:?}");
 }
 
 #[test]
-fn pages_written_in_advance_go_in_small_pieces_too() {
+fn early_write_back_uses_small_writes_too() {
     let in_advance = CheckpointOptions {
         // That is reached when a quarter of the log is there.
         settled_bytes: CHANGED + (256 << 10),
@@ -98,25 +101,28 @@ fn pages_written_in_advance_go_in_small_pieces_too() {
     };
     let seen = checkpoint_beside(300, in_advance);
     assert!(
-        seen.flushes[..100].iter().all(|it| *it <= 128 << 10),
+        seen.flushes[..100].iter().all(|bytes| *bytes <= 128 << 10),
         "{seen:?}"
     );
 }
 
 #[test]
-fn a_checkpoint_that_would_be_late_so_ends_in_half_of_its_time() {
+fn a_throttled_checkpoint_speeds_up_to_meet_its_deadline() {
     // Small pieces alone would take more than 500 ms.
     for padding_bytes in [0, 1 << 20] {
         let log_bytes = 5 << 20;
         let seen = checkpoint_beside(300, after_log(log_bytes, padding_bytes));
         let puts_until_late = (log_bytes / 2 + padding_bytes) / 4096;
         assert!(seen.milliseconds < puts_until_late / 2 + 10, "{seen:?}");
-        assert!(seen.flushes.iter().all(|it| *it <= 1280 << 10), "{seen:?}");
+        assert!(
+            seen.flushes.iter().all(|bytes| *bytes <= 1280 << 10),
+            "{seen:?}"
+        );
     }
 }
 
 #[test]
-fn a_checkpoint_beside_which_many_pages_change_ends_before_memory_is_short() {
+fn a_checkpoint_ends_before_the_dirty_page_limit() {
     let dirty_bytes = CHANGED + (256 << 10);
     let by_pages = CheckpointOptions {
         dirty_bytes,
@@ -129,7 +135,7 @@ fn a_checkpoint_beside_which_many_pages_change_ends_before_memory_is_short() {
 }
 
 #[test]
-fn large_groups_meet_few_flushes() {
+fn large_wal_groups_cause_few_page_file_fsyncs() {
     let seen = checkpoint_beside(12_000, after_log(32 << 20, 0));
     let bytes: u64 = seen.flushes.iter().sum();
     assert!(seen.flushes.len() as u64 <= (bytes >> 20) + 1, "{seen:?}");

@@ -50,7 +50,7 @@ fn told(told: &Told) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn a_checkpoint_spares_the_next_start_what_it_holds() {
+fn a_checkpoint_shortens_the_replay() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -66,7 +66,7 @@ fn a_checkpoint_spares_the_next_start_what_it_holds() {
 }
 
 #[test]
-fn a_clean_stop_leaves_nothing_to_apply_again() {
+fn a_clean_shutdown_leaves_nothing_to_replay() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -84,7 +84,7 @@ fn a_clean_stop_leaves_nothing_to_apply_again() {
 }
 
 #[test]
-fn a_quiet_moment_is_used_for_a_checkpoint() {
+fn an_idle_member_writes_a_checkpoint() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -100,7 +100,7 @@ fn a_quiet_moment_is_used_for_a_checkpoint() {
 
 /// The power is cut in the midst of writing, again and again, between any two operations of log and page file.
 #[test]
-fn nothing_is_lost_whatever_a_checkpoint_was_doing() {
+fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
     for seed in 0..40 {
         let medium = fresh();
         let mut expected = Told::new();
@@ -130,7 +130,7 @@ fn nothing_is_lost_whatever_a_checkpoint_was_doing() {
 
 /// One revision that changes more pages than memory may hold goes to the page file while it grows.
 #[test]
-fn a_delete_of_more_than_memory_holds_is_written_out_as_it_grows() {
+fn a_delete_larger_than_memory_spills_to_the_page_file() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -176,7 +176,7 @@ fn overwrite_until_full(member: &mut Member, medium: &SimulatedMedium) {
 }
 
 #[test]
-fn a_full_disk_is_told_and_deletes_go_on_until_there_is_room_again() {
+fn a_full_disk_is_reported_and_deletes_free_space() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -189,7 +189,7 @@ fn a_full_disk_is_told_and_deletes_go_on_until_there_is_room_again() {
         member.now_ms += 100;
         member.settle();
     }
-    assert!(!member.node.status().no_space, "the disk has room again");
+    assert!(!member.node.status().no_space, "space was freed");
     assert_eq!(member.put(b"after", b"1"), revision + 1);
 }
 
@@ -202,7 +202,7 @@ fn facts(member: &Member) -> u64 {
 
 /// Giving the keys of a large store their places takes room. What is kept on a full disk is for deletes and compaction.
 #[test]
-fn keys_get_no_places_while_the_page_file_is_full() {
+fn the_layout_migration_waits_while_the_disk_is_full() {
     let mut member = Member::start_in(&fresh(), options(), 4 << 20);
     member.settle();
     // All before the member looks again whether its store has become large.
@@ -229,17 +229,17 @@ fn keys_get_no_places_while_the_page_file_is_full() {
         }
     };
     wait(&mut member);
-    assert!(member.node.status().no_space, "nobody has made room");
+    assert!(member.node.status().no_space, "no space was freed");
     assert_eq!(facts(&member), 0);
     member.delete_for_good(b"large", b"largf");
     wait(&mut member);
-    assert!(facts(&member) > 0, "there is room again");
+    assert!(facts(&member) > 0, "space was freed");
 }
 
 /// What frees space copies pages first, and the pages that it leaves come back only with checkpoints. On a full disk these
 /// must not wait until as much has changed as a checkpoint is usually made for: the room is used up before.
 #[test]
-fn on_a_full_disk_small_deletes_do_not_use_up_the_room_for_good() {
+fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
     let medium = fresh();
     let mut large = options();
     large.checkpoints = CheckpointOptions {
@@ -280,7 +280,7 @@ fn on_a_full_disk_small_deletes_do_not_use_up_the_room_for_good() {
 
 /// The log needs room too: on a full disk it goes on in the segments that checkpoints make superfluous.
 #[test]
-fn on_a_full_disk_the_log_goes_on_in_its_own_room() {
+fn the_wal_reuses_its_segments_on_a_full_disk() {
     let medium = fresh();
     let mut large = options();
     large.checkpoints = CheckpointOptions {
@@ -359,7 +359,7 @@ fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
 }
 
 #[test]
-fn a_checkpoint_takes_the_place_of_writing_in_advance_if_it_costs_little_more() {
+fn a_cheap_checkpoint_replaces_an_early_write_back() {
     let in_order = replayed_after_puts(|number| number.to_be_bytes().to_vec(), 2000);
     assert!(in_order < 300, "{in_order}");
     let scattered = replayed_after_puts(|number| key(number).repeat(20), 2000);

@@ -36,9 +36,9 @@ impl<D: Disk> Node<D> {
             dirty_bytes: self.store.dirty_bytes(),
             settled_bytes: self.store.settled_bytes(),
             unsettled_bytes: self.store.unsettled_bytes(),
-            wal_bytes: self.written_log_bytes(),
-            counted_wal_bytes: self.counted_log_bytes(),
-            replayed_bytes: self.inherited_bytes(),
+            wal_bytes: self.written_wal_bytes(),
+            counted_wal_bytes: self.counted_wal_bytes(),
+            replayed_bytes: self.replayed_bytes(),
             entries_since_newer: self.entries_since_checkpoint(),
             entries_since_older: applied
                 .saturating_sub(self.store.oldest_checkpoint().applied_index),
@@ -56,7 +56,7 @@ impl<D: Disk> Node<D> {
 
     /// Bytes that count towards [`policy::move_limit`]. The limit only protects the latency of client writes.
     fn throttled_move_bytes(&self, now_ms: u64) -> u64 {
-        if self.has_time_to_write(now_ms) {
+        if self.should_throttle(now_ms) {
             self.defragmentation.unwritten()
         } else {
             0
@@ -64,7 +64,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether defragmentation has to wait for a checkpoint to start.
-    pub(in crate::node) fn has_moved_enough(&self, now_ms: u64) -> bool {
+    pub(in crate::node) fn is_over_move_limit(&self, now_ms: u64) -> bool {
         self.throttled_move_bytes(now_ms) >= policy::move_limit(&self.options.checkpoints)
     }
 
@@ -79,26 +79,26 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether a thorough sweep has to wait for a checkpoint to start.
-    pub(in crate::node) fn has_swept_enough(&self) -> bool {
+    pub(in crate::node) fn is_over_sweep_limit(&self) -> bool {
         let (used, unsettled) = (self.store.used_bytes(), self.store.unsettled_bytes());
         self.throttled_sweep_bytes()
             >= policy::sweep_limit(&self.options.checkpoints, used, unsettled)
     }
 
     /// Bytes written to the WAL since the last checkpoint started.
-    pub(in crate::node) fn written_log_bytes(&self) -> u64 {
-        (self.wal.statistics().blocks - self.checkpoints.log_at_last.blocks) * BLOCK_BYTES as u64
+    pub(in crate::node) fn written_wal_bytes(&self) -> u64 {
+        (self.wal.statistics().blocks - self.checkpoints.wal_at_last.blocks) * BLOCK_BYTES as u64
     }
 
     /// WAL bytes that count towards the next checkpoint. Padding takes disk space but no replay time, so some of it is exempt.
-    fn counted_log_bytes(&self) -> u64 {
-        let before = self.checkpoints.log_at_last.padding_bytes;
+    fn counted_wal_bytes(&self) -> u64 {
+        let before = self.checkpoints.wal_at_last.padding_bytes;
         let padding = self.wal.statistics().padding_bytes - before;
-        self.written_log_bytes() - padding.min(self.options.checkpoints.padding_bytes)
+        self.written_wal_bytes() - padding.min(self.options.checkpoints.padding_bytes)
     }
 
     /// Tracks whether a due checkpoint is blocked by applied entries that this member's WAL has not fsynced yet.
-    pub(super) fn note_lead_over_log(&mut self, is_due: bool, now_ms: u64, turn: &mut Turn) {
+    pub(super) fn track_wal_lag(&mut self, is_due: bool, now_ms: u64, turn: &mut Turn) {
         let applied = self.pipeline.applier().state().applied_index;
         let since = &mut self.checkpoints.ahead_since_ms;
         if is_due && applied > self.wal.durable_index() {
@@ -111,7 +111,7 @@ impl<D: Disk> Node<D> {
 
     /// Whether applying is paused until the WAL catches up. Under constant load, a disk that is slower than the quorum's would
     /// otherwise never catch up: no checkpoint could start, and the WAL would grow without bound.
-    pub(in crate::node) fn awaits_own_log(&self, now_ms: u64) -> bool {
+    pub(in crate::node) fn awaits_wal(&self, now_ms: u64) -> bool {
         let since = self.checkpoints.ahead_since_ms;
         since.is_some_and(|since| now_ms >= since + WAL_LAG_TIMEOUT_MS)
             && self.checkpoints.job.is_none()
@@ -120,10 +120,10 @@ impl<D: Disk> Node<D> {
     }
 
     /// Bytes replayed at startup. They count only after the replay, which a checkpoint would slow down.
-    pub(super) fn inherited_bytes(&self) -> u64 {
+    pub(super) fn replayed_bytes(&self) -> u64 {
         let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
         if is_applied {
-            self.checkpoints.inherited_bytes
+            self.checkpoints.replayed_bytes
         } else {
             0
         }
@@ -142,14 +142,14 @@ impl<D: Disk> Node<D> {
     /// Whether the running write-out is past its deadline.
     pub(in crate::node) fn is_checkpoint_late(&self) -> bool {
         self.checkpoints.job.is_some() && {
-            let (counted, deadline) = self.log_until_late();
+            let (counted, deadline) = self.wal_deadline();
             counted >= deadline
         }
     }
 
     /// The counted WAL bytes, and the deadline of the running write-out in the same unit. A write-back or spill only has to end
     /// before the next checkpoint is due.
-    pub(in crate::node) fn log_until_late(&self) -> (u64, u64) {
+    pub(in crate::node) fn wal_deadline(&self) -> (u64, u64) {
         let options = &self.options.checkpoints;
         let (used, keys) = (self.store.used_bytes(), self.key_count());
         let job = self.checkpoints.job.as_ref();
@@ -158,6 +158,6 @@ impl<D: Disk> Node<D> {
         } else {
             policy::wal_interval(options, used, keys)
         };
-        (self.counted_log_bytes(), deadline)
+        (self.counted_wal_bytes(), deadline)
     }
 }

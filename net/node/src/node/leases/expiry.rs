@@ -3,8 +3,8 @@
 //! The rate is limited by a window of unapplied revokes rather than by a timer. A backlog drains as fast as the cluster
 //! commits, and a client's write never queues behind more than one window.
 
-use crate::apply::Answered;
-use crate::node::log_room::Origin;
+use crate::apply::CommandResult;
+use crate::node::wal_space::Origin;
 use crate::node::{Node, ProposalRefusal};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Header, LeaseRevoke};
@@ -69,7 +69,7 @@ impl<D: Disk> Node<D> {
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
                 unreachable!("a revoke is not nested");
             };
-            let demand = match self.find_room(std::slice::from_ref(&command), Origin::Expiry) {
+            let demand = match self.admit(std::slice::from_ref(&command), Origin::Expiry) {
                 Ok(demand) => demand,
                 Err(refusal) => {
                     self.lessor.put_off(id, now_ms);
@@ -84,7 +84,7 @@ impl<D: Disk> Node<D> {
             };
             match self.raft.propose(command.clone()) {
                 Ok(point) => {
-                    self.admission.promise(point.index, demand);
+                    self.admission.reserve(point.index, demand);
                     self.expiry.proposed.push_back(point.index);
                 }
                 Err(_) if self.options.planted.lets_old_leaders_expire() => {
@@ -101,7 +101,11 @@ impl<D: Disk> Node<D> {
 }
 
 /// Leases that were granted or ended reach the lessor with their answers. Whether this is one.
-pub(in crate::node) fn note_lease(lessor: &mut Lessor, answered: &Answered, now_ms: u64) -> bool {
+pub(in crate::node) fn note_lease(
+    lessor: &mut Lessor,
+    answered: &CommandResult,
+    now_ms: u64,
+) -> bool {
     match answered.outcome {
         Ok(Applied::LeaseGranted { id, ttl, .. }) => lessor.granted(id, ttl, now_ms),
         Ok(Applied::LeaseRevoked { id, .. }) => lessor.revoked(id),

@@ -1,74 +1,72 @@
 //! Questions about leases and their answers as bytes. Numbers are little-endian.
 
-use super::{LeaseAnswer, LeaseQuestion};
+use super::{LeaseRequest, LeaseResponse};
 use crate::parcel::ParcelError;
 use bytes::{Buf, BufMut, BytesMut};
 
 /// The kind of a parcel with questions for the leader.
-pub(crate) const KIND_LEASE_QUESTIONS: u8 = 16;
+pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
 /// The kind of a parcel with its answers.
-pub(crate) const KIND_LEASE_ANSWERS: u8 = 17;
+pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;
 
 /// Questions, or answers, in one parcel.
-pub(super) const MOST: usize = 4096;
+pub(super) const MAX_PER_PARCEL: usize = 4096;
 
 const KEEP_ALIVE: u8 = 1;
 const TIME_TO_LIVE: u8 = 2;
 const NO_SUCH_LEASE: u8 = 3;
 
-fn cut(_: bytes::TryGetError) -> ParcelError {
-    ParcelError::Malformed("it is cut short")
+fn truncated(_: bytes::TryGetError) -> ParcelError {
+    ParcelError::Malformed("truncated lease message")
 }
 
 /// Term and questions, each with its number.
-pub(super) fn encode_questions(term: u64, questions: &[(u64, LeaseQuestion)]) -> BytesMut {
-    let mut out = BytesMut::with_capacity(8 + 17 * questions.len());
+pub(super) fn encode_requests(term: u64, requests: &[(u64, LeaseRequest)]) -> BytesMut {
+    let mut out = BytesMut::with_capacity(8 + 17 * requests.len());
     out.put_u64_le(term);
-    for (number, question) in questions {
+    for (number, request) in requests {
         out.put_u64_le(*number);
-        out.put_u8(match question {
-            LeaseQuestion::KeepAlive(_) => KEEP_ALIVE,
-            LeaseQuestion::TimeToLive(_) => TIME_TO_LIVE,
+        out.put_u8(match request {
+            LeaseRequest::KeepAlive(_) => KEEP_ALIVE,
+            LeaseRequest::TimeToLive(_) => TIME_TO_LIVE,
         });
-        out.put_i64_le(question.lease());
+        out.put_i64_le(request.lease());
     }
     out
 }
 
-pub(super) fn decode_questions(
+pub(super) fn decode_requests(
     mut bytes: &[u8],
-) -> Result<(u64, Vec<(u64, LeaseQuestion)>), ParcelError> {
-    let term = bytes.try_get_u64_le().map_err(cut)?;
-    let mut questions = Vec::new();
+) -> Result<(u64, Vec<(u64, LeaseRequest)>), ParcelError> {
+    let term = bytes.try_get_u64_le().map_err(truncated)?;
+    let mut requests = Vec::new();
     while bytes.has_remaining() {
-        if questions.len() == MOST {
-            return Err(ParcelError::Malformed("too many at once"));
+        if requests.len() == MAX_PER_PARCEL {
+            return Err(ParcelError::Malformed("too many items in a lease message"));
         }
-        let number = bytes.try_get_u64_le().map_err(cut)?;
-        let kind = bytes.try_get_u8().map_err(cut)?;
-        let lease = bytes.try_get_i64_le().map_err(cut)?;
-        let question = match kind {
-            KEEP_ALIVE => LeaseQuestion::KeepAlive(lease),
-            TIME_TO_LIVE => LeaseQuestion::TimeToLive(lease),
+        let number = bytes.try_get_u64_le().map_err(truncated)?;
+        let kind = bytes.try_get_u8().map_err(truncated)?;
+        let lease = bytes.try_get_i64_le().map_err(truncated)?;
+        let request = match kind {
+            KEEP_ALIVE => LeaseRequest::KeepAlive(lease),
+            TIME_TO_LIVE => LeaseRequest::TimeToLive(lease),
             _ => {
-                return Err(ParcelError::Malformed(
-                    "a kind of question or answer that is none",
-                ));
+                return Err(ParcelError::Malformed("unknown lease message type"));
             }
         };
-        questions.push((number, question));
+        requests.push((number, request));
     }
-    Ok((term, questions))
+    Ok((term, requests))
 }
 
-pub(super) fn encode_answers(answers: &[(u64, LeaseAnswer)]) -> BytesMut {
+pub(super) fn encode_responses(answers: &[(u64, LeaseResponse)]) -> BytesMut {
     let mut out = BytesMut::with_capacity(25 * answers.len());
     for (number, answer) in answers {
         out.put_u64_le(*number);
         let (kind, first, second) = match *answer {
-            LeaseAnswer::KeptAlive(ttl) => (KEEP_ALIVE, ttl, 0),
-            LeaseAnswer::TimeToLive(Some((granted, left))) => (TIME_TO_LIVE, granted, left),
-            LeaseAnswer::TimeToLive(None) => (NO_SUCH_LEASE, 0, 0),
+            LeaseResponse::KeptAlive(ttl) => (KEEP_ALIVE, ttl, 0),
+            LeaseResponse::TimeToLive(Some((granted, left))) => (TIME_TO_LIVE, granted, left),
+            LeaseResponse::TimeToLive(None) => (NO_SUCH_LEASE, 0, 0),
         };
         out.put_u8(kind);
         out.put_i64_le(first);
@@ -77,24 +75,22 @@ pub(super) fn encode_answers(answers: &[(u64, LeaseAnswer)]) -> BytesMut {
     out
 }
 
-pub(super) fn decode_answers(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseAnswer)>, ParcelError> {
+pub(super) fn decode_responses(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseResponse)>, ParcelError> {
     let mut answers = Vec::new();
     while bytes.has_remaining() {
-        if answers.len() == MOST {
-            return Err(ParcelError::Malformed("too many at once"));
+        if answers.len() == MAX_PER_PARCEL {
+            return Err(ParcelError::Malformed("too many items in a lease message"));
         }
-        let number = bytes.try_get_u64_le().map_err(cut)?;
-        let kind = bytes.try_get_u8().map_err(cut)?;
-        let first = bytes.try_get_i64_le().map_err(cut)?;
-        let second = bytes.try_get_i64_le().map_err(cut)?;
+        let number = bytes.try_get_u64_le().map_err(truncated)?;
+        let kind = bytes.try_get_u8().map_err(truncated)?;
+        let first = bytes.try_get_i64_le().map_err(truncated)?;
+        let second = bytes.try_get_i64_le().map_err(truncated)?;
         let answer = match kind {
-            KEEP_ALIVE => LeaseAnswer::KeptAlive(first),
-            TIME_TO_LIVE => LeaseAnswer::TimeToLive(Some((first, second))),
-            NO_SUCH_LEASE => LeaseAnswer::TimeToLive(None),
+            KEEP_ALIVE => LeaseResponse::KeptAlive(first),
+            TIME_TO_LIVE => LeaseResponse::TimeToLive(Some((first, second))),
+            NO_SUCH_LEASE => LeaseResponse::TimeToLive(None),
             _ => {
-                return Err(ParcelError::Malformed(
-                    "a kind of question or answer that is none",
-                ));
+                return Err(ParcelError::Malformed("unknown lease message type"));
             }
         };
         answers.push((number, answer));
@@ -107,60 +103,60 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_and_answers_come_back_as_they_were() {
-        let questions = [
-            (7, LeaseQuestion::KeepAlive(-1)),
-            (u64::MAX, LeaseQuestion::TimeToLive(i64::MAX)),
+    fn requests_and_responses_round_trip() {
+        let requests = [
+            (7, LeaseRequest::KeepAlive(-1)),
+            (u64::MAX, LeaseRequest::TimeToLive(i64::MAX)),
         ];
-        let bytes = encode_questions(9, &questions);
-        assert_eq!(decode_questions(&bytes[..]), Ok((9, questions.to_vec())));
+        let bytes = encode_requests(9, &requests);
+        assert_eq!(decode_requests(&bytes[..]), Ok((9, requests.to_vec())));
         let answers = [
-            (1, LeaseAnswer::KeptAlive(0)),
-            (2, LeaseAnswer::TimeToLive(Some((5, -3)))),
-            (3, LeaseAnswer::TimeToLive(None)),
+            (1, LeaseResponse::KeptAlive(0)),
+            (2, LeaseResponse::TimeToLive(Some((5, -3)))),
+            (3, LeaseResponse::TimeToLive(None)),
         ];
-        let bytes = encode_answers(&answers);
-        assert_eq!(decode_answers(&bytes[..]), Ok(answers.to_vec()));
+        let bytes = encode_responses(&answers);
+        assert_eq!(decode_responses(&bytes[..]), Ok(answers.to_vec()));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
-        let whole = encode_questions(9, &[(7, LeaseQuestion::KeepAlive(1))]);
+    fn malformed_messages_are_rejected() {
+        let whole = encode_requests(9, &[(7, LeaseRequest::KeepAlive(1))]);
         for length in (0..8).chain(9..whole.len()) {
-            assert!(decode_questions(&whole[..length]).is_err());
+            assert!(decode_requests(&whole[..length]).is_err());
         }
         let mut unknown = whole.clone();
         unknown[16] = 77;
-        assert!(decode_questions(&unknown[..]).is_err());
-        let whole = encode_answers(&[(7, LeaseAnswer::KeptAlive(1))]);
+        assert!(decode_requests(&unknown[..]).is_err());
+        let whole = encode_responses(&[(7, LeaseResponse::KeptAlive(1))]);
         for length in 1..whole.len() {
-            assert!(decode_answers(&whole[..length]).is_err());
+            assert!(decode_responses(&whole[..length]).is_err());
         }
     }
 
     /// What the release of commit 694e89e says and reads.
     #[test]
-    fn a_release_says_the_same() {
-        let questions = [
-            (7, LeaseQuestion::KeepAlive(-1)),
-            (8, LeaseQuestion::TimeToLive(5)),
+    fn the_encoding_matches_an_earlier_release() {
+        let requests = [
+            (7, LeaseRequest::KeepAlive(-1)),
+            (8, LeaseRequest::TimeToLive(5)),
         ];
         let said = crate::parcel::released(
             "0900000000000000070000000000000001ffffffffffffffff080000000000000002050000000000\
                  0000",
         );
-        assert_eq!(encode_questions(9, &questions), said);
-        assert_eq!(decode_questions(&said), Ok((9, questions.to_vec())));
+        assert_eq!(encode_requests(9, &requests), said);
+        assert_eq!(decode_requests(&said), Ok((9, requests.to_vec())));
         let answers = [
-            (1, LeaseAnswer::KeptAlive(60)),
-            (2, LeaseAnswer::TimeToLive(Some((60, 59)))),
-            (3, LeaseAnswer::TimeToLive(None)),
+            (1, LeaseResponse::KeptAlive(60)),
+            (2, LeaseResponse::TimeToLive(Some((60, 59)))),
+            (3, LeaseResponse::TimeToLive(None)),
         ];
         let said = crate::parcel::released(
             "0100000000000000013c0000000000000000000000000000000200000000000000023c0000000000\
                  00003b0000000000000003000000000000000300000000000000000000000000000000",
         );
-        assert_eq!(encode_answers(&answers), said);
-        assert_eq!(decode_answers(&said), Ok(answers.to_vec()));
+        assert_eq!(encode_responses(&answers), said);
+        assert_eq!(decode_responses(&said), Ok(answers.to_vec()));
     }
 }

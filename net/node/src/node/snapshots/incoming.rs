@@ -4,12 +4,12 @@
 //! Nothing that arrives changes what this member serves before the snapshot is installed.
 
 use super::install::Installation;
-use super::part::{Content, KIND_RECEIPT, Part, Receipt, SnapshotId, Standing};
+use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
 use super::{TOKEN_BUILDER, page_files};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, enclose};
+use crate::parcel::{Parcel, encode_parcel};
 use crate::phrases::SNAPSHOT_NOT_STORED;
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
@@ -30,7 +30,7 @@ pub(crate) struct Incoming {
     tick: u64,
     pub(super) receiving: Option<Receiving>,
     /// The last snapshot that has come to an end here, whose it was, and how it stands.
-    last: Option<(MemberId, SnapshotId, Standing)>,
+    last: Option<(MemberId, SnapshotId, AckStatus)>,
     /// Receipts that leave with the next turn.
     parcels: Vec<Parcel>,
     /// What has become of snapshots, until the host is told.
@@ -52,7 +52,7 @@ pub(super) struct Receiving {
     /// Place of the next part.
     next: u64,
     /// A part was taken, or has come again: the sender is to be told.
-    owes_receipt: bool,
+    needs_ack: bool,
     heard: u64,
 }
 
@@ -68,7 +68,7 @@ pub(super) enum Stage {
     /// It is being installed.
     Installing(Box<Lessor>, Installation),
     /// Nothing comes of it, and its file goes.
-    Leaving,
+    Aborting,
 }
 
 /// What a part counts for while it waits, whatever it holds.
@@ -81,26 +81,26 @@ fn weight(content: &Content) -> usize {
 }
 
 impl Receiving {
-    fn is_leaving(&self) -> bool {
-        matches!(self.stage, Stage::Leaving)
+    fn is_aborting(&self) -> bool {
+        matches!(self.stage, Stage::Aborting)
     }
 
-    fn leave(&mut self) {
+    fn abort(&mut self) {
         self.builder.abandon();
-        self.stage = Stage::Leaving;
+        self.stage = Stage::Aborting;
         self.early.clear();
     }
 
     /// Puts a part that has arrived where it belongs. More than `window` bytes do not wait; the sender sends again.
-    fn take(&mut self, place: u64, content: Content, window: usize) {
-        self.owes_receipt = true;
+    fn take(&mut self, sequence: u64, content: Content, window: usize) {
+        self.needs_ack = true;
         let bytes = weight(&content);
-        let fits = self.early_bytes + bytes <= window || place == self.next;
-        if place < self.next || !fits || self.early.contains_key(&place) {
+        let fits = self.early_bytes + bytes <= window || sequence == self.next;
+        if sequence < self.next || !fits || self.early.contains_key(&sequence) {
             return;
         }
         self.early_bytes += bytes;
-        self.early.insert(place, content);
+        self.early.insert(sequence, content);
     }
 
     /// Feeds the builder with what is next.
@@ -110,7 +110,7 @@ impl Receiving {
                 return;
             };
             self.next += 1;
-            self.owes_receipt = true;
+            self.needs_ack = true;
             self.early_bytes -= weight(&content);
             match content {
                 Content::First(_) => {}
@@ -129,14 +129,14 @@ impl Incoming {
         self.tick += 1;
         if let Some(receiving) = &mut self.receiving {
             // So that the sender knows that this member is there, however slow its disk is.
-            receiving.owes_receipt |= !receiving.is_leaving();
+            receiving.needs_ack |= !receiving.is_aborting();
         }
     }
 
     /// The disk has finished something for the file being built.
     pub(crate) fn built(&mut self, completion: Completion) {
         let Some(receiving) = &mut self.receiving else {
-            unreachable!("a builder is kept until all it has submitted has ended")
+            unreachable!("a builder is kept until all its I/O has completed")
         };
         receiving.builder.on_completion(completion);
     }
@@ -155,39 +155,39 @@ impl Incoming {
         });
     }
 
-    fn tell(&mut self, to: MemberId, receipt: Receipt) {
+    fn send_ack(&mut self, to: MemberId, ack: Ack) {
         self.parcels.push(Parcel {
             to,
             bulk: false,
-            bytes: enclose(KIND_RECEIPT, &receipt.encode()),
+            bytes: encode_parcel(KIND_ACK, &ack.encode()),
         });
     }
 
     /// A snapshot has come to its end here.
-    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: Standing) {
+    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: AckStatus) {
         self.last = Some((from, id, standing));
         let taken = 0;
-        let receipt = Receipt {
+        let ack = Ack {
             id,
             taken,
             standing,
         };
-        self.tell(from, receipt);
+        self.send_ack(from, ack);
     }
 
     /// Receipts for what was taken since the last time.
     fn collect(&mut self, parcels: &mut Vec<Parcel>) {
         if let Some(receiving) = &mut self.receiving
-            && std::mem::take(&mut receiving.owes_receipt)
-            && !receiving.is_leaving()
+            && std::mem::take(&mut receiving.needs_ack)
+            && !receiving.is_aborting()
         {
-            let receipt = Receipt {
+            let ack = Ack {
                 id: receiving.id,
                 taken: receiving.next,
-                standing: Standing::Receiving,
+                standing: AckStatus::Receiving,
             };
             let to = receiving.from;
-            self.tell(to, receipt);
+            self.send_ack(to, ack);
         }
         parcels.append(&mut self.parcels);
     }
@@ -195,20 +195,20 @@ impl Incoming {
 
 impl<D: Disk> Node<D> {
     /// Takes a part of a snapshot.
-    pub(crate) fn take_part(&mut self, from: MemberId, part: Part) {
+    pub(crate) fn handle_snapshot_part(&mut self, from: MemberId, part: Part) {
         let Part {
             id,
             term,
-            place,
+            sequence,
             content,
         } = part;
         if let Some(receiving) = &mut self.incoming.receiving
             && (receiving.from, receiving.id) == (from, id)
-            && !receiving.is_leaving()
+            && !receiving.is_aborting()
         {
             receiving.heard = self.incoming.tick;
             let window = self.options.snapshots.window_bytes;
-            return receiving.take(place, content, window.saturating_mul(2));
+            return receiving.take(sequence, content, window.saturating_mul(2));
         }
         if let Some((whose, last, standing)) = self.incoming.last
             && (whose, last) == (from, id)
@@ -219,19 +219,19 @@ impl<D: Disk> Node<D> {
             Content::First(point) => self.begin_receiving(from, id, term, point),
             // Whoever sends this has had a receipt for the first part.
             Content::Middle(_) | Content::Last(_) => {
-                let (taken, standing) = (0, Standing::Unknown);
-                let receipt = Receipt {
+                let (taken, standing) = (0, AckStatus::Unknown);
+                let ack = Ack {
                     id,
                     taken,
                     standing,
                 };
-                self.incoming.tell(from, receipt);
+                self.incoming.send_ack(from, ack);
             }
         }
     }
 
     /// A part has come that cannot be read, of a later release perhaps: its sender is told that nothing comes of the snapshot.
-    pub(crate) fn part_is_unreadable(&mut self, from: MemberId, body: &[u8]) {
+    pub(crate) fn handle_unreadable_part(&mut self, from: MemberId, body: &[u8]) {
         let Some(id) = SnapshotId::of_body(body) else {
             return;
         };
@@ -241,9 +241,9 @@ impl<D: Disk> Node<D> {
             if !matches!(receiving.stage, Stage::Building) {
                 return;
             }
-            receiving.leave();
+            receiving.abort();
         }
-        self.incoming.end(from, id, Standing::Failed);
+        self.incoming.end(from, id, AckStatus::Failed);
     }
 
     /// Begins to receive a snapshot, if it is the leader's and of use.
@@ -256,14 +256,14 @@ impl<D: Disk> Node<D> {
         if let Some(other) = &mut self.incoming.receiving {
             // What this leader has to give now is what counts. The part comes again when the other one is gone.
             if !matches!(other.stage, Stage::Installing(..) | Stage::Offered(_)) {
-                other.leave();
+                other.abort();
             }
             return;
         }
         if !self.raft.wants_snapshot(&point) {
             // The core does not install it either, but tells the leader how far this member is.
             let _ = self.offer(from, term, point);
-            return self.incoming.end(from, id, Standing::Unwanted);
+            return self.incoming.end(from, id, AckStatus::Unwanted);
         }
         let checkpoints = &self.options.checkpoints;
         let options = BuilderOptions {
@@ -285,7 +285,7 @@ impl<D: Disk> Node<D> {
             early: BTreeMap::new(),
             early_bytes: 0,
             next: 1,
-            owes_receipt: true,
+            needs_ack: true,
             heard: self.incoming.tick,
         });
         self.incoming.note(from, TransferStep::Begun);
@@ -297,11 +297,15 @@ impl<D: Disk> Node<D> {
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
-        self.leave_if_overtaken();
-        let stage = self.incoming.receiving.as_ref().map(|it| &it.stage);
+        self.abort_if_superseded();
+        let stage = self
+            .incoming
+            .receiving
+            .as_ref()
+            .map(|receiving| &receiving.stage);
         match stage {
             None => {}
-            Some(Stage::Building | Stage::Leaving) => self.continue_building(turn),
+            Some(Stage::Building | Stage::Aborting) => self.continue_building(turn),
             Some(Stage::Leases(_)) => self.load_snapshot_leases(turn)?,
             Some(Stage::Offered(_)) => {}
             Some(Stage::Installing(..)) => self.continue_installing(now_ms, turn)?,
@@ -312,7 +316,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// A snapshot is of no use any more when another leads than its sender, or when that is silent.
-    fn leave_if_overtaken(&mut self) {
+    fn abort_if_superseded(&mut self) {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
@@ -324,7 +328,7 @@ impl<D: Disk> Node<D> {
         if receiving.term != self.raft.term()
             || is_building && silent > self.options.snapshots.patience_ticks
         {
-            receiving.leave();
+            receiving.abort();
         }
     }
 
@@ -332,7 +336,7 @@ impl<D: Disk> Node<D> {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
-        if !receiving.is_leaving() {
+        if !receiving.is_aborting() {
             receiving.feed();
         }
         let files = &self.page_files;
@@ -368,12 +372,12 @@ impl<D: Disk> Node<D> {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
-        receiving.leave();
+        receiving.abort();
         turn.work_left = true;
         let (from, id) = (receiving.from, receiving.id);
         let standing = match error {
-            BuildError::Disk(DiskError::NoSpace { .. }) => Standing::NoSpace,
-            _ => Standing::Failed,
+            BuildError::Disk(DiskError::NoSpace { .. }) => AckStatus::NoSpace,
+            _ => AckStatus::Failed,
         };
         turn.notices.push(format!(
             "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member keeps its current state, and the leader \
@@ -442,9 +446,9 @@ impl<D: Disk> Node<D> {
         if let Some(receiving) = &mut self.incoming.receiving
             && matches!(receiving.stage, Stage::Offered(_))
         {
-            receiving.leave();
+            receiving.abort();
             let (from, id) = (receiving.from, receiving.id);
-            self.incoming.end(from, id, Standing::Unwanted);
+            self.incoming.end(from, id, AckStatus::Unwanted);
         }
     }
 }
@@ -481,19 +485,22 @@ mod tests {
             early: BTreeMap::new(),
             early_bytes: 0,
             next: 1,
-            owes_receipt: false,
+            needs_ack: false,
             heard: 0,
         }
     }
 
     #[test]
-    fn parts_without_bytes_do_not_wait_without_number() {
+    fn empty_parts_count_towards_the_buffer_limit() {
         let mut receiving = receiving();
-        for place in 2..100_000 {
-            receiving.take(place, Content::Middle(Bytes::new()), 1 << 16);
+        for sequence in 2..100_000 {
+            receiving.take(sequence, Content::Middle(Bytes::new()), 1 << 16);
         }
         assert_eq!(receiving.early.len(), (1 << 16) / PART_OVERHEAD);
         receiving.take(1, Content::Middle(Bytes::new()), 1 << 16);
-        assert!(receiving.early.contains_key(&1), "what is next always fits");
+        assert!(
+            receiving.early.contains_key(&1),
+            "the next part always fits"
+        );
     }
 }

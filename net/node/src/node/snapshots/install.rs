@@ -1,16 +1,16 @@
 //! The last steps of a snapshot: its record in the log, its name, and the new store in the place of the old.
 
 use super::incoming::{Receiving, Stage};
-use super::part::Standing;
-use super::{TOKEN_BUILDER, TOKEN_CLOSE, TOKEN_NAME, page_files};
+use super::part::AckStatus;
+use super::{TOKEN_BUILDER, TOKEN_CLOSE, TOKEN_RENAME, page_files};
 use crate::NodeError;
 use crate::apply::Pipeline;
-use crate::cold_pages::with_pages;
 use crate::measured::TransferStep;
 use crate::node::defragmentation::Defragmentation;
 use crate::node::housekeeping::Housekeeping;
 use crate::node::{Node, PublishedRoot, Turn};
 use crate::phrases::SNAPSHOT_INSTALLED;
+use crate::prefetch::with_pages;
 use reeve_engine::apply::Applier;
 use reeve_engine::disk::{Completion, Disk, Operation};
 use reeve_engine::members::MemberTable;
@@ -24,7 +24,7 @@ pub(super) struct Installation {
     /// The group of the log that holds the record.
     position: Position,
     /// What is still to be done before the file has its name, the next one last; `None` before the record is durable.
-    naming: Option<Vec<Operation>>,
+    rename_steps: Option<Vec<Operation>>,
     /// One of them is under way.
     waits: bool,
 }
@@ -47,13 +47,13 @@ impl<D: Disk> Node<D> {
         // As long as no entry has changed the members, the store has no row of them.
         let configuration = Record::Configuration(point.configuration.to_bytes());
         let position = self.wal.append(configuration)?;
-        let stage = std::mem::replace(&mut receiving.stage, Stage::Leaving);
+        let stage = std::mem::replace(&mut receiving.stage, Stage::Aborting);
         let Stage::Offered(lessor) = stage else {
             unreachable!("the core installs what it was offered")
         };
         let installation = Installation {
             position,
-            naming: None,
+            rename_steps: None,
             waits: false,
         };
         receiving.stage = Stage::Installing(lessor, installation);
@@ -73,7 +73,7 @@ impl<D: Disk> Node<D> {
         }
         // After the record nothing can be taken back: a restart tries again.
         completion.result?;
-        if completion.token == TOKEN_NAME
+        if completion.token == TOKEN_RENAME
             && let Some(Receiving {
                 stage: Stage::Installing(_, installation),
                 ..
@@ -102,15 +102,15 @@ impl<D: Disk> Node<D> {
         if installation.waits || (durable < installation.position && !swaps_early) {
             return Ok(());
         }
-        let naming = installation.naming.get_or_insert_with(|| {
+        let rename_steps = installation.rename_steps.get_or_insert_with(|| {
             let path = builder.path().to_path_buf();
-            let mut operations = Vec::from(page_files::naming(self.page_files.path(), path));
+            let mut operations = Vec::from(page_files::rename_steps(self.page_files.path(), path));
             operations.reverse();
             operations
         });
-        if let Some(operation) = naming.pop() {
+        if let Some(operation) = rename_steps.pop() {
             installation.waits = true;
-            self.disk.submit(TOKEN_NAME, operation);
+            self.disk.submit(TOKEN_RENAME, operation);
             return Ok(());
         }
         // What goes on in the old file ends first.
@@ -143,9 +143,9 @@ impl<D: Disk> Node<D> {
         let state = applier.state();
         let members = with_pages(&space, || MemberTable::load(&store))?;
         self.pipeline = Pipeline::new(applier, members, &self.options)?;
-        self.comparisons.forget();
+        self.corruption_checks.forget();
         self.lessor = *lessor;
-        self.lease_questions.changed();
+        self.lease_requests.changed();
         if self.raft.is_leader() {
             self.lessor.promote(self.options.election_ms, now_ms);
         }
@@ -159,9 +159,9 @@ impl<D: Disk> Node<D> {
         turn.faults.clear();
         turn.background_faults.clear();
         turn.store_replaced = true;
-        self.note_jump(state.revision, turn);
+        self.publish_jump(state.revision, turn);
         self.raft.applied(state.applied_index);
-        self.incoming.end(from, id, Standing::Installed);
+        self.incoming.end(from, id, AckStatus::Installed);
         self.incoming.note(from, TransferStep::Done);
         turn.work_left = true;
         turn.reports.push(format!(
@@ -172,7 +172,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Tells who follows the history that it goes on elsewhere.
-    fn note_jump(&mut self, revision: i64, turn: &mut Turn) {
+    fn publish_jump(&mut self, revision: i64, turn: &mut Turn) {
         self.events.clear();
         let after_revision = std::mem::replace(&mut self.published_revision, revision);
         turn.published.push(PublishedRoot {

@@ -22,14 +22,14 @@ pub use page_files::{PageFiles, SimulatedPageFiles, recover_page_files};
 
 pub(crate) use incoming::Incoming;
 pub(crate) use outgoing::Outgoing;
-pub(crate) use part::{KIND_PART, KIND_RECEIPT, Part, Receipt};
+pub(crate) use part::{Ack, KIND_ACK, KIND_PART, Part};
 
 /// Owner of the disk operations, in the highest byte of their tokens; the log has 1, the page file in use 2.
 const OWNER: u64 = 3;
 /// Operations of the builder.
 const TOKEN_BUILDER: u64 = OWNER << 56 | 1;
 /// The new file gets the name of the old one.
-const TOKEN_NAME: u64 = OWNER << 56 | 2;
+const TOKEN_RENAME: u64 = OWNER << 56 | 2;
 /// The old file is closed.
 const TOKEN_CLOSE: u64 = OWNER << 56 | 3;
 
@@ -62,7 +62,7 @@ pub struct SnapshotOptions {
 /// Bytes that leave a member in a second.
 const BYTES_PER_SECOND: u64 = 80 << 20;
 /// A receiver says with every tick that it is there: it is given up after so many without a word, if not later.
-const LEAST_PATIENCE_TICKS: u64 = 5;
+const MIN_TIMEOUT_TICKS: u64 = 5;
 
 impl SnapshotOptions {
     /// 80 MiB/s at most, and repetitions after half a second; ten seconds of silence, and half an hour in all; two seconds
@@ -79,7 +79,7 @@ impl SnapshotOptions {
             bytes_per_tick: (BYTES_PER_SECOND.saturating_mul(tick_ms) / 1000)
                 .max(part_bytes as u64),
             resend_ticks: ticks(500),
-            patience_ticks: ticks(10_000).max(LEAST_PATIENCE_TICKS),
+            patience_ticks: ticks(10_000).max(MIN_TIMEOUT_TICKS),
             pause_ticks: ticks(2_000),
             longest_pause_ticks: ticks(60_000),
             age_ticks: ticks(1_800_000),
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_and_times_are_the_same_whatever_a_tick_is() {
+    fn rates_and_timeouts_do_not_depend_on_the_tick_length() {
         for tick_ms in [1, 10, 100, 500, 9_999] {
             let options = SnapshotOptions::for_ticks_of(tick_ms);
             let rate = options.bytes_per_tick * 1000 / tick_ms;
@@ -118,9 +118,9 @@ mod tests {
             assert!(about(2_000).contains(&lasts(options.pause_ticks)));
             assert!(about(60_000).contains(&lasts(options.longest_pause_ticks)));
             assert!(about(1_800_000).contains(&lasts(options.age_ticks)));
-            let patience = lasts(options.patience_ticks);
-            assert!(patience >= 10_000 && options.patience_ticks >= LEAST_PATIENCE_TICKS);
-            assert!(patience < 10_000 + 5 * tick_ms);
+            let timeout_ticks = lasts(options.patience_ticks);
+            assert!(timeout_ticks >= 10_000 && options.patience_ticks >= MIN_TIMEOUT_TICKS);
+            assert!(timeout_ticks < 10_000 + 5 * tick_ms);
         }
     }
 }

@@ -5,11 +5,11 @@
 //! alone: only a member that has taken it can say of a later one that it knows nothing of it.
 
 use super::SnapshotOptions;
-use super::part::{Content, KIND_PART, Part, Receipt, SnapshotId, Standing};
+use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, enclose};
+use crate::parcel::{Parcel, encode_parcel};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
 use reeve_engine::disk::Disk;
@@ -19,11 +19,11 @@ use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, SnapshotPoint};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Members that receive a snapshot at the same time; others wait for their turn.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT: usize = 2;
 /// Parts that are read and sent in one turn.
 const PARTS_PER_TURN: usize = 4;
 /// Parts that are sent again at once.
-const PARTS_AGAIN: usize = 16;
+const PARTS_PER_RESEND: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
@@ -34,7 +34,7 @@ pub(crate) struct Outgoing {
     waiting: BTreeSet<MemberId>,
     /// Members to which sending has failed.
     paused: BTreeMap<MemberId, Pause>,
-    sendings: Vec<Sending>,
+    active: Vec<OutgoingSnapshot>,
     /// Bytes that may still leave before the next tick.
     allowance: u64,
     /// Pages were asked for and have not arrived.
@@ -42,7 +42,7 @@ pub(crate) struct Outgoing {
     /// Parcels that leave with the next turn.
     parcels: Vec<Parcel>,
     /// Sendings that have failed, and why.
-    failed: Vec<(MemberId, SnapshotId, Setback)>,
+    failed: Vec<(MemberId, SnapshotId, AbortReason)>,
     /// Members that have installed a snapshot and still need the log behind it: how far they were when they last
     /// moved, and when that was.
     following: BTreeMap<MemberId, (u64, u64)>,
@@ -52,7 +52,7 @@ pub(crate) struct Outgoing {
 
 /// One snapshot on its way to one member.
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     peer: MemberId,
     id: SnapshotId,
     term: u64,
@@ -88,7 +88,7 @@ struct Pause {
 
 /// Why a sending is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Setback {
+enum AbortReason {
     NoSpace,
     NotStored,
     Forgotten,
@@ -97,24 +97,24 @@ enum Setback {
     Unpinned,
 }
 
-impl Setback {
+impl AbortReason {
     fn text(self) -> &'static str {
         match self {
-            Setback::NoSpace => "its disk is full",
-            Setback::NotStored => "it failed to store the snapshot; see its log",
-            Setback::Forgotten => "it lost the transfer state, probably in a restart",
-            Setback::Silent => "it does not respond",
-            Setback::TooLong => {
+            AbortReason::NoSpace => "its disk is full",
+            AbortReason::NotStored => "it failed to store the snapshot; see its log",
+            AbortReason::Forgotten => "it lost the transfer state, probably in a restart",
+            AbortReason::Silent => "it does not respond",
+            AbortReason::TooLong => {
                 "the transfer took too long, and its pinned pages could not be reused"
             }
-            Setback::Unpinned => "its pinned pages were released",
+            AbortReason::Unpinned => "its pinned pages were released",
         }
     }
 
     /// Whether the next attempt meets the same, most likely, and does harm until then: a disk that is filled to its end
     /// each time lacks room for all else.
-    fn is_of_its_disk(self) -> bool {
-        matches!(self, Setback::NoSpace | Setback::NotStored)
+    fn is_storage_failure(self) -> bool {
+        matches!(self, AbortReason::NoSpace | AbortReason::NotStored)
     }
 }
 
@@ -130,22 +130,23 @@ enum Sent {
     Unpinned,
 }
 
-impl Sending {
-    fn part(&self, place: u64, content: Content) -> Part {
+impl OutgoingSnapshot {
+    fn part(&self, sequence: u64, content: Content) -> Part {
         let (id, term) = (self.id, self.term);
         Part {
             id,
             term,
-            place,
+            sequence,
             content,
         }
     }
 
     fn send(&mut self, content: Content, parcels: &mut Vec<Parcel>) -> u64 {
         let part = self.part(self.next, content);
-        let bytes = enclose(KIND_PART, &part.encode());
+        let bytes = encode_parcel(KIND_PART, &part.encode());
         self.next += 1;
-        self.unacknowledged.push_back((part.place, bytes.clone()));
+        self.unacknowledged
+            .push_back((part.sequence, bytes.clone()));
         self.unacknowledged_bytes += bytes.len();
         let length = bytes.len() as u64;
         parcels.push(Parcel {
@@ -157,7 +158,7 @@ impl Sending {
     }
 
     /// Sends what the window and the allowance let go.
-    fn go_on(
+    fn send_next(
         &mut self,
         options: &SnapshotOptions,
         allowance: &mut u64,
@@ -166,7 +167,7 @@ impl Sending {
         let is_first_under_way = self
             .unacknowledged
             .front()
-            .is_some_and(|(place, _)| *place == 0);
+            .is_some_and(|(sequence, _)| *sequence == 0);
         for _ in 0..PARTS_PER_TURN {
             let is_full = self.unacknowledged_bytes >= options.window_bytes;
             if self.is_whole || is_first_under_way || is_full || *allowance == 0 {
@@ -200,8 +201,8 @@ impl Sending {
         Ok(Sent::More)
     }
 
-    fn send_again(&mut self, parcels: &mut Vec<Parcel>) {
-        for (_, bytes) in self.unacknowledged.iter().take(PARTS_AGAIN) {
+    fn resend(&mut self, parcels: &mut Vec<Parcel>) {
+        for (_, bytes) in self.unacknowledged.iter().take(PARTS_PER_RESEND) {
             parcels.push(Parcel {
                 to: self.peer,
                 bulk: true,
@@ -211,8 +212,8 @@ impl Sending {
     }
 
     fn acknowledge(&mut self, taken: u64, tick: u64) {
-        while let Some((place, bytes)) = self.unacknowledged.front() {
-            if *place >= taken {
+        while let Some((sequence, bytes)) = self.unacknowledged.front() {
+            if *sequence >= taken {
                 break;
             }
             self.unacknowledged_bytes -= bytes.len();
@@ -229,7 +230,7 @@ impl Outgoing {
     }
 
     /// Has the next attempt wait after one that has failed.
-    fn pause(&mut self, peer: MemberId, setback: Setback, options: &SnapshotOptions) {
+    fn pause(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
         let longest = options.longest_pause_ticks;
         let pause = self.paused.entry(peer).or_default();
         if self.tick > pause.until + longest {
@@ -237,7 +238,7 @@ impl Outgoing {
             pause.refusals = 0;
         }
         let mut ticks = options.pause_ticks;
-        if setback.is_of_its_disk() {
+        if reason.is_storage_failure() {
             let doubled = ticks.saturating_mul(1 << pause.refusals.min(30));
             ticks = doubled.min(longest).max(ticks);
             pause.refusals += 1;
@@ -267,7 +268,7 @@ impl Outgoing {
     /// This member leads no more, or its store is another one.
     pub(crate) fn clear(&mut self) {
         self.waiting.clear();
-        while let Some(sending) = self.sendings.pop() {
+        while let Some(sending) = self.active.pop() {
             self.note(sending.peer, TransferStep::Failed);
         }
         self.following.clear();
@@ -290,24 +291,24 @@ impl Outgoing {
     }
 
     fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.sendings.is_empty() && self.following.is_empty()
+        self.waiting.is_empty() && self.active.is_empty() && self.following.is_empty()
     }
 
     /// The lowest index behind which members need the log that receive a snapshot or have lately done so.
     fn needed_log(&self) -> Option<u64> {
-        let sent = self.sendings.iter().map(|sending| sending.point.index);
+        let sent = self.active.iter().map(|sending| sending.point.index);
         let followed = self.following.values().map(|(matched, _)| *matched);
         sent.chain(followed).min()
     }
 
     fn sending(&mut self, peer: MemberId, id: SnapshotId) -> Option<usize> {
-        let mut all = self.sendings.iter();
+        let mut all = self.active.iter();
         all.position(|sending| sending.peer == peer && sending.id == id)
     }
 
     /// Looks after those that have installed their snapshot: they are no longer followed when they have caught up, or
     /// have not moved for long.
-    fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, patience: u64) {
+    fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, timeout_ticks: u64) {
         let tick = self.tick;
         self.following.retain(|peer, (matched, since)| {
             let Some(status) = status.get(peer) else {
@@ -316,7 +317,7 @@ impl Outgoing {
             if status.matched > *matched {
                 (*matched, *since) = (status.matched, tick);
             }
-            *matched < commit && tick - *since <= patience
+            *matched < commit && tick - *since <= timeout_ticks
         });
     }
 }
@@ -333,21 +334,21 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         turn.parcels.append(&mut self.outgoing.parcels);
-        self.end_sendings(turn);
-        while self.begin_sending(turn) {}
+        self.end_transfers(turn);
+        while self.begin_transfer(turn) {}
         if self.outgoing.waits_for_pages {
             return Ok(());
         }
         let mut unpinned = Vec::new();
         let Outgoing {
-            sendings,
+            active,
             allowance,
             waits_for_pages,
             ..
         } = &mut self.outgoing;
         let options = &self.options.snapshots;
-        for sending in sendings {
-            match sending.go_on(options, allowance, &mut turn.parcels) {
+        for sending in active {
+            match sending.send_next(options, allowance, &mut turn.parcels) {
                 Ok(Sent::Enough) => {}
                 Ok(Sent::More) => turn.work_left = true,
                 Ok(Sent::Pages(faults)) => {
@@ -360,17 +361,17 @@ impl<D: Disk> Node<D> {
             }
         }
         for (peer, id) in unpinned {
-            self.give_up(peer, id, Setback::Unpinned, turn);
+            self.abort_transfer(peer, id, AbortReason::Unpinned, turn);
         }
         Ok(())
     }
 
     /// Ends what has reached its goal, and what lasts too long.
-    fn end_sendings(&mut self, turn: &mut Turn) {
+    fn end_transfers(&mut self, turn: &mut Turn) {
         let status: BTreeMap<_, _> = self.raft.peers().map(|peer| (peer.member, peer)).collect();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
-        let mut sendings = std::mem::take(&mut self.outgoing.sendings);
-        sendings.retain(|sending| {
+        let mut active = std::mem::take(&mut self.outgoing.active);
+        active.retain(|sending| {
             let phase = status.get(&sending.peer).map(|peer| peer.phase);
             let index = Some(sending.point.index);
             if sending.term == term && phase == Some(PeerPhase::Snapshot { index }) {
@@ -396,7 +397,7 @@ impl<D: Disk> Node<D> {
             self.outgoing.note(sending.peer, step);
             false
         });
-        self.outgoing.sendings = sendings;
+        self.outgoing.active = active;
         let options = self.options.snapshots;
         let commit = self.raft.commit_index();
         self.outgoing
@@ -406,30 +407,30 @@ impl<D: Disk> Node<D> {
             .retain(|peer| status.contains_key(peer));
         let late: Vec<_> = self
             .outgoing
-            .sendings
+            .active
             .iter()
             .filter_map(|sending| {
-                let setback = if tick - sending.heard > options.patience_ticks {
-                    Setback::Silent
+                let reason = if tick - sending.heard > options.patience_ticks {
+                    AbortReason::Silent
                 } else if tick - sending.begun > options.age_ticks {
-                    Setback::TooLong
+                    AbortReason::TooLong
                 } else {
                     return None;
                 };
-                Some((sending.peer, sending.id, setback))
+                Some((sending.peer, sending.id, reason))
             })
             .collect();
         let failed = std::mem::take(&mut self.outgoing.failed);
-        for (peer, id, setback) in failed.into_iter().chain(late) {
-            self.give_up(peer, id, setback, turn);
+        for (peer, id, reason) in failed.into_iter().chain(late) {
+            self.abort_transfer(peer, id, reason, turn);
         }
     }
 
     /// Begins to send to the next member that waits. Answers whether there was one.
-    fn begin_sending(&mut self, turn: &mut Turn) -> bool {
+    fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
         // Only then the published root is that of the applied index, and the members are as of it.
         let is_settled = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
-        if self.outgoing.sendings.len() >= AT_ONCE || !is_settled {
+        if self.outgoing.active.len() >= MAX_CONCURRENT || !is_settled {
             return false;
         }
         let mut waiting = self.outgoing.waiting.iter().copied();
@@ -454,7 +455,7 @@ impl<D: Disk> Node<D> {
         let reader = self.store.reader();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
         self.outgoing.begun += 1;
-        let mut sending = Sending {
+        let mut sending = OutgoingSnapshot {
             peer,
             id: SnapshotId {
                 incarnation: self.options.incarnation,
@@ -476,7 +477,7 @@ impl<D: Disk> Node<D> {
             moved: tick,
         };
         sending.send(Content::First(snapshot), &mut turn.parcels);
-        self.outgoing.sendings.push(sending);
+        self.outgoing.active.push(sending);
         self.outgoing.note(peer, TransferStep::Begun);
         turn.reports.push(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
@@ -486,37 +487,43 @@ impl<D: Disk> Node<D> {
     }
 
     /// Ends a sending that has failed.
-    fn give_up(&mut self, peer: MemberId, id: SnapshotId, setback: Setback, turn: &mut Turn) {
-        let Some(place) = self.outgoing.sending(peer, id) else {
+    fn abort_transfer(
+        &mut self,
+        peer: MemberId,
+        id: SnapshotId,
+        reason: AbortReason,
+        turn: &mut Turn,
+    ) {
+        let Some(sequence) = self.outgoing.sending(peer, id) else {
             return;
         };
-        let sending = self.outgoing.sendings.swap_remove(place);
+        let sending = self.outgoing.active.swap_remove(sequence);
         self.outgoing.note(peer, TransferStep::Failed);
-        self.outgoing.pause(peer, setback, &self.options.snapshots);
+        self.outgoing.pause(peer, reason, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
         turn.reports.push(format!(
             "the snapshot of entry {} for member {peer:x} was aborted: {}",
             sending.point.index,
-            setback.text()
+            reason.text()
         ));
     }
 
     /// Sends again what was not acknowledged, and ends what keeps too many pages. Once a tick.
-    pub(crate) fn tick_sendings(&mut self) {
+    pub(crate) fn tick_outgoing(&mut self) {
         let options = self.options.snapshots;
         self.outgoing.tick(&options);
         let tick = self.outgoing.tick;
-        if self.outgoing.sendings.is_empty() {
+        if self.outgoing.active.is_empty() {
             return;
         }
         let pins = self.store.pins();
         let Outgoing {
-            sendings, parcels, ..
+            active, parcels, ..
         } = &mut self.outgoing;
-        for sending in sendings {
+        for sending in active {
             if tick - sending.moved >= options.resend_ticks {
                 sending.moved = tick;
-                sending.send_again(parcels);
+                sending.resend(parcels);
             }
             let pin = pins.iter().find(|pin| pin.id == sending.pin.id());
             if pin.is_some_and(|pin| pin.held_bytes > options.pinned_bytes) {
@@ -526,22 +533,22 @@ impl<D: Disk> Node<D> {
     }
 
     /// Takes what a receiver says.
-    pub(crate) fn take_receipt(&mut self, from: MemberId, receipt: Receipt) {
+    pub(crate) fn handle_snapshot_ack(&mut self, from: MemberId, ack: Ack) {
         let tick = self.outgoing.tick;
-        let Some(place) = self.outgoing.sending(from, receipt.id) else {
+        let Some(sequence) = self.outgoing.sending(from, ack.id) else {
             return;
         };
-        let sending = &mut self.outgoing.sendings[place];
+        let sending = &mut self.outgoing.active[sequence];
         sending.heard = tick;
-        let setback = match receipt.standing {
-            Standing::Receiving => return sending.acknowledge(receipt.taken, tick),
+        let reason = match ack.standing {
+            AckStatus::Receiving => return sending.acknowledge(ack.taken, tick),
             // Either way it has everything up to there.
-            Standing::Installed | Standing::Unwanted => return self.raft.snapshot_finished(from),
-            Standing::NoSpace => Setback::NoSpace,
-            Standing::Failed => Setback::NotStored,
-            Standing::Unknown => Setback::Forgotten,
+            AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
+            AckStatus::NoSpace => AbortReason::NoSpace,
+            AckStatus::Failed => AbortReason::NotStored,
+            AckStatus::Unknown => AbortReason::Forgotten,
         };
-        self.outgoing.failed.push((from, receipt.id, setback));
+        self.outgoing.failed.push((from, ack.id, reason));
     }
 
     /// Up to where the log may end behind a checkpoint, if members that receive a snapshot need more of it than

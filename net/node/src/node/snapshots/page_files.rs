@@ -52,7 +52,7 @@ pub(super) fn record_of(path: &Path) -> Bytes {
 }
 
 /// The operations that give an installed snapshot the name of the page file, durably.
-pub(super) fn naming(pages: &Path, installed: PathBuf) -> [Operation; 2] {
+pub(super) fn rename_steps(pages: &Path, installed: PathBuf) -> [Operation; 2] {
     let (from, to) = (installed, pages.to_path_buf());
     let path = directory(pages);
     [
@@ -80,7 +80,7 @@ pub fn recover_page_files(
     drive::perform(disk, Operation::SyncDirectory { path })?;
     let path = directory.clone();
     let (Outcome::Listed(entries), _) = drive::perform(disk, Operation::List { path })? else {
-        unreachable!("a list is answered by one")
+        unreachable!("a List operation returns a listing")
     };
     let installed = wal.snapshot_point().data;
     let mut notices = Vec::new();
@@ -90,7 +90,7 @@ pub fn recover_page_files(
         }
         let path = directory.join(&entry.name);
         if record_of(&path) == installed {
-            for operation in naming(pages, path) {
+            for operation in rename_steps(pages, path) {
                 drive::perform(disk, operation)?;
             }
             notices.push("resuming an interrupted snapshot installation".to_owned());
@@ -137,14 +137,14 @@ mod tests {
     use reeve_engine::wal::{Identity, WalOptions};
 
     #[test]
-    fn a_name_that_was_given_right_before_the_process_was_killed_outlives_a_loss_of_power() {
+    fn a_rename_just_before_a_kill_survives_a_later_power_loss() {
         let medium = SimulatedMedium::new();
         let pages = Path::new("/pages");
         let installed = path_of(pages, LogPoint { index: 7, term: 1 });
         medium.write_file(pages, b"old");
         medium.write_file(&installed, b"new");
         let mut disk = medium.attach();
-        let [rename, _flush] = naming(pages, installed);
+        let [rename, _flush] = rename_steps(pages, installed);
         drive::perform(&mut disk, rename).unwrap();
         drop(disk);
         let mut disk = medium.attach();

@@ -24,7 +24,7 @@ use reeve_raft::{ConfigurationState, LogPoint, MAX_PLAUSIBLE, SnapshotPoint};
 /// The kind of parcels with a part of a snapshot.
 pub(crate) const KIND_PART: u8 = 1;
 /// The kind of parcels that answer them.
-pub(crate) const KIND_RECEIPT: u8 = 2;
+pub(crate) const KIND_ACK: u8 = 2;
 
 /// Names one sending of one snapshot for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(crate) struct Part {
     /// The term in which the sender leads.
     pub(crate) term: u64,
     /// Counts from 0.
-    pub(crate) place: u64,
+    pub(crate) sequence: u64,
     pub(crate) content: Content,
 }
 
@@ -76,7 +76,7 @@ impl Part {
         body.put_u64_le(self.id.incarnation);
         body.put_u64_le(self.id.number);
         body.put_u64_le(self.term);
-        body.put_u64_le(self.place);
+        body.put_u64_le(self.sequence);
         match &self.content {
             Content::First(point) => {
                 body.put_u8(FIRST);
@@ -109,7 +109,7 @@ impl Part {
             number: body.try_get_u64_le().map_err(short)?,
         };
         let term = body.try_get_u64_le().map_err(short)?;
-        let place = body.try_get_u64_le().map_err(short)?;
+        let sequence = body.try_get_u64_le().map_err(short)?;
         let content = match body.try_get_u8().map_err(short)? {
             FIRST => {
                 let index = body.try_get_u64_le().map_err(short)?;
@@ -118,7 +118,7 @@ impl Part {
                     term: body.try_get_u64_le().map_err(short)?,
                 };
                 let Ok(configuration) = ConfigurationState::from_bytes(&body) else {
-                    return Err(ParcelError::Malformed("the members of a snapshot"));
+                    return Err(ParcelError::Malformed("invalid snapshot configuration"));
                 };
                 Content::First(SnapshotPoint {
                     point,
@@ -130,7 +130,7 @@ impl Part {
             _ => return Err(ParcelError::Malformed("unknown snapshot chunk type")),
         };
         let is_first = matches!(content, Content::First(_));
-        if is_first != (place == 0) {
+        if is_first != (sequence == 0) {
             return Err(ParcelError::Malformed("snapshot chunk out of order"));
         }
         let plausible = |number: u64| number <= MAX_PLAUSIBLE;
@@ -142,7 +142,7 @@ impl Part {
         Ok(Part {
             id,
             term,
-            place,
+            sequence,
             content,
         })
     }
@@ -152,7 +152,9 @@ fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
     let short = |_| ParcelError::Malformed("truncated snapshot checksum");
     let mut summary = StreamSummary::default();
     if usize::from(body.try_get_u8().map_err(short)?) != TreeId::TRAVELLING {
-        return Err(ParcelError::Malformed("a snapshot with other trees"));
+        return Err(ParcelError::Malformed(
+            "unexpected number of trees in the snapshot",
+        ));
     }
     for count in &mut summary.records {
         *count = body.try_get_u64_le().map_err(short)?;
@@ -168,7 +170,7 @@ fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
 /// How it stands with a snapshot, as its receiver sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Standing {
+pub(crate) enum AckStatus {
     /// It is being received.
     Receiving = 0,
     /// It is installed.
@@ -185,14 +187,14 @@ pub(crate) enum Standing {
 
 /// What the receiver says of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Receipt {
+pub(crate) struct Ack {
     pub(crate) id: SnapshotId,
     /// Parts that were taken, without gap from the first.
     pub(crate) taken: u64,
-    pub(crate) standing: Standing,
+    pub(crate) standing: AckStatus,
 }
 
-impl Receipt {
+impl Ack {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         body.put_u64_le(self.id.incarnation);
@@ -210,12 +212,12 @@ impl Receipt {
         };
         let taken = body.try_get_u64_le().map_err(short)?;
         let standing = match body.try_get_u8().map_err(short)? {
-            0 => Standing::Receiving,
-            1 => Standing::Installed,
-            2 => Standing::Unwanted,
-            3 => Standing::NoSpace,
-            4 => Standing::Failed,
-            5 => Standing::Unknown,
+            0 => AckStatus::Receiving,
+            1 => AckStatus::Installed,
+            2 => AckStatus::Unwanted,
+            3 => AckStatus::NoSpace,
+            4 => AckStatus::Failed,
+            5 => AckStatus::Unknown,
             _ => {
                 return Err(ParcelError::Malformed(
                     "unknown snapshot acknowledgement type",
@@ -227,7 +229,7 @@ impl Receipt {
                 "snapshot acknowledgement is too long",
             ));
         }
-        Ok(Receipt {
+        Ok(Ack {
             id,
             taken,
             standing,
@@ -259,32 +261,32 @@ mod tests {
             Content::Middle(Bytes::from_static(b"records")),
             Content::Last(summary),
         ];
-        let part = |(place, content)| Part {
+        let part = |(sequence, content)| Part {
             id: ID,
             term: 3,
-            place,
+            sequence,
             content,
         };
         (0..).zip(contents).map(part).collect()
     }
 
     #[test]
-    fn parts_and_receipts_come_back() {
+    fn parts_and_acks_round_trip() {
         for part in parts() {
             assert_eq!(Part::decode(part.encode().into()), Ok(part));
         }
-        for standing in [Standing::Receiving, Standing::Unknown] {
-            let receipt = Receipt {
+        for standing in [AckStatus::Receiving, AckStatus::Unknown] {
+            let ack = Ack {
                 id: ID,
                 taken: 5,
                 standing,
             };
-            assert_eq!(Receipt::decode(receipt.encode().into()), Ok(receipt));
+            assert_eq!(Ack::decode(ack.encode().into()), Ok(ack));
         }
     }
 
     #[test]
-    fn what_is_cut_short_is_refused() {
+    fn truncated_parts_are_rejected() {
         for part in parts() {
             let bytes = part.encode();
             let is_middle = matches!(part.content, Content::Middle(_));
@@ -298,7 +300,7 @@ mod tests {
 
     /// What the release of commit 694e89e says and reads.
     #[test]
-    fn a_release_says_the_same() {
+    fn the_encoding_matches_an_earlier_release() {
         let mut records = [0; TreeId::TRAVELLING];
         records[..7].copy_from_slice(&[1, 2, 3, 4, 5, 6, 7]);
         let contents = [
@@ -326,24 +328,24 @@ mod tests {
                  000007000000000000006300000000000000ffffffffffffffff",
             ),
         ];
-        for (place, (content, said)) in (0..).zip(contents) {
+        for (sequence, (content, said)) in (0..).zip(contents) {
             let part = Part {
                 id: ID,
                 term: 2,
-                place,
+                sequence,
                 content,
             };
             let said = crate::parcel::released(said);
             assert_eq!(Part::decode(said.clone()), Ok(part.clone()));
             assert_eq!(part.encode(), said);
         }
-        let receipt = Receipt {
+        let ack = Ack {
             id: ID,
             taken: 3,
-            standing: Standing::Unknown,
+            standing: AckStatus::Unknown,
         };
         let said = crate::parcel::released("07000000000000000800000000000000030000000000000005");
-        assert_eq!(receipt.encode(), said);
-        assert_eq!(Receipt::decode(said), Ok(receipt));
+        assert_eq!(ack.encode(), said);
+        assert_eq!(Ack::decode(said), Ok(ack));
     }
 }

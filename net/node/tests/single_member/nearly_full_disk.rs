@@ -1,9 +1,9 @@
 //! A disk that is nearly full, and much that comes at once: what there is room for when it is proposed has room when it is applied.
 
-use super::full_disk::{eager, pass};
-use super::room::{
+use super::admission::{
     KEYS, carry_out, compact, deletion, fill, fill_up, key, leave_room, limited, put_keys, start,
 };
+use super::full_disk::{eager, pass};
 use super::{Member, fresh};
 use reeve_engine::command::{self, Body, DeleteRange, Put, Txn};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
@@ -66,7 +66,7 @@ fn touch_each(member: &mut Member) -> usize {
 
 /// Each copies a page, which comes back with checkpoints, but not within a turn.
 #[test]
-fn many_changes_at_once_leave_room_to_go_on() {
+fn a_burst_of_puts_does_not_exhaust_the_reserve() {
     let mut member = crowded();
     let taken = touch_each(&mut member);
     assert!(taken > 200, "{taken}");
@@ -75,7 +75,7 @@ fn many_changes_at_once_leave_room_to_go_on() {
 
 /// The disk is asked for more only after a turn, and may refuse: what is needed then has to be there still.
 #[test]
-fn many_deletions_at_once_leave_room_on_a_disk_that_nobody_knows_to_be_full() {
+fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     const COUNT: u32 = 9000;
     let medium = fresh();
     let mut member = start(&medium);
@@ -117,7 +117,7 @@ fn many_deletions_at_once_leave_room_on_a_disk_that_nobody_knows_to_be_full() {
 
 /// Nor do they come back within a command.
 #[test]
-fn a_transaction_that_changes_pages_everywhere_is_counted_with_them() {
+fn a_transaction_reserves_space_for_the_pages_it_copies() {
     let mut member = crowded();
     let keys: Vec<_> = (0..2 * KEYS).step_by(8).map(key).collect();
     let refused = carry_out(&mut member, &touch(&keys));
@@ -128,7 +128,7 @@ fn a_transaction_that_changes_pages_everywhere_is_counted_with_them() {
 
 /// What is committed and not applied when a member begins to lead takes room as well.
 #[test]
-fn who_begins_to_lead_leaves_room_for_what_was_committed_before() {
+fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     const COMMITTED: u32 = 12_000;
     let is_full = Rc::new(Cell::new(false));
     let medium = limited(&is_full);

@@ -24,7 +24,7 @@ fn roomy() -> NodeOptions {
 }
 
 #[test]
-fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
+fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
     let mut member = Member::start_with(&fresh(), roomy());
     member.settle();
     let value = vec![7; 400 << 10];
@@ -59,7 +59,7 @@ fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
 }
 
 #[test]
-fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() {
+fn a_write_that_exceeds_the_last_segment_is_rejected() {
     let medium = fresh();
     let mut options = roomy();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
@@ -85,7 +85,7 @@ fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() 
 }
 
 #[test]
-fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
+fn repeated_kills_do_not_lengthen_the_replay() {
     let medium = fresh();
     for _ in 0..8 {
         let mut member = Member::start_with(&medium, roomy());
@@ -99,19 +99,20 @@ fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
 }
 
 #[test]
-fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
+fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
     let medium = fresh();
     let mut options = roomy();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
     let mut member = Member::start_with(&medium, options);
     member.settle();
     medium.set_host(|request: &Request<'_>| {
-        match request.action == Action::Allocate && request.path.starts_with("/wal") {
-            true => Verdict {
+        if request.action == Action::Allocate && request.path.starts_with("/wal") {
+            Verdict {
                 delay: Delay::Held,
                 fault: Some(Fault::NoSpace),
-            },
-            false => Verdict::PROMPT,
+            }
+        } else {
+            Verdict::PROMPT
         }
     });
     let value = vec![7; 100 << 10];
@@ -122,7 +123,10 @@ fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
         };
         // It does not settle while the disk keeps silent.
         (0..200).for_each(|_| _ = member.take_turn());
-        assert!(member.answer_to(sequence).is_some(), "it waits for room");
+        assert!(
+            member.answer_to(sequence).is_some(),
+            "the proposal is waiting for space"
+        );
     };
     assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
     member.turn.room_settled = false;
@@ -138,7 +142,7 @@ fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
 }
 
 #[test]
-fn a_lone_client_has_fewer_checkpoints_as_far_as_padding_is_let_pass() {
+fn exempt_padding_reduces_checkpoints_for_a_single_client() {
     let replayed = |padding_bytes, puts, value: &[u8]| {
         let medium = fresh();
         let mut options = roomy();

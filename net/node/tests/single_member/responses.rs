@@ -44,7 +44,7 @@ fn filled() -> Member {
 }
 
 #[test]
-fn ranges_of_a_transaction_are_read_where_its_client_waits_and_nowhere_else() {
+fn only_the_proposing_member_reads_the_ranges_of_a_transaction() {
     let mut member = filled();
     let (key, range_end) = EVERYTHING;
     let write_and_read = Body::Txn(Txn {
@@ -70,11 +70,14 @@ fn ranges_of_a_transaction_are_read_where_its_client_waits_and_nowhere_else() {
     assert!(faults > 100, "{faults}: all pages are in memory");
     let (answer, faults) = apply(&mut member, NONCE + 1, &write_and_read);
     assert_eq!(answer, None);
-    assert!(faults < 50, "{faults} reads for an answer to nobody");
+    assert!(
+        faults < 50,
+        "{faults} page faults for a response that no client awaits"
+    );
 }
 
 #[test]
-fn deleted_pairs_are_read_where_their_client_waits_and_nowhere_else() {
+fn only_the_proposing_member_reads_deleted_key_values() {
     let (key, range_end) = EVERYTHING;
     let delete = Body::DeleteRange(DeleteRange {
         key,
@@ -87,6 +90,6 @@ fn deleted_pairs_are_read_where_their_client_waits_and_nowhere_else() {
     assert_eq!(answer, None);
     assert!(
         without + 100 < with_values,
-        "{without} reads for nobody, {with_values} for an answer"
+        "{without} page faults without a client, {with_values} with one"
     );
 }

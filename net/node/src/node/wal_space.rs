@@ -27,22 +27,22 @@ pub(super) enum Origin {
 }
 
 /// Bytes by [`Origin`].
-type Shares = [u64; 3];
+type BytesByOrigin = [u64; 3];
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct LogRoom {
+pub(super) struct WalSpace {
     /// What was proposed, and the log has not been given yet.
-    proposed: Shares,
+    proposed: BytesByOrigin,
     /// What it has been given and is not durable, each with its last index.
-    appended: VecDeque<(u64, Shares)>,
+    appended: VecDeque<(u64, BytesByOrigin)>,
     /// The sum of both.
-    open: Shares,
+    open: BytesByOrigin,
     /// Somebody waits, and whether the log has got on since.
     awaited: Option<bool>,
 }
 
-impl LogRoom {
+impl WalSpace {
     /// These commands are proposed.
     pub(super) fn take(&mut self, commands: &[Bytes], origin: Origin) {
         let bytes = log_bytes(commands);
@@ -53,7 +53,7 @@ impl LogRoom {
     /// The log has been given all that was proposed.
     pub(super) fn note_appended(&mut self, wal: &Wal) {
         let proposed = std::mem::take(&mut self.proposed);
-        if proposed != Shares::default() {
+        if proposed != BytesByOrigin::default() {
             self.appended.push_back((wal.last_index(), proposed));
         }
         self.release(wal);
@@ -83,8 +83,10 @@ impl LogRoom {
     }
 
     /// Whether those who wait should ask again.
-    pub(super) fn take_news(&mut self) -> bool {
-        self.awaited.take_if(|has_got_on| *has_got_on).is_some()
+    pub(super) fn take_wakeup(&mut self) -> bool {
+        self.awaited
+            .take_if(|has_progressed| *has_progressed)
+            .is_some()
     }
 }
 
@@ -97,14 +99,14 @@ fn log_bytes(commands: &[Bytes]) -> u64 {
 
 impl<D: Disk> Node<D> {
     /// Whether the log can take these commands now.
-    pub(super) fn check_log_room(
+    pub(super) fn check_wal_space(
         &mut self,
         commands: &[Bytes],
         origin: Origin,
     ) -> Result<(), ProposalRefusal> {
         let (bytes, before) = (
             log_bytes(commands),
-            self.log_room.proposed.iter().sum::<u64>(),
+            self.wal_space.proposed.iter().sum::<u64>(),
         );
         let room = self.wal.segment_room();
         let space = match self.wal.space() {
@@ -113,25 +115,25 @@ impl<D: Disk> Node<D> {
             space => space,
         };
         let fits = match space {
-            _ if self.log_room.open[origin as usize] > BURST_BYTES => false,
+            _ if self.wal_space.open[origin as usize] > BURST_BYTES => false,
             _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
             // The disk may yet refuse it.
             Space::Preparing => false,
-            _ if bytes <= BURST_BYTES => !self.log_room.awaits_large(),
+            _ if bytes <= BURST_BYTES => !self.wal_space.awaits_large(),
             // It may need all of the next segment.
-            Space::Ready => before < room.left || self.log_room.open == Shares::default(),
+            Space::Ready => before < room.left || self.wal_space.open == BytesByOrigin::default(),
             Space::Full => false,
         };
         if fits {
             return Ok(());
         }
-        self.log_room.awaited.get_or_insert(false);
+        self.wal_space.awaited.get_or_insert(false);
         Err(ProposalRefusal::AwaitsRoom)
     }
 
     fn grows_the_store(&self, commands: &[Bytes]) -> bool {
-        let room = Room::of(&self.store, commands.iter().map(|it| &it[..]));
+        let room = Room::of(&self.store, commands.iter().map(|command| &command[..]));
         room.is_ok_and(|room| room.purpose == RoomFor::Growth)
     }
 }

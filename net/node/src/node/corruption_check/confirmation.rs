@@ -4,8 +4,8 @@
 //! of them have one and the same, and it another. If they have the one that it has, nothing was wrong with it. What is
 //! lost is asked for again; and if an answer is not to be had any more, the next comparison raises the suspicion anew.
 
-use super::wire::{Finding, KIND_QUESTION, Question, Reply};
-use super::{AGAIN_TICKS, Fence, PATIENCE_TICKS, differ, majority, parcel};
+use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
+use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, parcel};
 use crate::node::{Node, Turn};
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::Digest;
@@ -13,7 +13,7 @@ use reeve_raft::MemberId;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(super) struct Suspicion {
+pub(super) struct Confirmation {
     /// Who has raised it.
     from: MemberId,
     index: u64,
@@ -26,9 +26,9 @@ pub(super) struct Suspicion {
     digests: BTreeMap<MemberId, Digest>,
 }
 
-impl Suspicion {
+impl Confirmation {
     /// Takes what a member has answered.
-    pub(super) fn take_reply(&mut self, from: MemberId, reply: &Reply) {
+    pub(super) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
         if reply.index == self.index {
             self.digests.insert(from, reply.digest);
         }
@@ -37,17 +37,17 @@ impl Suspicion {
 
 impl<D: Disk> Node<D> {
     /// Begins to ask, unless this member knows already that the finding is wrong, or cannot tell.
-    pub(super) fn suspect(&mut self, from: MemberId, finding: &Finding) {
-        let tick = self.comparisons.tick;
+    pub(super) fn begin_confirmation(&mut self, from: MemberId, report: &Report) {
+        let tick = self.corruption_checks.tick;
         // One that is being looked into is not given up for a new one: with frequent comparisons none would come to an end.
-        if self.comparisons.suspicion.is_some() {
+        if self.corruption_checks.confirmation.is_some() {
             return;
         }
-        let own = self.own_digest(finding.index);
-        if let Some(own) = own.filter(|own| differ(*own, finding.digest)) {
-            self.comparisons.suspicion = Some(Suspicion {
+        let own = self.own_digest(report.index);
+        if let Some(own) = own.filter(|own| differ(*own, report.digest)) {
+            self.corruption_checks.confirmation = Some(Confirmation {
                 from,
-                index: finding.index,
+                index: report.index,
                 own,
                 begun: tick,
                 due: tick,
@@ -57,42 +57,42 @@ impl<D: Disk> Node<D> {
     }
 
     /// Looks what the others have answered, and asks those who have not.
-    pub(super) fn review_suspicion(&mut self, turn: &mut Turn) {
-        let Some(mut suspicion) = self.comparisons.suspicion.take() else {
+    pub(super) fn advance_confirmation(&mut self, turn: &mut Turn) {
+        let Some(mut confirmation) = self.corruption_checks.confirmation.take() else {
             return;
         };
-        let tick = self.comparisons.tick;
+        let tick = self.corruption_checks.tick;
         let voters = self.raft.configuration().voters();
-        match majority(&suspicion.digests, voters) {
-            Some(digest) if differ(digest, suspicion.own) => {
-                let index = suspicion.index;
-                self.comparisons.fence = Some(Fence { index, digest });
+        match majority(&confirmation.digests, voters) {
+            Some(digest) if differ(digest, confirmation.own) => {
+                let index = confirmation.index;
+                self.corruption_checks.fence = Some(Fence { index, digest });
                 turn.work_left = true;
                 return;
             }
             Some(_) => {
                 turn.notices.push(format!(
-                    "member {:x} says that this member differs from the majority at entry {}, and the majority says otherwise: \
+                    "member {:x} reported that this member differs from the majority at entry {}, but the majority agrees with it: \
                      check member {:x}",
-                    suspicion.from, suspicion.index, suspicion.from
+                    confirmation.from, confirmation.index, confirmation.from
                 ));
                 return;
             }
             None => {}
         }
-        if tick - suspicion.begun >= PATIENCE_TICKS {
+        if tick - confirmation.begun >= CHECK_TIMEOUT_TICKS {
             return;
         }
-        if tick >= suspicion.due {
-            suspicion.due = tick + AGAIN_TICKS;
-            let index = suspicion.index;
-            let question = Question { index }.encode();
+        if tick >= confirmation.due {
+            confirmation.due = tick + RETRY_TICKS;
+            let index = confirmation.index;
+            let request = DigestRequest { index }.encode();
             let silent = voters
                 .iter()
-                .filter(|voter| !suspicion.digests.contains_key(*voter));
+                .filter(|voter| !confirmation.digests.contains_key(*voter));
             turn.parcels
-                .extend(silent.map(|voter| parcel(*voter, KIND_QUESTION, &question)));
+                .extend(silent.map(|voter| parcel(*voter, KIND_DIGEST_REQUEST, &request)));
         }
-        self.comparisons.suspicion = Some(suspicion);
+        self.corruption_checks.confirmation = Some(confirmation);
     }
 }

@@ -19,36 +19,36 @@ use reeve_engine::mvcc::Digest;
 use reeve_raft::MemberId;
 
 /// The kind of parcels with a question.
-pub(crate) const KIND_QUESTION: u8 = 32;
+pub(crate) const KIND_DIGEST_REQUEST: u8 = 32;
 /// The kind of parcels that answer one.
-pub(crate) const KIND_REPLY: u8 = 33;
+pub(crate) const KIND_DIGEST_RESPONSE: u8 = 33;
 /// The kind of parcels that name members that differ, and not those who agree.
-pub(crate) const KIND_VERDICT: u8 = 34;
+pub(crate) const KIND_LEGACY_REPORT: u8 = 34;
 /// The kind of parcels that name both.
-pub(crate) const KIND_FINDING: u8 = 35;
+pub(crate) const KIND_REPORT: u8 = 35;
 
-const QUESTION_BYTES: usize = 8;
-const REPLY_BYTES: usize = 24;
+const REQUEST_BYTES: usize = 8;
+const RESPONSE_BYTES: usize = 24;
 const NUMBER_BYTES: usize = 8;
 
 /// Asks for the digest at an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct DigestRequest {
     pub(crate) index: u64,
 }
 
-impl Question {
+impl DigestRequest {
     pub(crate) fn encode(self) -> Vec<u8> {
         self.index.to_le_bytes().to_vec()
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        if body.len() != QUESTION_BYTES {
+        if body.len() != REQUEST_BYTES {
             return Err(ParcelError::Malformed(
                 "digest request with an invalid length",
             ));
         }
-        Ok(Question {
+        Ok(DigestRequest {
             index: body.get_u64_le(),
         })
     }
@@ -56,32 +56,32 @@ impl Question {
 
 /// Tells the digest at an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reply {
+pub(crate) struct DigestResponse {
     pub(crate) index: u64,
     pub(crate) digest: Digest,
 }
 
-impl Reply {
+impl DigestResponse {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(REPLY_BYTES);
+        let mut body = Vec::with_capacity(RESPONSE_BYTES);
         put(&mut body, self.index, self.digest);
         body
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        if body.len() != REPLY_BYTES {
+        if body.len() != RESPONSE_BYTES {
             return Err(ParcelError::Malformed(
                 "digest response with an invalid length",
             ));
         }
         let (index, digest) = get(&mut body);
-        Ok(Reply { index, digest })
+        Ok(DigestResponse { index, digest })
     }
 }
 
 /// What a comparison has come to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct Report {
     pub(crate) index: u64,
     /// That of the majority.
     pub(crate) digest: Digest,
@@ -91,12 +91,12 @@ pub(crate) struct Finding {
     pub(crate) differing: Vec<MemberId>,
 }
 
-impl Finding {
+impl Report {
     /// The finding with the names of those who agree, if it has them.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let agreeing = self.agreeing.as_deref().unwrap_or_default();
         let members = agreeing.len() + self.differing.len();
-        let mut body = Vec::with_capacity(REPLY_BYTES + NUMBER_BYTES * (1 + members));
+        let mut body = Vec::with_capacity(RESPONSE_BYTES + NUMBER_BYTES * (1 + members));
         put(&mut body, self.index, self.digest);
         body.put_u64_le(agreeing.len() as u64);
         for member in agreeing.iter().chain(&self.differing) {
@@ -106,8 +106,8 @@ impl Finding {
     }
 
     /// The same as a verdict.
-    pub(crate) fn encode_verdict(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(REPLY_BYTES + NUMBER_BYTES * self.differing.len());
+    pub(crate) fn encode_legacy(&self) -> Vec<u8> {
+        let mut body = Vec::with_capacity(RESPONSE_BYTES + NUMBER_BYTES * self.differing.len());
         put(&mut body, self.index, self.digest);
         for member in &self.differing {
             body.put_u64_le(*member);
@@ -116,7 +116,7 @@ impl Finding {
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        if body.len() < REPLY_BYTES + NUMBER_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
+        if body.len() < RESPONSE_BYTES + NUMBER_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
             return Err(ParcelError::Malformed(
                 "corruption report with an invalid length",
             ));
@@ -129,7 +129,7 @@ impl Finding {
             return Err(ParcelError::Malformed("truncated corruption report"));
         }
         let differing = members.split_off(count);
-        Ok(Finding {
+        Ok(Report {
             index,
             digest,
             agreeing: Some(members),
@@ -137,14 +137,14 @@ impl Finding {
         })
     }
 
-    pub(crate) fn decode_verdict(mut body: Bytes) -> Result<Self, ParcelError> {
-        if body.len() < REPLY_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
+    pub(crate) fn decode_legacy(mut body: Bytes) -> Result<Self, ParcelError> {
+        if body.len() < RESPONSE_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
             return Err(ParcelError::Malformed(
                 "corruption verdict with an invalid length",
             ));
         }
         let (index, digest) = get(&mut body);
-        Ok(Finding {
+        Ok(Report {
             index,
             digest,
             agreeing: None,
@@ -188,83 +188,83 @@ mod tests {
     };
 
     #[test]
-    fn what_is_said_is_heard() {
-        let question = Question { index: 7 };
-        let decoded = Question::decode(question.encode().into());
-        assert_eq!(decoded, Ok(question));
-        let reply = Reply {
+    fn messages_round_trip() {
+        let request = DigestRequest { index: 7 };
+        let decoded = DigestRequest::decode(request.encode().into());
+        assert_eq!(decoded, Ok(request));
+        let reply = DigestResponse {
             index: 7,
             digest: DIGEST,
         };
-        assert_eq!(Reply::decode(reply.encode().into()), Ok(reply));
+        assert_eq!(DigestResponse::decode(reply.encode().into()), Ok(reply));
         for differing in [vec![], vec![1, u64::MAX]] {
-            let mut finding = Finding {
+            let mut report = Report {
                 index: 7,
                 digest: DIGEST,
                 agreeing: Some(vec![2, 3, 4]),
                 differing,
             };
-            let heard = Finding::decode(finding.encode().into());
-            assert_eq!(heard.as_ref(), Ok(&finding));
-            let heard = Finding::decode_verdict(finding.encode_verdict().into());
-            finding.agreeing = None;
-            assert_eq!(heard, Ok(finding));
+            let heard = Report::decode(report.encode().into());
+            assert_eq!(heard.as_ref(), Ok(&report));
+            let heard = Report::decode_legacy(report.encode_legacy().into());
+            report.agreeing = None;
+            assert_eq!(heard, Ok(report));
         }
     }
 
     #[test]
-    fn bodies_of_other_lengths_are_refused() {
+    fn bodies_of_the_wrong_length_are_rejected() {
         for length in [0, 7, 9, 16, 23, 25, 31, 33] {
             let body = Bytes::from(vec![0; length]);
-            assert!(Question::decode(body.clone()).is_err(), "{length}");
-            assert!(Reply::decode(body.clone()).is_err(), "{length}");
-            assert!(Finding::decode_verdict(body.clone()).is_err(), "{length}");
-            assert!(Finding::decode(body).is_err(), "{length}");
+            assert!(DigestRequest::decode(body.clone()).is_err(), "{length}");
+            assert!(DigestResponse::decode(body.clone()).is_err(), "{length}");
+            assert!(Report::decode_legacy(body.clone()).is_err(), "{length}");
+            assert!(Report::decode(body).is_err(), "{length}");
         }
     }
 
     #[test]
-    fn a_finding_with_fewer_names_than_it_says_is_refused() {
+    fn a_report_with_fewer_members_than_its_count_is_rejected() {
         for count in [1, u64::MAX] {
-            let mut body = vec![0; REPLY_BYTES];
+            let mut body = vec![0; RESPONSE_BYTES];
             body.extend_from_slice(&count.to_le_bytes());
-            assert!(Finding::decode(body.into()).is_err(), "{count}");
+            assert!(Report::decode(body.into()).is_err(), "{count}");
         }
     }
 
     /// What the release of commit 694e89e says and reads.
     #[test]
-    fn a_release_says_the_same() {
+    fn the_encoding_matches_an_earlier_release() {
         let bytes = |text: &str| crate::parcel::released(text);
-        let question = Question { index: 7 };
-        let reply = Reply {
+        let request = DigestRequest { index: 7 };
+        let reply = DigestResponse {
             index: 7,
             digest: DIGEST,
         };
-        let finding = Finding {
+        let report = Report {
             index: 7,
             digest: DIGEST,
             agreeing: Some(vec![1, 2]),
             differing: vec![5],
         };
         let said = bytes("0700000000000000");
-        assert_eq!(question.encode(), said);
-        assert_eq!(Question::decode(said), Ok(question));
+        assert_eq!(request.encode(), said);
+        assert_eq!(DigestRequest::decode(said), Ok(request));
         let said = bytes("07000000000000000300000000000000ffffffffffffffff");
         assert_eq!(reply.encode(), said);
-        assert_eq!(Reply::decode(said), Ok(reply));
+        assert_eq!(DigestResponse::decode(said), Ok(reply));
         let said = bytes(
             "07000000000000000300000000000000ffffffffffffffff0200000000000000\
              010000000000000002000000000000000500000000000000",
         );
-        assert_eq!(finding.encode(), said);
-        assert_eq!(Finding::decode(said), Ok(finding.clone()));
+        assert_eq!(report.encode(), said);
+        assert_eq!(Report::decode(said), Ok(report.clone()));
         let said = bytes("07000000000000000300000000000000ffffffffffffffff0500000000000000");
-        assert_eq!(finding.encode_verdict(), said);
-        let verdict = Finding {
+        assert_eq!(report.encode_legacy(), said);
+        let verdict = Report {
             agreeing: None,
-            ..finding
+            ..report
         };
-        assert_eq!(Finding::decode_verdict(said), Ok(verdict));
+        assert_eq!(Report::decode_legacy(said), Ok(verdict));
     }
 }

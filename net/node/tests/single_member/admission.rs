@@ -68,7 +68,7 @@ pub(super) fn carry_out(member: &mut Member, body: &Body<'_>) -> Result<Applied,
         member.now_ms += 100;
     }
     let (status, notices) = (member.node.status(), &member.turn.notices);
-    panic!("taken, and not carried out: {status:?} {notices:?}");
+    panic!("admitted but not applied: {status:?} {notices:?}");
 }
 
 /// Puts so many values of a page each, or until that is refused.
@@ -102,7 +102,7 @@ pub(super) fn limited(is_full: &Rc<Cell<bool>>) -> SimulatedMedium {
 }
 
 #[test]
-fn who_deletes_too_much_at_once_is_refused_and_gets_the_room_back_step_by_step() {
+fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..KEYS, 0);
@@ -125,12 +125,12 @@ fn who_deletes_too_much_at_once_is_refused_and_gets_the_room_back_step_by_step()
     carry_out(&mut member, &deletion(b"fill", b"film")).unwrap();
     compact(&mut member);
     assert_eq!(member.all(), []);
-    assert!(!member.node.status().no_space, "there is room again");
+    assert!(!member.node.status().no_space, "space was freed");
     put_keys(&mut member, 0..100, 0);
 }
 
 #[test]
-fn the_keys_of_a_lease_stay_until_there_is_room_to_delete_them() {
+fn the_keys_of_a_lease_stay_until_there_is_space_to_delete_them() {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
     member.answer(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 1000 }));
@@ -149,7 +149,7 @@ fn the_keys_of_a_lease_stay_until_there_is_room_to_delete_them() {
 
 /// As long as there is room for them, a full disk keeps nobody from ending many leases at a time.
 #[test]
-fn many_small_leases_end_in_time_on_a_full_disk() {
+fn many_small_leases_expire_on_time_on_a_full_disk() {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
     for id in 1..=40 {
@@ -171,7 +171,7 @@ fn many_small_leases_end_in_time_on_a_full_disk() {
 
 /// Free pages that lie apart are room, but not for a large value.
 #[test]
-fn a_large_value_is_refused_if_no_free_pages_lie_side_by_side() {
+fn a_large_value_is_rejected_without_contiguous_free_pages() {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
     fill(&mut member, 1100).unwrap();
@@ -205,7 +205,7 @@ fn a_large_value_is_refused_if_no_free_pages_lie_side_by_side() {
 
 /// Whoever is taken has room, however many come at once: large values, and transactions with many that each take a page.
 #[test]
-fn of_many_large_values_at_once_a_full_disk_takes_what_fits() {
+fn a_full_disk_admits_only_the_large_values_that_fit() {
     for (values, length) in [(1, 200_000), (40, 4200)] {
         let is_full = Rc::new(Cell::new(false));
         let mut member = start(&limited(&is_full));
@@ -238,7 +238,7 @@ fn of_many_large_values_at_once_a_full_disk_takes_what_fits() {
 
 /// On a disk with room nobody waits for anything but the disk's answer; and what waits for that begins no checkpoint.
 #[test]
-fn large_values_that_come_together_only_have_the_page_file_grow() {
+fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     let medium = fresh();
     let calm = NodeOptions {
         checkpoints: CheckpointOptions {
@@ -284,7 +284,7 @@ fn large_values_that_come_together_only_have_the_page_file_grow() {
 
 /// Some file systems keep what a request took before it was refused. And less may be there than was asked for at first.
 #[test]
-fn a_disk_that_refuses_much_is_asked_for_less_and_gets_back_what_it_gave() {
+fn a_failed_allocation_is_released_and_retried_smaller() {
     let medium = fresh();
     let mut member = start(&medium);
     let (refusals, given_back) = (Rc::new(Cell::new(1)), Rc::new(Cell::new(0)));
@@ -332,7 +332,7 @@ pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
 
 /// An entry that there is no room for, as members without the lead may get: all but applying goes on, after a restart, too.
 #[test]
-fn a_member_that_lacks_room_for_an_entry_serves_reads_and_goes_on_when_there_is_some() {
+fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..KEYS, 0);
@@ -351,7 +351,7 @@ fn a_member_that_lacks_room_for_an_entry_serves_reads_and_goes_on_when_there_is_
         let status = again.node.status();
         assert!(status.waits_for_room && status.no_space);
         let notices = again.turn.notices.join("\n");
-        assert!(notices.contains("serializable reads go on"), "{notices}");
+        assert!(notices.contains("serializable reads continue"), "{notices}");
     }
     let mut again = Member::start_with(&medium, eager());
     again.settle();
@@ -365,7 +365,7 @@ fn a_member_that_lacks_room_for_an_entry_serves_reads_and_goes_on_when_there_is_
 
 /// A disk that nobody has asked for room since a start, and pages that nobody has looked at.
 #[test]
-fn a_large_deletion_is_counted_before_the_disk_is_known_to_be_full() {
+fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..4 * KEYS, 0);
@@ -383,7 +383,7 @@ fn a_large_deletion_is_counted_before_the_disk_is_known_to_be_full() {
 
 /// Users and roles are changed on a full disk, too, but not without end.
 #[test]
-fn roles_do_not_use_up_the_room_that_is_kept() {
+fn roles_do_not_exhaust_the_reserve() {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
     put_keys(&mut member, 0..2 * KEYS, 0);

@@ -11,42 +11,44 @@ use reeve_engine::pages::{Outcome, PageFault, PageSpace};
 use reeve_raft::{Entry, EntryKind};
 
 /// Pages that are asked for at once, about: few enough to be there still when they are needed.
-const MOST: usize = 64;
+const MAX_PAGES: usize = 64;
 
 /// Commands that are looked at for them,
-const COMMANDS: usize = 512;
+const MAX_COMMANDS: usize = 512;
 
 /// unless so many in a row miss nothing.
-const CALM_COMMANDS: usize = 32;
+const MAX_CONSECUTIVE_HITS: usize = 32;
 
 /// So many entries in a row that miss nothing end the search: a store that fits in memory does without it.
-const CALM: u32 = 1024;
+const ACTIVE_ENTRIES: u32 = 1024;
 
 /// Whether entries are looked at when they reach the log, while they are being flushed.
 #[derive(Debug, Default)]
-pub(crate) struct Foresight {
+pub(crate) struct Prefetcher {
     /// Entries that are still to be looked at, unless one of them misses a page.
-    alert: u32,
+    remaining: u32,
     /// What has been found since the last turn.
     found: Vec<PageFault>,
 }
 
-impl Foresight {
+impl Prefetcher {
     /// Applying has had to wait for a page.
-    pub(crate) fn note_wait(&mut self) {
-        self.alert = CALM;
+    pub(crate) fn activate(&mut self) {
+        self.remaining = ACTIVE_ENTRIES;
     }
 
     /// Takes an entry that has just reached the log.
-    pub(crate) fn look_at(&mut self, store: &Store, entry: &Entry) {
-        if self.alert == 0 || entry.kind != EntryKind::Command || self.found.len() >= MOST {
+    pub(crate) fn inspect(&mut self, store: &Store, entry: &Entry) {
+        if self.remaining == 0 || entry.kind != EntryKind::Command || self.found.len() >= MAX_PAGES
+        {
             return;
         }
         let before = self.found.len();
         missing_pages(store, &entry.data, &mut self.found);
-        self.alert = match self.found.len() > before {
-            true => CALM,
-            false => self.alert - 1,
+        self.remaining = if self.found.len() > before {
+            ACTIVE_ENTRIES
+        } else {
+            self.remaining - 1
         };
     }
 
@@ -62,22 +64,19 @@ impl Foresight {
 }
 
 /// Adds to the pages for which applying stops those that this command and the next ones will need.
-pub(crate) fn add_next<'a>(
+pub(crate) fn add_upcoming<'a>(
     store: &Store,
     commands: impl Iterator<Item = &'a Bytes>,
     faults: &mut Vec<PageFault>,
 ) {
-    let mut calm = 0;
-    for command in commands.take(COMMANDS) {
-        if faults.len() >= MOST || calm == CALM_COMMANDS {
+    let mut hits = 0;
+    for command in commands.take(MAX_COMMANDS) {
+        if faults.len() >= MAX_PAGES || hits == MAX_CONSECUTIVE_HITS {
             return;
         }
         let before = faults.len();
         missing_pages(store, command, faults);
-        calm = match faults.len() > before {
-            true => 0,
-            false => calm + 1,
-        };
+        hits = if faults.len() > before { 0 } else { hits + 1 };
     }
 }
 

@@ -4,7 +4,7 @@
 //! agree. Where no majority agrees, an alarm that names nobody stops all writing; the leader takes it back when a majority
 //! has been found after all. The rules are the engine's ([`AlarmTable`](reeve_engine::alarms::AlarmTable)).
 
-use super::{PATIENCE_TICKS, Standing, UNKNOWN_MEMBER};
+use super::{CHECK_TIMEOUT_TICKS, CheckResult, UNKNOWN_MEMBER};
 use crate::node::{Node, Turn};
 use reeve_engine::alarms::{Alarm, AlarmCause, AlarmTable, CORRUPT};
 use reeve_engine::command::{ALARM_FORMAT, AlarmChange, Body, Header};
@@ -30,22 +30,24 @@ impl<D: Disk> Node<D> {
             if alarm.kind != CORRUPT {
                 continue;
             }
-            self.comparisons.differing.remove(&alarm.member);
-            if alarm.member == UNKNOWN_MEMBER && self.comparisons.standing == Standing::Undecided {
-                self.comparisons.standing = Standing::Unknown;
-                self.comparisons.accepted = std::mem::take(&mut self.comparisons.split);
+            self.corruption_checks.differing.remove(&alarm.member);
+            if alarm.member == UNKNOWN_MEMBER
+                && self.corruption_checks.result == CheckResult::Undecided
+            {
+                self.corruption_checks.result = CheckResult::Unknown;
+                self.corruption_checks.accepted = std::mem::take(&mut self.corruption_checks.split);
             }
         }
     }
 
     /// Has the leader's findings made alarms. A proposal may be lost with leadership: who leads next knows whom the old leader
     /// has named, and proposes what is missing.
-    pub(super) fn keep_alarms(&mut self, turn: &mut Turn) {
-        let comparisons = &self.comparisons;
-        let may_have_news =
-            !comparisons.differing.is_empty() || comparisons.standing != Standing::Unknown;
+    pub(super) fn propose_alarms(&mut self, turn: &mut Turn) {
+        let corruption_checks = &self.corruption_checks;
+        let may_have_news = !corruption_checks.differing.is_empty()
+            || corruption_checks.result != CheckResult::Unknown;
         if !may_have_news
-            || comparisons.tick < comparisons.alarms_due
+            || corruption_checks.tick < corruption_checks.alarms_due
             || self.agreed_format() < ALARM_FORMAT
         {
             return;
@@ -54,7 +56,7 @@ impl<D: Disk> Node<D> {
         if changes.is_empty() {
             return;
         }
-        self.comparisons.alarms_due = self.comparisons.tick + PATIENCE_TICKS;
+        self.corruption_checks.alarms_due = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
         for change in changes {
             let body = Body::Alarm(change);
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
@@ -80,7 +82,7 @@ impl<D: Disk> Node<D> {
             .filter(|member| alarms.cause(corrupt(*member)).is_none())
             .map(|member| change(member, false))
             .collect();
-        let is_clear = self.comparisons.standing == Standing::Majority;
+        let is_clear = self.corruption_checks.result == CheckResult::Majority;
         if is_clear && alarms.cause(corrupt(UNKNOWN_MEMBER)) == Some(cause) {
             changes.push(change(UNKNOWN_MEMBER, true));
         }

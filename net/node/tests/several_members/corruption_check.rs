@@ -13,7 +13,7 @@ fn differing<D: reeve_engine::disk::Disk>(node: &Node<D>) -> Vec<MemberId> {
 }
 
 #[test]
-fn members_that_agree_are_left_in_peace() {
+fn members_that_agree_raise_no_alarm() {
     let mut cluster = Cluster::new(3, 1, 16);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
@@ -52,7 +52,7 @@ fn members_that_agree_are_left_in_peace() {
     let told = cluster
         .reports
         .iter()
-        .filter(|it| it.contains("installed a snapshot"));
+        .filter(|line| line.contains("installed a snapshot"));
     assert!(told.count() >= 1, "{:?}", cluster.reports);
     assert_eq!(cluster.notices, Vec::<String>::new());
     let state = cluster.node(leader).state();
@@ -88,7 +88,7 @@ const VERDICT: u8 = 34;
 const FINDING: u8 = 35;
 
 #[test]
-fn a_false_finding_stops_nobody() {
+fn a_false_report_fences_no_member() {
     for kind in [VERDICT, FINDING] {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         let leader = cluster.leader().unwrap();
@@ -112,7 +112,7 @@ fn a_false_finding_stops_nobody() {
         for _ in 0..50 {
             cluster.tick();
         }
-        let contradicted = format!("member {leader:x} says that this member differs");
+        let contradicted = format!("member {leader:x} reported that this member differs");
         let told = cluster.notices.iter();
         let told = told.filter(|line| line.starts_with(&contradicted));
         assert_eq!(told.count(), 2, "{:?}", cluster.notices);
@@ -121,7 +121,7 @@ fn a_false_finding_stops_nobody() {
 }
 
 #[test]
-fn a_finding_that_names_no_majority_or_comes_from_no_leader_is_not_heard() {
+fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
     let mut cluster = Cluster::new(5, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
@@ -155,7 +155,7 @@ fn a_finding_that_names_no_majority_or_comes_from_no_leader_is_not_heard() {
 }
 
 #[test]
-fn whom_the_last_leader_has_named_the_next_one_raises_the_alarm_for() {
+fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     let mut cluster = Cluster::new(5, 0, 1 << 20);
     agree_on_format(&mut cluster);
     let leader = cluster.leader().unwrap();
@@ -223,14 +223,17 @@ mod planted {
     }
 
     #[test]
-    fn a_follower_that_differs_is_named_to_all_and_stops() {
+    fn a_diverged_follower_is_reported_to_all_and_stops() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         cluster.mortal = Some(defective);
         let leader = cluster.leader().unwrap();
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = format!("member {defective:x} differs from the majority of the members");
-        let told = cluster.notices.iter().filter(|it| it.starts_with(&named));
+        let told = cluster
+            .notices
+            .iter()
+            .filter(|line| line.starts_with(&named));
         assert_eq!(told.count(), 2, "{:?}", cluster.notices);
         cluster.put(leader, b"after", b"v");
         for (id, member) in &cluster.members {
@@ -245,7 +248,7 @@ mod planted {
     }
 
     #[test]
-    fn a_leader_that_differs_stops_and_another_goes_on() {
+    fn a_diverged_leader_stops_and_another_takes_over() {
         let (mut cluster, defective) = cluster(3, |cluster| cluster.leader().unwrap());
         // The restart has cost it its leadership.
         for _ in 0..100 {
@@ -322,7 +325,7 @@ mod planted {
     }
 
     #[test]
-    fn a_member_that_differs_is_fenced_though_parcels_are_lost_and_repeated() {
+    fn a_diverged_member_is_fenced_despite_lost_and_duplicated_parcels() {
         for lose_one_in in [2, 3, 5] {
             let (mut cluster, defective) = agreed_cluster(5);
             cluster.mortal = Some(defective);
@@ -335,7 +338,7 @@ mod planted {
     }
 
     #[test]
-    fn a_member_that_differs_is_fenced_once_enough_others_can_tell_it_so() {
+    fn a_diverged_member_is_fenced_only_after_a_quorum_confirms() {
         let (mut cluster, defective) = agreed_cluster(3);
         let leader = cluster.leader().unwrap();
         cluster.mortal = Some(defective);
@@ -362,7 +365,7 @@ mod planted {
     }
 
     #[test]
-    fn who_was_named_is_an_alarm_of_all_members_until_it_is_ended() {
+    fn the_alarm_stays_on_all_members_until_disarmed() {
         let (mut cluster, defective) = agreed_cluster(3);
         cluster.mortal = Some(defective);
         write(&mut cluster);
@@ -396,7 +399,7 @@ mod planted {
     }
 
     #[test]
-    fn nothing_is_written_while_members_differ_without_a_majority() {
+    fn writes_are_rejected_while_members_differ_without_a_majority() {
         let (mut cluster, defective) = agreed_cluster(3);
         let leader = cluster.leader().unwrap();
         let third = *cluster
@@ -454,7 +457,7 @@ mod planted {
     }
 
     #[test]
-    fn what_a_comparison_could_not_settle_is_looked_at_again_soon() {
+    fn an_inconclusive_check_is_repeated_soon() {
         let (mut cluster, defective, _) = undecided(1 << 40);
         cluster.mortal = Some(defective);
         cluster.cut.clear();
@@ -470,7 +473,7 @@ mod planted {
     }
 
     #[test]
-    fn an_alarm_that_names_nobody_can_be_ended() {
+    fn an_alarm_without_a_member_can_be_disarmed() {
         let (mut cluster, ..) = undecided(10);
         let leader = cluster.leader().unwrap();
         let ended = answer(&mut cluster, leader, &change(CORRUPT, 0, true));
@@ -488,7 +491,7 @@ mod planted {
     }
 
     #[test]
-    fn a_lost_finding_is_made_good_though_nobody_writes() {
+    fn a_lost_report_is_resent_without_new_writes() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         let leader = cluster.leader().unwrap();
         cluster.losing = BTreeSet::from([(leader, VERDICT)]);
@@ -503,7 +506,7 @@ mod planted {
     }
 
     #[test]
-    fn a_learner_that_differs_casts_no_doubt_on_the_voters() {
+    fn a_diverged_learner_does_not_affect_the_voters() {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let leader = cluster.leader().unwrap();
         cluster.change(ChangeKind::AddLearner, 4);
@@ -522,7 +525,7 @@ mod planted {
     }
 
     #[test]
-    fn what_a_client_has_raised_holds_everywhere_until_it_is_ended() {
+    fn an_alarm_raised_by_a_client_stays_until_disarmed() {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         agree_on_format(&mut cluster);
         let leader = cluster.leader().unwrap();
@@ -547,7 +550,7 @@ mod planted {
     }
 
     #[test]
-    fn without_a_majority_nobody_is_stopped_and_all_is_told() {
+    fn without_a_majority_no_member_is_fenced_and_the_digests_are_logged() {
         let (mut cluster, defective) = cluster(2, Cluster::follower);
         write(&mut cluster);
         cluster.wait_until(|cluster| !cluster.notices.is_empty());

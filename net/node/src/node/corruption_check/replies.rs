@@ -1,24 +1,24 @@
 //! What this member has told others of its digests.
 
-use super::wire::Reply;
+use super::wire::DigestResponse;
 use reeve_engine::mvcc::Digest;
 use std::collections::VecDeque;
 
 /// Answers that are remembered. Under load an entry is soon outrun, and one comparison asks about the same entry twice:
 /// first its leader does, then whoever is said to differ.
-const ANSWERS: usize = 8;
+const MAX_REPLIES: usize = 8;
 
 /// What this member has answered, or asked about, last.
 #[derive(Debug, Default)]
-pub(super) struct Answers(VecDeque<Reply>);
+pub(super) struct RecentReplies(VecDeque<DigestResponse>);
 
-impl Answers {
+impl RecentReplies {
     /// Takes note of an answer.
-    pub(super) fn note(&mut self, reply: Reply) {
+    pub(super) fn note(&mut self, reply: DigestResponse) {
         if self.at(reply.index).is_some() {
             return;
         }
-        if self.0.len() == ANSWERS {
+        if self.0.len() == MAX_REPLIES {
             self.0.pop_front();
         }
         self.0.push_back(reply);
@@ -37,16 +37,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_remembered_for_a_while_as_it_was_given_first() {
-        let reply = |index, value| Reply {
+    fn the_first_reply_for_an_index_is_kept_until_evicted() {
+        let reply = |index, value| DigestResponse {
             index,
             digest: Digest { since: 0, value },
         };
-        let mut answers = Answers::default();
+        let mut answers = RecentReplies::default();
         answers.note(reply(1, 10));
         answers.note(reply(1, 11));
         assert_eq!(answers.at(1).map(|digest| digest.value), Some(10));
-        for index in 2..=ANSWERS as u64 + 1 {
+        for index in 2..=MAX_REPLIES as u64 + 1 {
             answers.note(reply(index, 0));
         }
         assert_eq!(answers.at(1), None);
