@@ -1,4 +1,4 @@
-//! What the host chooses once, and what it recovers at a start.
+//! A member's settings, and the state that it recovers at startup.
 
 use crate::MemberId;
 use crate::configuration::ConfigurationState;
@@ -10,41 +10,39 @@ use crate::output::HardState;
 /// Settings of one member. Start from [`Config::new`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// This member; not 0.
+    /// This member's ID; not 0.
     pub id: MemberId,
     /// Ticks without a leader before an election; the actual value is drawn from
     /// `election_ticks..2 * election_ticks`. Greater than `heartbeat_ticks`.
     pub election_ticks: u32,
     /// Ticks between heartbeats; at least 1.
     pub heartbeat_ticks: u32,
-    /// Whether a candidate first asks if it could win.
+    /// Whether to run a pre-vote before each election.
     pub pre_vote: bool,
-    /// Bytes of entries in one append message; one larger entry still travels alone.
+    /// Maximum bytes of entries per append message. A larger entry is sent alone.
     pub max_append_bytes: u64,
-    /// Bytes on the way to one peer and not yet acknowledged. Sending stops at or above it.
+    /// Unacknowledged bytes per peer at which sending pauses.
     pub inflight_bytes: u64,
-    /// Bytes that may wait for the quorum, for the leader's own disk, or for the host to apply them, before proposals are
-    /// refused. One proposal always passes.
+    /// Bytes that may wait for the quorum, for the leader's own disk or for the host to apply them, before proposals are rejected.
+    /// One proposal is always allowed.
     pub max_uncommitted_bytes: u64,
-    /// Bytes of committed entries that the host may hold unapplied; one entry always passes, and so does what the host itself
-    /// has given from its log at the start.
+    /// Bytes of committed entries that the host may hold unapplied. One entry is always allowed, as are the entries that the host
+    /// recovered at startup.
     pub apply_bytes: u64,
-    /// Bytes of entries that stay in memory after they are durable and committed, for peers; a leader also keeps what it
-    /// has not handed to the host. What a peer or the host needs beyond it is read back through
-    /// [`LogRead`](crate::LogRead).
+    /// Bytes of entries that stay in memory for peers after they are durable and committed. A leader also keeps those that it has
+    /// not handed to the host. Older entries are read back through [`LogRead`](crate::LogRead).
     pub memory_bytes: u64,
-    /// Local reads that may wait for a leader or a round.
+    /// Maximum number of reads that wait for a leader or a heartbeat round.
     pub max_waiting_reads: usize,
-    /// Turns lease reads on: nanoseconds for which a confirmed round vouches for leadership. Must be
-    /// shorter than `election_ticks` by more than clocks can differ. All members must agree whether
-    /// leases are on, because a member that restarts withholds its vote for `election_ticks` only
-    /// then.
+    /// Enables lease reads: the nanoseconds for which a confirmed heartbeat round proves leadership. Must be shorter than
+    /// `election_ticks` by more than the clock drift. All members must agree on whether this is enabled, because only then does a
+    /// restarted member withhold its vote for `election_ticks`.
     pub lease_nanoseconds: Option<u64>,
     /// Seed of the election timeouts. Members should have different ones.
     pub seed: u64,
     /// A value that no earlier run of this member had (random, or a durable counter).
     pub incarnation: u64,
-    /// A defect switched on for a test of the tests.
+    /// A deliberate bug, used to verify that the tests detect it.
     #[cfg(any(test, feature = "planted-bugs"))]
     pub planted: Option<crate::PlantedBug>,
 }
@@ -96,8 +94,7 @@ impl Config {
     }
 }
 
-/// What a member's disk held at its start. For a member that has never run: only `configuration`,
-/// the rest as in [`Recovered::fresh`].
+/// The state on a member's disk at startup. For a new member, use [`Recovered::fresh`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The last durable hard state.
@@ -106,18 +103,18 @@ pub struct Recovered {
     pub configuration: ConfigurationState,
     /// The log begins right after this point (the snapshot or compaction point).
     pub start: LogPoint,
-    /// First index of each run of equal terms in `start.index + 1 ..` up to where `entries` begin;
-    /// empty if `entries` begin right after `start`. Rising in index and term.
+    /// The first index of each run of equal terms between `start` and `entries`, in ascending order. Empty if `entries` begin right
+    /// after `start`.
     pub terms: Vec<LogPoint>,
-    /// The end of the log, in order and without gaps. It may begin later than `start.index + 1` if
-    /// `terms` say what is before; entries that are then needed are asked for.
+    /// The tail of the log, in order and without gaps. It may begin after `start.index + 1` if `terms` covers the gap; those
+    /// entries are read back when needed.
     pub entries: Vec<Entry>,
     /// Last index whose effect is in the recovered state machine; at least `start.index`.
     pub applied: u64,
 }
 
 impl Recovered {
-    /// A member that has never run, in a cluster of this configuration.
+    /// The state of a new member in a cluster with this configuration.
     #[must_use]
     pub fn fresh(configuration: ConfigurationState) -> Self {
         Self {

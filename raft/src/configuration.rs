@@ -1,15 +1,14 @@
-//! Who votes and who only listens, and how that changes.
+//! The cluster configuration (voters and learners) and changes to it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::MemberId;
 use crate::error::ConfigurationError;
 
-/// First byte of an encoded configuration or change; another value is refused.
+/// The first byte of an encoded configuration or change. Other values are rejected.
 const FORMAT: u8 = 1;
 
-/// The members of the cluster as of some applied index. Both lists are sorted, disjoint and free of
-/// repetitions and of the id 0.
+/// The members of the cluster as of some applied index. Both lists are sorted and disjoint, without duplicates or the ID 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConfigurationState {
     voters: Vec<MemberId>,
@@ -17,10 +16,10 @@ pub struct ConfigurationState {
 }
 
 impl ConfigurationState {
-    /// A configuration of these members.
+    /// A configuration with these members.
     ///
     /// # Errors
-    /// [`ConfigurationError`] if an id is 0, is named twice, or if there is no voter.
+    /// [`ConfigurationError`] if an ID is 0 or duplicated, or if there is no voter.
     pub fn new(
         voters: impl IntoIterator<Item = MemberId>,
         learners: impl IntoIterator<Item = MemberId>,
@@ -44,13 +43,13 @@ impl ConfigurationState {
         Ok(Self { voters, learners })
     }
 
-    /// The members whose disks and votes count, in rising order.
+    /// The members that count towards a quorum, in ascending order.
     #[must_use]
     pub fn voters(&self) -> &[MemberId] {
         &self.voters
     }
 
-    /// The members that receive the log without a vote, in rising order.
+    /// The members that receive the log but do not vote, in ascending order.
     #[must_use]
     pub fn learners(&self) -> &[MemberId] {
         &self.learners
@@ -68,7 +67,7 @@ impl ConfigurationState {
         self.learners.binary_search(&member).is_ok()
     }
 
-    /// Whether the member belongs to the cluster at all.
+    /// Whether the member is a voter or a learner.
     #[must_use]
     pub fn contains(&self, member: MemberId) -> bool {
         self.is_voter(member) || self.is_learner(member)
@@ -79,11 +78,11 @@ impl ConfigurationState {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// The configuration after `change`. A change that is refused here has no effect anywhere: all
-    /// members judge it on the same state.
+    /// The configuration after `change`. All members validate a change against the same state, so one that fails here has no effect
+    /// anywhere.
     ///
     /// # Errors
-    /// [`ConfigurationError`] if the change makes no sense on this configuration.
+    /// [`ConfigurationError`] if the change is invalid for this configuration.
     pub fn with(&self, change: &ConfigurationChange) -> Result<Self, ConfigurationError> {
         let member = change.member;
         if member == 0 {
@@ -131,10 +130,10 @@ impl ConfigurationState {
         out.freeze()
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
-    /// [`ConfigurationError`] if the bytes are damaged or of an unknown format.
+    /// [`ConfigurationError`] if the bytes are corrupt or of an unknown format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         let malformed = ConfigurationError::Malformed;
         let (head, ids) = bytes.split_at_checked(9).ok_or(malformed)?;
@@ -159,16 +158,16 @@ fn insert(ids: &mut Vec<MemberId>, member: MemberId) {
     }
 }
 
-/// What happens to a member.
+/// The kind of a configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// Joins as a voter, or a learner is promoted.
+    /// Adds a voter, or promotes a learner.
     AddVoter,
-    /// Joins without a vote.
+    /// Adds a learner.
     AddLearner,
-    /// Leaves.
+    /// Removes a member.
     Remove,
-    /// Only the context changes (addresses, for instance); the quorum does not.
+    /// Changes only the context, such as addresses. The quorum is unaffected.
     Update,
 }
 
@@ -176,11 +175,11 @@ pub enum ChangeKind {
 /// [`EntryKind::Configuration`](crate::EntryKind::Configuration).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigurationChange {
-    /// What happens.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// To whom; never 0.
+    /// The affected member; never 0.
     pub member: MemberId,
-    /// The host's own bytes about the member (its addresses and name, for instance).
+    /// Opaque data of the host, such as the member's addresses and name.
     pub context: Bytes,
 }
 
@@ -201,10 +200,10 @@ impl ConfigurationChange {
         out.freeze()
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote; the context shares the memory of `bytes`.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). The context shares the memory of `bytes`.
     ///
     /// # Errors
-    /// [`ConfigurationError`] if the bytes are damaged or of an unknown format.
+    /// [`ConfigurationError`] if the bytes are corrupt or of an unknown format.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, ConfigurationError> {
         let malformed = ConfigurationError::Malformed;
         let Some((&[FORMAT, kind], rest)) = bytes.split_first_chunk::<2>() else {

@@ -1,4 +1,4 @@
-//! Encodings of configurations, and what is refused.
+//! Tests of the encoding and validation of configurations.
 
 use bytes::Bytes;
 

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-/// What an entry carries besides its data, in bytes, for every limit that counts bytes.
+/// Bytes that every size limit adds to an entry's data.
 ///
-/// It keeps a flood of empty entries from slipping past limits that would otherwise see nothing.
+/// Without it, a flood of empty entries would never reach a limit.
 pub const ENTRY_OVERHEAD: u64 = 32;
 
-/// What an entry is for.
+/// The type of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum EntryKind {
     /// An opaque command of the host.
@@ -29,7 +29,7 @@ impl EntryKind {
         }
     }
 
-    /// The kind of a number made by [`to_byte`](Self::to_byte); `None` if unknown.
+    /// The inverse of [`to_byte`](Self::to_byte); `None` for an unknown number.
     #[must_use]
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
@@ -48,20 +48,20 @@ pub struct Entry {
     pub term: u64,
     /// Position in the log; the first entry has index 1.
     pub index: u64,
-    /// What the entry is for.
+    /// The type of the entry.
     pub kind: EntryKind,
     /// The host's bytes; empty for [`EntryKind::Empty`].
     pub data: Bytes,
 }
 
 impl Entry {
-    /// What the entry counts for in every limit, in bytes: its data and [`ENTRY_OVERHEAD`].
+    /// The entry's size for all limits: its data plus [`ENTRY_OVERHEAD`].
     #[must_use]
     pub fn size(&self) -> u64 {
         self.data.len() as u64 + ENTRY_OVERHEAD
     }
 
-    /// Where the entry stands.
+    /// The entry's index and term.
     #[must_use]
     pub fn point(&self) -> LogPoint {
         LogPoint {

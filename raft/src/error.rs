@@ -1,68 +1,68 @@
-//! Everything that can be refused, and who is to blame.
+//! The errors of the Raft core.
 
 use crate::MemberId;
 
-/// A configuration, or a change of one, that cannot be.
+/// An invalid configuration or configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
-    /// The id 0 stands for nobody.
+    /// The ID 0 is reserved to mean "no member".
     #[error("member id 0 is not allowed")]
     ZeroId,
-    /// A member is named twice, or is added although it is there already.
+    /// A member is listed twice, or is added although it already exists.
     #[error("member {member:x} is already in the configuration")]
     Repeated {
-        /// The member.
+        /// The duplicated ID.
         member: MemberId,
     },
-    /// The member to be removed or updated is not there.
+    /// The member to remove or update does not exist.
     #[error("member {member:x} is not in the configuration")]
     Unknown {
-        /// The member.
+        /// The unknown ID.
         member: MemberId,
     },
-    /// Nobody would be left to vote.
+    /// No voter would remain.
     #[error("the configuration has no voter")]
     NoVoter,
-    /// Encoded bytes that no member writes.
+    /// The bytes are not a valid encoding.
     #[error("malformed configuration bytes")]
     Malformed,
 }
 
-/// The host started the core with impossible values.
+/// The host started the core with invalid values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// A field of [`Config`](crate::Config) is out of its range.
     #[error("raft configuration: {0}")]
     Config(&'static str),
-    /// The recovered state contradicts itself: damage, or a mistake of the host.
+    /// The recovered state is inconsistent, because of corruption or a bug in the host.
     #[error("recovered raft state: {0}")]
     Recovered(&'static str),
 }
 
-/// A proposal was not taken. Nothing of it is in the log.
+/// Why a proposal was rejected. Nothing was appended to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Only the leader appends.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, where it is known.
+        /// The leader, if known.
         leader: Option<MemberId>,
     },
-    /// Leadership is being handed over; ask again shortly.
+    /// A leadership transfer is in progress; retry shortly.
     #[error("leadership is being transferred to {to:x}")]
     Transferring {
-        /// The member that is to take over.
+        /// The target of the transfer.
         to: MemberId,
     },
-    /// The leader is being removed from the cluster and appends nothing more; ask its successor.
+    /// The leader is being removed from the cluster and appends nothing more; retry with the next leader.
     #[error("the leader is leaving the cluster")]
     Leaving,
-    /// Too much is waiting for the quorum, for the leader's own disk, or for the host to apply it.
+    /// Too many bytes are waiting for the quorum, for the leader's own disk, or for the host to apply them.
     #[error(
         "{bytes} bytes are uncommitted, not durable on the leader or not handed to its host, the limit is {limit}"
     )]
     TooManyUncommitted {
-        /// Bytes that wait.
+        /// The waiting bytes.
         bytes: u64,
         /// [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes).
         limit: u64,
@@ -70,18 +70,18 @@ pub enum ProposeError {
     /// A configuration change is in the log and not yet applied.
     #[error("configuration change at index {index} is not yet applied")]
     ConfigurationPending {
-        /// Where it stands, or an upper bound of it.
+        /// The index of the change, or an upper bound on it.
         index: u64,
     },
     /// A new leader changes the configuration only after it has committed an entry of its term.
     #[error("no entry of the current term is committed yet")]
     TermNotCommitted,
-    /// The change makes no sense on the present configuration.
+    /// The change is invalid for the current configuration.
     #[error(transparent)]
     Configuration(#[from] ConfigurationError),
 }
 
-/// A read was not taken.
+/// Why a read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// [`Config::max_waiting_reads`](crate::Config::max_waiting_reads) are waiting already.
@@ -92,22 +92,22 @@ pub enum ReadError {
     },
 }
 
-/// A leadership transfer was not started.
+/// Why a leadership transfer was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Only the leader hands over.
+    /// Only the leader can transfer leadership.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, where it is known.
+        /// The leader, if known.
         leader: Option<MemberId>,
     },
-    /// The target has no vote.
+    /// The target is not a voter.
     #[error("member {to:x} is not a voter")]
     NotVoter {
         /// The target.
         to: MemberId,
     },
-    /// The target leads already.
+    /// The target is already the leader.
     #[error("member {to:x} is already the leader")]
     AlreadyLeader {
         /// The target.
@@ -115,11 +115,11 @@ pub enum TransferError {
     },
 }
 
-/// A message that was dropped without any effect because no honest peer sends it. The peer, the link
-/// or the addressing is at fault, never this member.
+/// Why a message was dropped without effect: no correct peer sends it. The peer, the connection or the addressing is at fault,
+/// never this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// The message is for somebody else.
+    /// The message is addressed to another member.
     #[error("message is addressed to member {to:x}")]
     WrongRecipient {
         /// The addressee.
@@ -130,10 +130,10 @@ pub enum StepError {
     Malformed {
         /// The sender.
         from: MemberId,
-        /// Which rule it breaks.
+        /// The rule that the message breaks.
         what: &'static str,
     },
-    /// A second leader in one term, which two honest members cannot bring about.
+    /// A second leader in one term, which is impossible among correct members.
     #[error("{from:x} claims to lead term {term}, whose leader is {leader:x}")]
     TwoLeaders {
         /// The sender.
@@ -143,8 +143,7 @@ pub enum StepError {
         /// The term of both.
         term: u64,
     },
-    /// The peer's log contradicts entries that are committed here: one of the two has lost or
-    /// invented data.
+    /// The peer's log contradicts entries that are committed here, so one of the two members has lost or corrupted data.
     #[error("log of {from:x} contradicts this member's log at index {index}")]
     Contradiction {
         /// The sender.
@@ -154,10 +153,10 @@ pub enum StepError {
     },
 }
 
-/// Entries that the host read back from its log are not those that were asked for.
+/// The entries that the host read back from its log are not the requested ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry read back at index {index} is not the one in the log")]
 pub struct LogReadError {
-    /// The first index at fault.
+    /// The first index that does not match.
     pub index: u64,
 }

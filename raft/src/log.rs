@@ -1,20 +1,19 @@
-//! The log as the core sees it: terms of all entries, the data of the recent ones.
+//! The in-memory Raft log: the terms of all entries, and the data of the recent ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::entry::{Entry, LogPoint};
 
-/// An entry in memory and where its bytes end when all entries are laid end to end, so that the size
-/// of any stretch is one subtraction.
+/// An entry with the cumulative size of all entries up to it, so that the size of any range is one subtraction.
 #[derive(Debug)]
 struct Slot {
     entry: Entry,
     end: u64,
 }
 
-/// Entries from `start` (exclusive) to the last one. The term of each is always known, from a list of
-/// runs of equal terms; the entries themselves may have left memory at the front.
+/// The entries from `start` (exclusive) to the last one. Runs of equal terms give the term of every entry, even after the oldest
+/// entries were evicted from memory.
 #[derive(Debug)]
 pub(crate) struct Log {
     start: LogPoint,
@@ -23,12 +22,12 @@ pub(crate) struct Log {
     memory: VecDeque<Slot>,
     /// Index of the first slot; one past the last entry if there is none.
     memory_first: u64,
-    /// First index that the host was not yet told to write.
+    /// The first index that was not yet handed to the host for writing.
     unwritten: u64,
 }
 
 impl Log {
-    /// A log recovered from disk, all of which is written. The parts are checked already.
+    /// A log recovered from disk. The arguments have been validated.
     pub(crate) fn recovered(start: LogPoint, terms: Vec<LogPoint>, entries: Vec<Entry>) -> Self {
         let first = entries.first().map_or(start.index + 1, |entry| entry.index);
         let mut log = Self {
@@ -132,7 +131,7 @@ impl Log {
         self.unwritten = self.unwritten.min(index);
     }
 
-    /// Forgets everything and begins anew after a snapshot.
+    /// Discards everything and restarts the log after a snapshot.
     pub(crate) fn reset(&mut self, start: LogPoint) {
         self.start = start;
         self.runs.clear();
@@ -168,7 +167,7 @@ impl Log {
         self.memory_first = self.memory_first.max(index + 1);
     }
 
-    /// Lets go of the oldest entries, none above `up_to`, until at most `bound` bytes remain.
+    /// Evicts the oldest entries, none above `up_to`, until at most `bound` bytes remain.
     pub(crate) fn evict(&mut self, up_to: u64, bound: u64) {
         let Some(end) = self.memory.back().map(|slot| slot.end) else {
             return;
@@ -188,7 +187,7 @@ impl Log {
             .get(index.checked_sub(self.memory_first)? as usize)
     }
 
-    /// Bytes of the entries `first..=last` as far as they are in memory.
+    /// Bytes of those entries in `first..=last` that are in memory.
     pub(crate) fn bytes(&self, first: u64, last: u64) -> u64 {
         let Some(end) = self.slot(last.min(self.last_index())) else {
             return 0;
@@ -238,7 +237,7 @@ impl Log {
         into.extend(self.entries(first, last).cloned());
     }
 
-    /// Copies what the host was not yet told to write, and counts it as told.
+    /// Copies the entries that the host has yet to write, and marks them as handed over.
     pub(crate) fn take_unwritten(&mut self, into: &mut Vec<Entry>) {
         let (first, last) = (self.unwritten, self.last_index());
         if first <= last {

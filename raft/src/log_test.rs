@@ -1,4 +1,4 @@
-//! The log against a plain list of all entries.
+//! Model test: compares the log with a plain list of all entries.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::log::Log;
 use crate::random::Random;
 
-/// What the log should be.
+/// The expected state of the log.
 struct Model {
     start: LogPoint,
     entries: Vec<Entry>,

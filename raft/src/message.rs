@@ -1,4 +1,4 @@
-//! What members say to each other.
+//! The Raft messages between members.
 
 use std::sync::Arc;
 
@@ -8,20 +8,19 @@ use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::output::SnapshotPoint;
 use crate::{MemberId, ProposalId};
 
-/// Terms and indexes above this are refused: no cluster reaches them, and arithmetic below it cannot
-/// overflow.
+/// Terms and indexes above this are rejected. No cluster reaches them, and arithmetic below this value cannot overflow.
 pub const MAX_PLAUSIBLE: u64 = u64::MAX / 4;
 
-/// A message whose term is further above the recipient's is refused. No cluster gets so far while one of its members is
-/// away: at an election each millisecond it would take seven weeks. Without this bound one message could take the cluster
-/// to the last term that there is, from which no election leads on.
+/// A message whose term exceeds the recipient's by more than this is rejected. Even with one election per millisecond, a member
+/// would have to be away for seven weeks. Without this bound, one message could move the cluster to the maximum term, after which
+/// no election is possible.
 pub const MAX_TERM_LEAP: u64 = 1 << 32;
 
-/// Snapshots of entries above this are refused, so that a log which begins after one has room to grow.
+/// Snapshots above this index are rejected, so that the log after a snapshot can still grow.
 pub(crate) const MAX_SNAPSHOT_INDEX: u64 = MAX_PLAUSIBLE / 2;
 
-/// One message from one member to another. Any message may be lost, repeated, delayed or overtaken;
-/// links that keep [`Body::Append`] of one pair in order spare the leader probes.
+/// A message from one member to another. Any message may be lost, duplicated, delayed or reordered. Delivering [`Body::Append`]
+/// messages in order saves the leader from probing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// Sender.
@@ -34,41 +33,41 @@ pub struct Message {
     pub body: Body,
 }
 
-/// Identifies one forwarded group of reads for ever: never used twice, not even across restarts.
+/// Uniquely identifies one forwarded group of reads, even across restarts.
 ///
-/// etcd's issue 20418 is what happens otherwise: a late answer to an earlier question is taken for
-/// the answer to a repeated one.
+/// If a context were reused, a late response to an earlier request could be mistaken for the response to its retry, as in etcd's
+/// issue 20418.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ReadContext {
-    /// [`Config::incarnation`](crate::Config::incarnation) of the asking process.
+    /// [`Config::incarnation`](crate::Config::incarnation) of the requesting process.
     pub incarnation: u64,
-    /// Counts up within that process.
+    /// A counter within that process.
     pub number: u64,
 }
 
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Would you vote for me in the term after mine? (thesis, section 9.6)
+    /// Asks whether the recipient would vote for the sender in the next term (thesis, section 9.6).
     PreVote {
         /// End of the sender's log.
         last: LogPoint,
     },
-    /// Answer to [`Body::PreVote`].
+    /// The response to [`Body::PreVote`].
     PreVoteResponse {
-        /// The term that the question was about.
+        /// The term that the pre-vote was for.
         campaign_term: u64,
-        /// Whether the sender would vote so.
+        /// Whether the sender would grant its vote.
         granted: bool,
     },
     /// RequestVote (Raft paper, figure 2).
     Vote {
         /// End of the candidate's log.
         last: LogPoint,
-        /// The leader asked for this election, or a quorum found it down, so it may be disturbed.
+        /// The leader requested this election, or a quorum found it down, so voters ignore their leader lease.
         transfer: bool,
     },
-    /// Answer to [`Body::Vote`].
+    /// The response to [`Body::Vote`].
     VoteResponse {
         /// Whether the sender votes for the candidate in this term.
         granted: bool,
@@ -82,12 +81,12 @@ pub enum Body {
         /// The leader's commit index.
         commit: u64,
     },
-    /// The sender's log equals the leader's up to `index`, and is durable up to there.
+    /// The sender's log matches the leader's and is durable up to `index`.
     AppendResponse {
-        /// Last index that is equal and durable.
+        /// The last index that matches and is durable.
         index: u64,
     },
-    /// The sender's log does not hold the `previous` of an [`Body::Append`].
+    /// The sender's log does not contain the `previous` point of a [`Body::Append`].
     AppendRejected {
         /// Index of that `previous`.
         previous: u64,
@@ -96,60 +95,57 @@ pub enum Body {
     },
     /// The leader is alive.
     Heartbeat {
-        /// The latest round of reads; an answer confirms it and all before it.
+        /// The latest ReadIndex round. A response confirms it and all earlier rounds.
         round: u64,
     },
-    /// Answer to [`Body::Heartbeat`].
+    /// The response to [`Body::Heartbeat`].
     HeartbeatResponse {
-        /// As in the question.
+        /// The round of the heartbeat.
         round: u64,
         /// The sender's commit index, so that the leader notices when it lags.
         commit: u64,
-        /// The sender's log equals the leader's up to here, durable or not, as far as it has learnt
-        /// in this term.
+        /// The index up to which the sender's log is known in this term to match the leader's. It need not be durable.
         matched: u64,
     },
-    /// Everything up to this point is committed. Not answered; a loss shows in the answer to the next
-    /// heartbeat.
+    /// Everything up to this point is committed. There is no response; the next heartbeat response reveals a loss.
     Commit {
         /// A point that the leader has sent before.
         point: LogPoint,
     },
-    /// Install this snapshot. The host carries the data beside the message and steps the message
-    /// only when the data is complete and durable.
+    /// InstallSnapshot. The host sends the data separately, and steps this message only when the data is complete and durable.
     Snapshot {
-        /// What the snapshot stands for.
+        /// The snapshot's index, term and configuration.
         point: SnapshotPoint,
     },
     /// Start an election now (thesis, section 3.10).
     TimeoutNow,
-    /// At which index may I read? (thesis, section 6.4)
+    /// Requests a read index from the leader (thesis, section 6.4).
     ReadIndex {
-        /// Comes back in the answer.
+        /// Returned in the response.
         context: ReadContext,
     },
-    /// Answer to [`Body::ReadIndex`].
+    /// The response to [`Body::ReadIndex`].
     ReadIndexResponse {
-        /// As in the question.
+        /// The context of the request.
         context: ReadContext,
         /// Reads are valid once this index is applied.
         index: u64,
     },
-    /// Please append these.
+    /// Proposals that a follower forwards to the leader.
     Propose {
-        /// Comes back in a refusal.
+        /// Returned in a rejection.
         id: ProposalId,
-        /// Kind of all of them.
+        /// The kind of all the entries.
         kind: EntryKind,
         /// Data of each entry.
         data: Vec<Bytes>,
     },
-    /// Nothing of a [`Body::Propose`] was appended.
+    /// The leader rejected a [`Body::Propose`] and appended none of it.
     ProposeRefused {
-        /// As in the proposal.
+        /// The ID of the proposal.
         id: ProposalId,
     },
-    /// The recipient's term is over; the sender's is newer.
+    /// Tells the recipient that the sender has a newer term.
     NewerTerm,
 }
 
@@ -166,7 +162,7 @@ impl Body {
         )
     }
 
-    /// Whether this answers something a leader or candidate has sent.
+    /// Whether this is a response to a leader's or candidate's message.
     pub(crate) fn is_response(&self) -> bool {
         matches!(
             self,

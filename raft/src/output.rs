@@ -1,4 +1,4 @@
-//! What the core asks of its host.
+//! The core's output: the work that the host must perform.
 
 use std::fmt;
 
@@ -12,14 +12,13 @@ use crate::{MemberId, ProposalId, ReadId};
 pub struct HardState {
     /// Latest term seen.
     pub term: u64,
-    /// Whom this member voted for in that term.
+    /// The candidate that this member voted for in that term.
     pub vote: Option<MemberId>,
-    /// Highest index known to be committed, as far as what was written before bears it out. Recovery
-    /// may find an older value.
+    /// The highest committed index that the earlier writes contain. Recovery may find an older value.
     pub commit: u64,
 }
 
-/// What a snapshot stands for.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPoint {
     /// The last entry whose effect the snapshot contains.
@@ -28,16 +27,16 @@ pub struct SnapshotPoint {
     pub configuration: ConfigurationState,
 }
 
-/// What a member is at the moment.
+/// A member's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it could win an election.
+    /// Runs a pre-vote.
     PreCandidate,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate,
-    /// Leads its term.
+    /// Is the leader of its term.
     Leader,
 }
 
@@ -52,14 +51,14 @@ impl fmt::Display for Role {
     }
 }
 
-/// Who leads, as far as this member knows.
+/// This member's view of the current leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// Current term.
     pub term: u64,
     /// The leader of that term, once known.
     pub leader: Option<MemberId>,
-    /// This member's part in it.
+    /// This member's role.
     pub role: Role,
 }
 
@@ -68,11 +67,11 @@ pub struct Leadership {
 pub struct ReadReady {
     /// As given to [`Raft::read_index`](crate::Raft::read_index).
     pub id: ReadId,
-    /// Apply up to here first.
+    /// The read index.
     pub index: u64,
 }
 
-/// Whom entries that are no longer in memory are for.
+/// What entries are read back from the log for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogReadPurpose {
     /// This member's own state machine.
@@ -81,23 +80,22 @@ pub enum LogReadPurpose {
     Peer(MemberId),
 }
 
-/// Please read these entries back from the log and hand them to
-/// [`Raft::entries_read`](crate::Raft::entries_read); at most one request per purpose is open.
+/// A request to read entries back from the log and pass them to [`Raft::entries_read`](crate::Raft::entries_read). At most one
+/// request per purpose is outstanding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRead {
-    /// Goes back with the entries.
+    /// Must be passed back with the entries.
     pub purpose: LogReadPurpose,
-    /// First index wanted. It must be the first one given.
+    /// The first index to return.
     pub first: u64,
-    /// Last index that is of use.
+    /// The highest index that may be returned.
     pub last: u64,
-    /// Enough bytes (as counted by [`Entry::size`]); the first entry is given whatever its size.
+    /// The size limit, as counted by [`Entry::size`]. The first entry is returned whatever its size.
     pub max_bytes: u64,
 }
 
-/// Everything the core wants done, filled by [`Raft::drain`](crate::Raft::drain). Keep one and pass it
-/// each time: its buffers are reused. The duties that go with each field are numbered in the
-/// [crate documentation](crate).
+/// The work for the host, filled by [`Raft::drain`](crate::Raft::drain). Pass the same value each time, so that its buffers are
+/// reused. The [crate documentation](crate) lists the obligations for each field.
 #[derive(Debug, Default)]
 pub struct Output {
     /// If set, `hard_state`, `install` and `entries` are to be written, in this order and after
@@ -109,7 +107,7 @@ pub struct Output {
     pub install: Option<SnapshotPoint>,
     /// Entries to write. The first one supersedes everything at its index and above.
     pub entries: Vec<Entry>,
-    /// Messages that may leave now: what must be durable before them is durable already.
+    /// Messages that may be sent now. Everything that they depend on is already durable.
     pub messages: Vec<Message>,
     /// Committed entries to apply, in order, each once.
     pub committed: Vec<Entry>,
@@ -128,7 +126,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Nothing to do.
+    /// Whether there is nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.write.is_none()
@@ -156,12 +154,12 @@ impl Output {
     }
 }
 
-/// How a leader supplies one peer.
+/// The replication state of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerPhase {
     /// Looking for the point where the logs agree, one message at a time.
     Probe,
-    /// Sending ahead of the answers.
+    /// Pipelining appends without waiting for responses.
     Replicate,
     /// Waiting for a snapshot to be made, sent or installed; its index once known.
     Snapshot {
@@ -170,21 +168,21 @@ pub enum PeerPhase {
     },
 }
 
-/// What a leader knows of one peer.
+/// A leader's view of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer.
     pub member: MemberId,
-    /// Whether it only listens.
+    /// Whether the peer is a learner.
     pub learner: bool,
-    /// Last index known to be equal and durable there.
+    /// The last index known to match and be durable on the peer.
     pub matched: u64,
     /// Next index to be sent.
     pub next: u64,
-    /// How it is supplied.
+    /// The replication state.
     pub phase: PeerPhase,
-    /// Whether it was heard of since the last check of the quorum.
+    /// Whether the peer has responded since the last quorum check.
     pub active: bool,
-    /// Bytes on the way.
+    /// Bytes sent and not yet acknowledged.
     pub inflight_bytes: u64,
 }

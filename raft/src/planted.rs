@@ -1,20 +1,20 @@
-//! Defects that can be switched on to prove that the tests find them.
+//! Deliberate bugs that can be enabled to verify that the tests detect them.
 
-/// A defect of the kind that real Raft implementations have had. Only builds with the feature
-/// `planted-bugs` (or this crate's own tests) can switch one on.
+/// A bug of a kind that real Raft implementations have had. It can be enabled only with the `planted-bugs` feature or in this
+/// crate's own tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     not(any(test, feature = "planted-bugs")),
     expect(unreachable_pub, reason = "exported only where it can be switched on")
 )]
 pub enum PlantedBug {
-    /// Answers to vote requests leave before the vote is durable.
+    /// Vote responses are sent before the vote is durable.
     VoteNotSynced,
     /// A leader commits entries of earlier terms by counting copies (Raft paper, figure 8).
     CommitOfOldTerm,
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader serves reads without confirming its leadership.
     StaleReadIndex,
-    /// A second configuration change is taken while the first is not applied, and a new leader takes
-    /// one before it has committed anything.
+    /// A second configuration change is accepted while the first is unapplied, and a new leader accepts one before it has committed
+    /// anything.
     TwoConfigurationChanges,
 }

@@ -1,11 +1,11 @@
-//! What a leader knows of one peer, and how much it may send.
+//! A leader's replication progress and flow control for each peer.
 
 use std::collections::VecDeque;
 
 use crate::MemberId;
 use crate::output::{PeerPhase, PeerStatus};
 
-/// Messages with entries that are on the way to a peer.
+/// The unacknowledged append messages to a peer.
 #[derive(Debug, Default)]
 struct Inflight {
     messages: VecDeque<(u64, u64)>,
@@ -41,24 +41,24 @@ pub(crate) struct Progress {
     pub(crate) next: u64,
     phase: PeerPhase,
     inflight: Inflight,
-    /// A probe was sent and neither an answer nor a heartbeat's answer has come since.
+    /// A probe was sent, and no append or heartbeat response has arrived since.
     waiting: bool,
     /// Entries for this peer are being read back.
     pub(crate) reading: bool,
-    /// The commit index that the peer has been told.
+    /// The highest commit index sent to the peer.
     pub(crate) sent_commit: u64,
     /// The highest commit index that the peer has reported.
     pub(crate) known_commit: u64,
-    /// Send something, if only an empty append, so that a lost message is noticed.
+    /// An append is due, even an empty one, so that a lost message is detected.
     pub(crate) check_due: bool,
-    /// Heard of since the last check of the quorum.
+    /// The peer has responded since the last quorum check.
     pub(crate) active: bool,
-    /// Latest round of reads that the peer has confirmed.
+    /// The latest ReadIndex round that the peer has confirmed.
     pub(crate) round: u64,
 }
 
 impl Progress {
-    /// A peer of which nothing is known, probed first with the entry `next`.
+    /// A peer whose log is unknown. The first probe starts at `next`.
     pub(crate) fn new(next: u64) -> Self {
         Self {
             matched: 0,
@@ -79,7 +79,7 @@ impl Progress {
         self.phase
     }
 
-    /// Whether nothing with entries may be sent now.
+    /// Whether sending entries is paused.
     pub(crate) fn is_paused(&self, window: u64) -> bool {
         self.reading
             || match self.phase {
@@ -89,7 +89,7 @@ impl Progress {
             }
     }
 
-    /// Whether the peer may be sent something, as far as it is known to be there.
+    /// Whether the peer may be sent something, ignoring the window.
     pub(crate) fn is_reachable(&self) -> bool {
         !self.reading
             && match self.phase {
@@ -126,13 +126,13 @@ impl Progress {
         self.enter(PeerPhase::Probe, next.max(self.matched + 1));
     }
 
-    /// Holds a probe back until the peer is heard of.
+    /// Holds back the next probe until the peer responds.
     pub(crate) fn wait(&mut self) {
         self.waiting = true;
     }
 
-    /// The peer answered a heartbeat, and holds the leader's entries up to `received`, durable or not.
-    /// Whatever was lost may be tried again.
+    /// Handles a heartbeat response: the peer has the leader's entries up to `received`, durable or not. Lost messages may now be
+    /// resent.
     pub(crate) fn resume(&mut self, received: u64, last_index: u64) {
         let found = received >= self.next - 1 && received > self.matched;
         match self.phase {
@@ -146,18 +146,18 @@ impl Progress {
         }
     }
 
-    /// The log begins after what the peer needs.
+    /// Marks that the peer needs entries that were compacted.
     pub(crate) fn need_snapshot(&mut self) {
         self.enter(PeerPhase::Snapshot { index: None }, self.next);
     }
 
-    /// A snapshot of this index is on its way.
+    /// Marks that a snapshot at this index is being sent.
     pub(crate) fn sending_snapshot(&mut self, index: u64) {
         self.enter(PeerPhase::Snapshot { index: Some(index) }, self.next);
     }
 
-    /// The peer holds everything up to `index`; `start` is where the leader's log begins. Tells
-    /// whether that is news.
+    /// Handles an acknowledgement up to `index`; `start` is the start point of the leader's log. Returns whether the match index
+    /// advanced.
     pub(crate) fn acknowledged(&mut self, index: u64, start: u64) -> bool {
         let is_new = index > self.matched;
         self.matched = self.matched.max(index);
@@ -175,8 +175,8 @@ impl Progress {
         is_new
     }
 
-    /// The peer lacks `previous`, and agrees with the leader at `agreed` at the most. Tells whether
-    /// this is an answer to something recent.
+    /// Handles a rejection: the peer lacks `previous`, and matches the leader at most up to `agreed`. Returns `false` if the
+    /// rejection is stale.
     pub(crate) fn rejected(&mut self, previous: u64, agreed: u64) -> bool {
         let next = (agreed + 1).min(previous);
         match self.phase {

@@ -1,12 +1,11 @@
-//! The arithmetic of majorities.
+//! Quorum arithmetic.
 
 /// How many of `voters` make a majority.
 pub(crate) const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The greatest value that a majority has reached. Sorts `reached`, which holds one value per voter.
-/// Nothing is agreed by nobody: 0.
+/// The greatest value that a majority has reached, or 0 without voters. Sorts `reached`, which holds one value per voter.
 pub(crate) fn agreed(reached: &mut [u64]) -> u64 {
     reached.sort_unstable();
     match reached.len().checked_sub(majority(reached.len())) {
@@ -15,7 +14,7 @@ pub(crate) fn agreed(reached: &mut [u64]) -> u64 {
     }
 }
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tally {
     Won,
@@ -23,7 +22,7 @@ pub(crate) enum Tally {
     Open,
 }
 
-/// Counts votes: one item per voter, `None` where the answer is missing.
+/// Counts votes: one item per voter, `None` if it has not responded.
 pub(crate) fn tally(votes: impl Iterator<Item = Option<bool>>) -> Tally {
     let (mut voters, mut granted, mut refused) = (0, 0, 0);
     for vote in votes {

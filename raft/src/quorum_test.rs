@@ -1,9 +1,9 @@
-//! The arithmetic of majorities, over all small cases.
+//! Exhaustive tests of quorum arithmetic for small clusters.
 
 use crate::configuration::{ChangeKind, ConfigurationChange, ConfigurationState};
 use crate::quorum::{Tally, agreed, majority, tally};
 
-/// All ways to fill `places` from `values`.
+/// All sequences of length `places` over `values`.
 fn all<T: Copy>(values: &[T], places: usize) -> Vec<Vec<T>> {
     let mut ways = vec![Vec::new()];
     for _ in 0..places {
@@ -58,7 +58,7 @@ fn members(bits: u32) -> Vec<u64> {
         .collect()
 }
 
-/// Thesis, section 4.1: what makes changes of a single server safe.
+/// Thesis, section 4.1: the property that makes single-server changes safe.
 #[test]
 fn majorities_of_configurations_one_change_apart_overlap() {
     let is_majority =

@@ -2,7 +2,7 @@
 
 use reeve_random::SplitMix64;
 
-/// Draws the pauses before elections.
+/// Generates the randomized election timeouts.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(SplitMix64);
 
@@ -11,8 +11,7 @@ impl Random {
         Self(SplitMix64::new(seed))
     }
 
-    /// A value below `bound`, which is not 0. The bias of the remainder is far below anything an
-    /// election could notice.
+    /// A value below `bound`, which must not be 0. The modulo bias is negligible for election timeouts.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         assert!(bound > 0, "an empty range has no value");
         (self.0.draw() % u64::from(bound)) as u32

@@ -1,4 +1,4 @@
-//! Reads that wait to learn their index (ReadIndex, thesis section 6.4).
+//! Reads that wait for their read index (ReadIndex, thesis section 6.4).
 
 use std::collections::VecDeque;
 
@@ -6,10 +6,10 @@ use crate::message::ReadContext;
 use crate::output::ReadReady;
 use crate::{MemberId, ReadId};
 
-/// Rounds, or forwarded groups, that may be open at once; reads beyond wait for one of them to end.
+/// Maximum number of concurrent rounds or forwarded groups. Further reads wait for one of them to end.
 pub(crate) const MAX_OPEN_ROUNDS: usize = 8;
 
-/// Who asked.
+/// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     Local(ReadId),
@@ -22,12 +22,12 @@ pub(crate) struct Round {
     pub(crate) number: u64,
     /// The commit index when the round began.
     pub(crate) index: u64,
-    /// Time before any of its heartbeats left.
+    /// A time before any of its heartbeats were sent.
     pub(crate) began: u64,
     pub(crate) readers: Vec<Reader>,
 }
 
-/// Reads that a follower has passed on.
+/// Reads that a follower has forwarded to the leader.
 #[derive(Debug)]
 struct Forwarded {
     number: u64,
@@ -35,8 +35,8 @@ struct Forwarded {
     readers: Vec<Reader>,
 }
 
-/// All reads of one member, in whatever role it is. A read joins only a round, or a forwarded group,
-/// that is sent after it arrived, and no number is ever used twice by a process.
+/// The pending reads of one member, in any role. A read joins only a round or forwarded group that is sent after it arrived, and a
+/// process never reuses a number.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,
@@ -52,7 +52,7 @@ impl Reads {
         self.waiting.push(reader);
     }
 
-    /// How many have not got their index.
+    /// The number of reads that have no index yet.
     pub(crate) fn len(&self) -> usize {
         let rounds: usize = self.rounds.iter().map(|round| round.readers.len()).sum();
         let forwarded: usize = self.forwarded.iter().map(|group| group.readers.len()).sum();
@@ -76,7 +76,7 @@ impl Reads {
         self.rounds.len() < MAX_OPEN_ROUNDS
     }
 
-    /// Starts a round for all that wait.
+    /// Starts a round for all waiting reads.
     pub(crate) fn begin(&mut self, index: u64, began: u64) {
         self.last_round += 1;
         let readers = std::mem::take(&mut self.waiting);
@@ -100,7 +100,7 @@ impl Reads {
         self.has_waiting() && self.forwarded.len() < MAX_OPEN_ROUNDS
     }
 
-    /// Groups all that wait under a new number.
+    /// Groups all waiting reads under a new number, for forwarding.
     pub(crate) fn forward(&mut self) -> u64 {
         self.last_forwarded += 1;
         let readers = std::mem::take(&mut self.waiting);
@@ -113,7 +113,7 @@ impl Reads {
         number
     }
 
-    /// The leader answered a group.
+    /// Handles the leader's response for a group.
     pub(crate) fn answered(&mut self, number: u64, index: u64) {
         let Ok(place) = self
             .forwarded
@@ -136,7 +136,7 @@ impl Reads {
         }
     }
 
-    /// Takes back groups that got no answer for `limit` ticks; they will travel under a new number.
+    /// Requeues groups that got no response for `limit` ticks. They are forwarded again under a new number.
     pub(crate) fn tick(&mut self, limit: u32) {
         for group in &mut self.forwarded {
             group.age_ticks += 1;
@@ -152,7 +152,7 @@ impl Reads {
         }
     }
 
-    /// The leader has changed: local reads begin again, those of peers are the peers' business.
+    /// Handles a leader change: local reads are requeued, and peers' reads are dropped because the peers retry them.
     pub(crate) fn restart(&mut self) {
         let rounds = self.rounds.drain(..).flat_map(|round| round.readers);
         let forwarded = self.forwarded.drain(..).flat_map(|group| group.readers);

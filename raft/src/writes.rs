@@ -1,4 +1,4 @@
-//! Which writes are on their way to this member's disk, and what has arrived there.
+//! Tracks which of this member's writes are outstanding and which are durable.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ struct Outstanding {
     last_index: u64,
 }
 
-/// Writes carry rising numbers, and the host reports the highest number that is durable with all
-/// before it. So there is no confusion between an entry and the one that superseded it.
+/// Writes have ascending numbers, and the host reports the highest number up to which all are durable. Unlike an index, a number
+/// cannot confuse an entry with the one that superseded it.
 #[derive(Debug)]
 pub(crate) struct Writes {
     next: u64,
@@ -21,9 +21,9 @@ pub(crate) struct Writes {
     outstanding: VecDeque<Outstanding>,
     /// Hard state of the latest write.
     written: HardState,
-    /// The write that holds the current term and vote; perhaps the next one.
+    /// The write that holds the current term and vote. It may not have been issued yet.
     term_sequence: u64,
-    /// The commit index is worth a write of its own.
+    /// The commit index must be written even if nothing else is.
     must_persist_commit: bool,
 }
 
@@ -40,12 +40,12 @@ impl Writes {
         }
     }
 
-    /// Term or vote have changed: nothing may be sent in that term before the next write is durable.
+    /// Records a change of term or vote. Nothing may be sent until the next write is durable.
     pub(crate) fn term_changed(&mut self) {
         self.term_sequence = self.next;
     }
 
-    /// The commit index has passed a configuration entry: it goes into the next write in any case.
+    /// Forces the commit index into the next write, because it has passed a configuration entry.
     pub(crate) fn must_persist_commit(&mut self) {
         self.must_persist_commit = true;
     }
@@ -60,7 +60,7 @@ impl Writes {
         self.term_sequence <= self.durable
     }
 
-    /// Last index of the present log that is durable here.
+    /// The last index of the current log that is durable here.
     pub(crate) fn durable_index(&self) -> u64 {
         self.durable_index
     }
@@ -74,18 +74,16 @@ impl Writes {
         }
     }
 
-    /// The log was replaced by a snapshot that is not durable yet. No write so far says anything
-    /// about what follows.
+    /// The log was replaced by a snapshot that is not durable yet, so no earlier write makes any index durable.
     pub(crate) fn reset(&mut self) {
         self.truncated(1);
     }
 
-    /// The hard state to write now, if any: always when term or vote have changed, and with a changed
-    /// commit index when something else is written anyway or when it matters.
+    /// The hard state to write now, if any. A changed term or vote is always written. A changed commit index is written only along
+    /// with entries or a snapshot, or when forced.
     ///
-    /// A crash may keep the hard state of a write and lose the rest of it. So the commit index to be
-    /// written, `commit`, is one that holds without this write's entries: below them there may be
-    /// others that they were to supersede.
+    /// A crash may keep a write's hard state and lose its entries. So `commit` must be valid without this write's entries, because
+    /// the log may still hold the ones that they were to supersede.
     pub(crate) fn hard_state(
         &self,
         hard: HardState,
@@ -107,7 +105,7 @@ impl Writes {
         self.written.commit
     }
 
-    /// Numbers a write.
+    /// Registers a write and returns its number.
     pub(crate) fn begin(&mut self, hard: Option<HardState>, commit: u64, last_index: u64) -> u64 {
         let sequence = self.next;
         self.next += 1;

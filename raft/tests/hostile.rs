@@ -1,5 +1,5 @@
-//! A peer may send anything. It must not bring a member down, nor make it break its own promises to its
-//! host. (Whether a cluster agrees when a member lies is not asked: Raft does not claim that.)
+//! Fuzzes a member with arbitrary messages. It must not panic or break its contract with the host. Agreement is not checked,
+//! because Raft does not tolerate Byzantine members.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
@@ -24,7 +24,7 @@ impl Random {
         self.next() % bound
     }
 
-    /// Mostly something near what is the case, sometimes far off.
+    /// Usually a value close to `near`, sometimes a distant one.
     fn number(&mut self, near: u64) -> u64 {
         match self.below(20) {
             0 => self.next(),
@@ -165,7 +165,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
     }
 }
 
-/// A host that does what is asked of it, late and in parts.
+/// A host that executes the output late and in parts.
 struct Host {
     raft: Raft,
     output: Output,
@@ -184,7 +184,7 @@ impl Host {
         }
         self.to_apply.append(&mut self.output.committed);
         for read in self.output.log_reads.clone() {
-            // What it reads back may be anything as well; damage is an error and no panic.
+            // Entries read back may be arbitrary too. Corruption must cause an error, not a panic.
             let entries = vec![entry(random, &self.raft, read.first)];
             if self.raft.entries_read(read.purpose, entries).is_err() {
                 assert!(
@@ -242,7 +242,7 @@ impl Host {
             14..17 => self.persist(),
             17..19 => self.apply(),
             _ => {
-                // Mostly in its term: whoever always jumps ahead gets to see followers only.
+                // Mostly use the current term. If every message raised it, only followers would be tested.
                 let near = self.raft.term() + random.below(2);
                 let term = match random.below(40) {
                     0 => random.number(near),
@@ -270,7 +270,7 @@ impl Host {
     }
 }
 
-/// A start of the member from what it has been brought to write; `None` while it installs a snapshot.
+/// Restarts the member from what it has written; `None` while it installs a snapshot.
 fn restarted(host: &Host) -> Option<Result<Raft, reeve_raft::StartError>> {
     let raft = &host.raft;
     if host.installing.is_some() || raft.applied_index() < raft.start_point().index {
@@ -296,7 +296,7 @@ fn restarted(host: &Host) -> Option<Result<Raft, reeve_raft::StartError>> {
     Some(Raft::new(Config::new(1), recovered))
 }
 
-/// A member of three that has never run, or whose log is known by its terms alone and not known to be committed.
+/// One of three members: either new, or with a log of which only the terms are loaded and nothing is known to be committed.
 fn beginning(seed: u64) -> Recovered {
     let fresh = Recovered::fresh(ConfigurationState::new([1, 2, 3], [4]).unwrap());
     if !seed.is_multiple_of(7) {
@@ -339,7 +339,7 @@ fn no_message_raises_the_term_beyond_further_elections() {
             assert_eq!(raft.hard_state(), HardState::default());
         }
     }
-    // A member that was away for long follows all the same.
+    // A member that was away for a long time still accepts the newer term.
     let mut raft = fresh();
     let heartbeat = Message {
         from: 2,
@@ -421,7 +421,7 @@ fn no_message_causes_a_panic() {
         committed += host.raft.commit_index().min(1000);
         removed += u64::from(!host.raft.configuration().is_voter(1));
     }
-    // The stories go somewhere.
+    // Check that the runs make real progress.
     let floor = SEEDS;
     assert!(
         led > floor && committed > floor && installed > floor && removed > floor / 20,

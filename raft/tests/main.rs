@@ -1,4 +1,4 @@
-//! The tests of whole members and clusters, as one program: what they share is compiled once.
+//! Tests of whole members and clusters, in one binary so that shared code is compiled once.
 
 mod claims;
 mod hostile;

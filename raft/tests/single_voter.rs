@@ -1,4 +1,4 @@
-//! One voter, from the first start to a restart: what a single node relies on.
+//! Tests of a single voter, from its first start to a restart.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
@@ -19,7 +19,7 @@ fn drain(raft: &mut Raft) -> Output {
     output
 }
 
-/// Starts one and lets it become leader with its first entry applied.
+/// Starts a member and makes it the leader, with its first entry applied.
 fn leader() -> Raft {
     let mut raft = fresh();
     for _ in 0..2 {
@@ -105,7 +105,7 @@ fn commits_on_its_own_flush_with_several_writes_outstanding() {
     assert_eq!(raft.durable_index(), 5);
 }
 
-/// What is committed leaves memory only when the host has taken it: one that stands still must not be proposed to for ever.
+/// Committed entries stay in memory until the host takes them, so a stalled host must eventually block proposals.
 #[test]
 fn refuses_proposals_while_the_host_takes_nothing() {
     let config = Config {
@@ -133,7 +133,7 @@ fn refuses_proposals_while_the_host_takes_nothing() {
         assert!(accepted < 100, "all is accepted while nothing is applied");
         turn(&mut raft);
     }
-    // The host goes on.
+    // The host resumes applying.
     for _ in 0..100 {
         let handed = turn(&mut raft) as u64;
         raft.applied(handed);

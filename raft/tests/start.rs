@@ -1,4 +1,4 @@
-//! What a start refuses, and what it takes.
+//! Tests of the validation of settings and recovered state at startup.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
@@ -32,7 +32,7 @@ fn recovered() -> Recovered {
     }
 }
 
-/// A name, and what is spoilt.
+/// A case's name, and a function that makes the value invalid.
 type Case<T> = (&'static str, fn(&mut T));
 
 fn at(index: u64, term: u64) -> LogPoint {
@@ -51,7 +51,7 @@ fn a_sound_state_starts() {
         ),
         (12, 11, 13)
     );
-    // With the older entries known by their terms alone.
+    // Only the terms of the older entries are loaded.
     let partly = Recovered {
         terms: vec![at(11, 3), at(14, 4)],
         entries: entries(20, &[4, 5]),

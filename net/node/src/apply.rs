@@ -1,7 +1,7 @@
-//! Committed entries on their way into the store.
+//! Applies committed entries to the store.
 //!
-//! Entries are applied in order. What a batch changes becomes visible together, and only then are its answers given.
-//! An entry may take many slices (a delete of millions of keys); while it is under way the root is not published.
+//! Entries are applied in order. The changes of a batch become visible together, and only then are its results returned. One entry
+//! may take many slices (a delete of millions of keys); the root is not published until it ends.
 
 use crate::measured::{AppliedCommands, Measured, count_applied};
 use crate::recent_digests::RecentDigests;
@@ -19,38 +19,38 @@ use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
 use std::time::Instant;
 
-/// What became of a command.
+/// The result of an applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandResult {
-    /// Whose command it was.
+    /// The request that proposed the command.
     pub request: RequestId,
-    /// What it did, or why it was refused.
+    /// The command's effect, or why it was rejected.
     pub outcome: Result<Applied, Refusal>,
-    /// Milliseconds for which it was being applied; 0 if one turn was enough.
+    /// Milliseconds spent applying it; 0 if it took a single turn.
     pub took_ms: u64,
 }
 
-/// An entry that one turn was not enough for.
+/// An entry that took more than one turn to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongEntry {
-    /// The command in it.
+    /// The entry's command.
     pub command: Bytes,
-    /// Milliseconds for which it was being applied.
+    /// Milliseconds spent applying it.
     pub took_ms: u64,
 }
 
-/// How much is applied before others have their turn.
+/// Limits on how much one turn applies.
 #[derive(Debug)]
 pub(crate) struct Limits {
-    /// Records that are looked at or changed.
+    /// Records that may be read or modified.
     pub(crate) budget: Budget,
-    /// Entries that begin.
+    /// Entries that may start.
     pub(crate) entries: usize,
-    /// With so many pages free, an entry begins without a closer look.
+    /// With this many free pages, an entry starts without estimating its space.
     pub(crate) ample_pages: u64,
-    /// The next entry begins however few are free.
+    /// Start the next entry however few pages are free.
     pub(crate) force_next: bool,
-    /// The time of the turn.
+    /// The time of the current turn.
     pub(crate) now_ms: u64,
 }
 
@@ -59,20 +59,20 @@ pub(crate) struct Limits {
 pub(crate) enum Pause {
     /// Nothing is left to apply.
     Idle,
-    /// The budget is spent, or what is finished should be seen before an entry that may take long.
+    /// The budget is spent, or finished entries should be published before one that may take long.
     Budget,
-    /// These pages are needed first.
+    /// These pages must be loaded first.
     Pages(Vec<PageFault>),
-    /// The page file has to have more room first.
+    /// The page file must grow first.
     Room,
-    /// So many pages should be free before the next entry begins.
+    /// This many pages should be free before the next entry starts.
     FreePages(u64),
-    /// The next entry changes the members: the node resolves it, then goes on.
+    /// The next entry is a membership change, which the node applies itself.
     Configuration,
 }
 
 impl Pause {
-    /// What the operation that stopped has to wait for.
+    /// Converts the reason why a store operation stopped into what to wait for.
     pub(crate) fn from_stop(stop: Stop) -> Result<Self, NodeError> {
         match stop {
             Stop::NeedPages(faults) => Ok(Pause::Pages(faults)),
@@ -82,7 +82,7 @@ impl Pause {
     }
 }
 
-/// A member that could not read what is proposed next stops before it gets there.
+/// Fails if the cluster uses a command format that this member cannot read, so that it stops before the first such entry.
 fn check_format(members: &MemberTable, format: u64) -> Result<(), NodeError> {
     match &members.version {
         Some(version) if version.format > format => Err(NodeError::TooOld {
@@ -98,43 +98,43 @@ fn check_format(members: &MemberTable, format: u64) -> Result<(), NodeError> {
 pub(crate) struct Pipeline {
     entries: VecDeque<Entry>,
     current: Option<ApplyTask>,
-    /// What it carries out.
+    /// The command that `current` applies.
     current_command: Bytes,
-    /// The time of the turn in which it began.
+    /// The time of the turn in which `current` started.
     current_since_ms: u64,
-    /// Those that took more than one turn, since somebody has asked.
+    /// Entries that took more than one turn and were not yet reported.
     long_entries: Vec<LongEntry>,
-    /// What was applied since somebody has asked.
+    /// Counts of applied commands that were not yet reported.
     applied: Vec<AppliedCommands>,
     applier: Applier,
     recent: RecentDigests,
-    /// Answers that wait for the root to be published.
+    /// Results that wait for the root to be published.
     unpublished: Vec<CommandResult>,
-    /// Alarms that have ended since somebody has asked.
+    /// Disarmed alarms that were not yet reported.
     ended_alarms: Vec<Alarm>,
-    /// What has become of tokens since somebody has asked.
+    /// Auth token changes that were not yet reported.
     token_changes: Vec<TokenChange>,
-    /// The store differs from the published root.
+    /// Whether the store differs from the published root.
     dirty: bool,
     /// The last unpublished entry is a lease expiry that finished without a pause.
     follows_short_expiry: bool,
-    /// The member part of the request ids that are answered here.
+    /// The member part of this process's request IDs.
     nonce: u64,
     /// The members as of the entries applied so far.
     members: MemberTable,
-    /// The highest format of commands that this member reads.
+    /// The highest command format that this member supports.
     format: u64,
-    /// Entries that a planted defect loses: those whose index leaves this rest when it is divided by sixteen.
+    /// Planted bug: skip the entries whose index modulo 16 equals this value.
     lost: Option<u64>,
-    /// A defect: the first entry that comes is applied twice.
+    /// Planted bug: apply the first entry twice.
     repeats_first: bool,
 }
 
 impl Pipeline {
-    /// A pipeline behind the entries that the store contains, `members` among them.
+    /// Creates a pipeline that continues after the store's applied index. `members` is the membership at that index.
     ///
     /// # Errors
-    /// [`NodeError::TooOld`] if the cluster has agreed on commands above the format that this member reads.
+    /// [`NodeError::TooOld`] if the cluster uses a command format that this member does not support.
     pub(crate) fn new(
         applier: Applier,
         members: MemberTable,
@@ -170,7 +170,7 @@ impl Pipeline {
         &self.members
     }
 
-    /// Takes note of what a change of a member has come to: its record, or `None` if it was removed.
+    /// Records the result of a membership change: the member's new record, or `None` if it was removed.
     pub(crate) fn note_member(&mut self, id: u64, record: Option<MemberRecord>) {
         match record {
             Some(record) => {
@@ -187,12 +187,12 @@ impl Pipeline {
         &self.applier
     }
 
-    /// Takes the alarms that have ended since the last time.
+    /// Takes the alarms that were disarmed since the last call.
     pub(crate) fn take_ended_alarms(&mut self) -> Vec<Alarm> {
         std::mem::take(&mut self.ended_alarms)
     }
 
-    /// Takes the entries that one turn was not enough for, since the last time.
+    /// Takes the entries that needed more than one turn since the last call.
     pub(crate) fn take_long_entries(&mut self) -> std::vec::Drain<'_, LongEntry> {
         self.long_entries.drain(..)
     }
@@ -202,7 +202,7 @@ impl Pipeline {
         self.entries.is_empty() && self.current.is_none()
     }
 
-    /// Hands over what was counted since `begun`, if somebody measures.
+    /// Moves the counters into `measured`, or discards them if the host does not measure.
     pub(crate) fn report_counts(&mut self, begun: Option<Instant>, measured: &mut Measured) {
         let put_bytes = self.applier.take_put_bytes();
         match begun {
@@ -211,12 +211,12 @@ impl Pipeline {
         }
     }
 
-    /// Takes what has become of tokens since the last time.
+    /// Takes the auth token changes since the last call.
     pub(crate) fn take_token_changes(&mut self) -> std::vec::Drain<'_, TokenChange> {
         self.token_changes.drain(..)
     }
 
-    /// The digest of the history at an entry, if it was applied not long ago.
+    /// The state digest at `index`, if that entry was applied recently.
     pub(crate) fn digest_at(&self, index: u64) -> Option<Digest> {
         self.recent.at(index)
     }
@@ -230,19 +230,19 @@ impl Pipeline {
         }
     }
 
-    /// Entries that have not begun.
+    /// The number of queued entries that have not started.
     pub(crate) fn waiting(&self) -> usize {
         self.entries.len()
     }
 
-    /// Drops everything that is not published: a snapshot takes its place.
+    /// Drops all unpublished work, because a snapshot replaces it.
     pub(crate) fn abandon(&mut self) {
         self.entries.clear();
         self.current = None;
         self.unpublished.clear();
     }
 
-    /// Whether an entry has begun and not ended: the store must not be published, nor changed by anything else.
+    /// Whether an entry is partly applied. While it is, the store must not be published or modified by anything else.
     pub(crate) fn is_inside_entry(&self) -> bool {
         self.current.is_some()
     }
@@ -260,7 +260,7 @@ impl Pipeline {
             if self.current.is_none() {
                 let is_spent = limits.entries == 0 || limits.budget.left() == 0;
                 if is_spent && !self.entries.is_empty() {
-                    // What is finished is published and answered before the next one begins.
+                    // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);
                 }
                 if let Some(pages) = self.lacks_free_pages(store, limits) {
@@ -304,8 +304,8 @@ impl Pipeline {
         }
     }
 
-    /// How many pages should be free before the next entry begins, if there are fewer: in the midst of one, neither those that it
-    /// has copied nor those of the entries before come back.
+    /// The number of free pages that the next entry needs, if fewer are free. Copied pages are not reclaimed in the middle of an
+    /// entry, so this is checked before it starts.
     fn lacks_free_pages(&self, store: &Store, limits: &mut Limits) -> Option<u64> {
         let next = self.entries.front();
         let next = next.filter(|entry| entry.kind == EntryKind::Command)?;
@@ -318,12 +318,12 @@ impl Pipeline {
         (free < wanted).then_some(wanted)
     }
 
-    /// The entry that is applied next, if none is under way.
+    /// The next entry to apply, unless one is in progress.
     pub(crate) fn next_entry(&self) -> Option<&Entry> {
         self.entries.front().filter(|_| self.current.is_none())
     }
 
-    /// Counts the next entry, which holds no command, as applied, with this answer for who waits for it.
+    /// Marks the next entry, which is not a command, as applied with the given result.
     pub(crate) fn finish_next(&mut self, answered: CommandResult) {
         if let Some(entry) = self.entries.pop_front() {
             self.skip(&entry);
@@ -337,7 +337,7 @@ impl Pipeline {
         let index = entry.index;
         let task = ApplyTask::new(index, entry.term, &entry.data, Answer::Wanted);
         let mut task = task.map_err(|source| NodeError::Entry { index, source })?;
-        // Clients of other members are answered there, and those of an earlier process not at all.
+        // Only the proposing process needs the response, not other members or an earlier process of this one.
         if task.request().member != self.nonce {
             task.leave_unanswered();
         }
@@ -375,7 +375,7 @@ impl Pipeline {
             Err(stop) => return Pause::from_stop(stop).map(Some),
         };
         let request = task.request();
-        // etcd has it so, too: whoever asks for what is compacted already has what he wants.
+        // As in etcd, compacting an already compacted revision counts as a success.
         let is_success = matches!(outcome, Ok(_) | Err(Refusal::Compacted { .. }));
         count_applied(&mut self.applied, task.name(), is_success);
         self.recent.note(&self.applier.state());
@@ -416,8 +416,7 @@ impl Pipeline {
         Ok(None)
     }
 
-    /// Publishes what has been applied, if an entry has ended since the last time and none is under way. Answers what that
-    /// has to wait for, if anything.
+    /// Publishes the root if entries have finished and none is in progress. Returns what publishing has to wait for, if anything.
     pub(crate) fn publish(&mut self, store: &mut Store) -> Result<Option<Pause>, NodeError> {
         if !self.dirty || self.is_inside_entry() {
             return Ok(None);
@@ -435,7 +434,7 @@ impl Pipeline {
         self.dirty
     }
 
-    /// Takes the answers that may be given. Empty while the root is not published.
+    /// Takes the results that may be sent to clients. Empty until the root is published.
     pub(crate) fn take_answers(&mut self) -> std::vec::Drain<'_, CommandResult> {
         let all = if self.dirty {
             0

@@ -1,4 +1,4 @@
-//! Why a node cannot start, or cannot go on.
+//! Fatal errors of a node.
 
 use reeve_engine::command::CommandError;
 use reeve_engine::disk::DiskError;
@@ -6,111 +6,111 @@ use reeve_engine::pages::{Damage, Stop};
 use reeve_engine::wal::{AppendError, WalError};
 use reeve_raft::{ConfigurationError, LogReadError, StartError};
 
-/// A node that has met one of these serves nothing more: going on could answer wrongly or lose what was acknowledged.
+/// A fatal error. The node must stop, because continuing could return wrong data or lose acknowledged writes.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The write-ahead log failed or is damaged.
+    /// The WAL failed or is corrupt.
     #[error("write-ahead log: {0}")]
     Log(#[from] WalError),
-    /// What was read back from the log is not what was written.
+    /// Entries read back from the WAL differ from those that were written.
     #[error("write-ahead log: {0}")]
     LogRead(#[from] LogReadError),
     /// Entries that are still needed cannot be read back.
     #[error("write-ahead log: {0}")]
     ReadBack(#[from] reeve_engine::wal::ReadError),
-    /// The log refused a record.
+    /// The WAL rejected a record.
     #[error("write-ahead log: {0}")]
     Append(#[from] AppendError),
-    /// A page of the store is damaged.
+    /// A page of the store is corrupt.
     #[error("page file: {0}")]
     Damage(Damage),
-    /// The disk refused a write to the page file. What was acknowledged is in the log.
+    /// A write to the page file failed. Acknowledged writes are safe in the WAL.
     #[error("page file: {0}")]
     PageFile(#[from] DiskError),
-    /// A record of the store makes no sense.
+    /// A record in the store is invalid.
     #[error("page file: {0}")]
     BadRecord(String),
-    /// A committed entry cannot be read.
+    /// A committed entry cannot be decoded.
     #[error("entry {index} of the log: {source}")]
     Entry {
         /// Index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: CommandError,
     },
-    /// A committed change of the members cannot be read.
+    /// A committed membership change cannot be decoded.
     #[error(
         "entry {index} of the log: a membership change that this release cannot read: {source}"
     )]
     UnreadableChange {
         /// Index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: ConfigurationError,
     },
-    /// The cluster has gone on to what this release does not know.
+    /// The cluster uses a command format that this release does not support.
     #[error(
         "the cluster uses command format {agreed}, but this release supports only formats up to {own}: \
          start this member with the release that the other members run"
     )]
     TooOld {
-        /// What the cluster has agreed on.
+        /// The cluster's command format.
         agreed: u64,
-        /// What this release reads.
+        /// The highest format that this release supports.
         own: u64,
     },
-    /// An entry of a later release.
+    /// An entry was written by a newer release.
     #[error("entry {index} of the log has unknown kind {kind}: it was written by a newer release")]
     UnknownEntry {
         /// Index of the entry.
         index: u64,
-        /// Its kind.
+        /// The unknown entry kind.
         kind: u8,
     },
-    /// Log and page file do not belong together.
+    /// The WAL does not continue from the page file's checkpoint.
     #[error(
         "the write-ahead log holds entries {first} to {last}, but the page file needs them from {needed} on. One of the two was \
              replaced or removed: restore both from the same copy"
     )]
     Gap {
-        /// First entry that the log holds.
+        /// First entry in the WAL.
         first: u64,
-        /// Last entry that the log holds.
+        /// Last entry in the WAL.
         last: u64,
         /// First entry that the page file lacks.
         needed: u64,
     },
-    /// The consensus core refuses what was recovered.
+    /// Raft rejected the recovered state.
     #[error(transparent)]
     Consensus(#[from] StartError),
-    /// The members in the log make no sense.
+    /// The Raft configuration in the WAL is invalid.
     #[error("members in the write-ahead log: {0}")]
     Configuration(#[from] ConfigurationError),
-    /// There is no room where none may be missing: while the node starts.
+    /// The disk is full at a point where the node cannot wait for space, such as startup.
     #[error(
         "the disk is full and the page file's reserve is exhausted: free space on its file system, then restart"
     )]
     NoSpace,
-    /// This member has come to another state than the majority.
+    /// This member's state has diverged from the majority's.
     #[error(
         "{member:x} found data inconsistency with peers: at entry {index} the majority has the digest \
          {majority:016x}, but this member has a different one. It stops to avoid serving incorrect data"
     )]
     Differs {
-        /// This member.
+        /// This member's ID.
         member: u64,
-        /// The entry at which the members were compared.
+        /// The index at which the digests were compared.
         index: u64,
-        /// What the majority has there.
+        /// The majority's digest at that index.
         majority: u64,
     },
-    /// Pages could not be brought in while the node started.
+    /// Pages could not be loaded during startup.
     #[error("the store keeps requesting the same pages without making progress")]
     Stuck,
 }
 
 impl NodeError {
-    /// The error of an operation that cannot wait for pages.
+    /// Converts the stop reason of an operation that cannot wait for pages or space.
     #[must_use]
     pub fn from_stop(stop: Stop) -> Self {
         match stop {

@@ -1,45 +1,43 @@
-//! Commands on their way to the leader, and the leader's guard against taking one twice.
+//! Forwards proposals to the leader, and deduplicates them there.
 //!
-//! A network may repeat a message. A forwarded command that were appended twice would be carried out twice, and between
-//! the two another client's write may lie that would be undone. So would one be that is appended and then, when it comes
-//! again, refused: whoever is refused proposes again. Hence each group has one fate: the first copy is taken or refused,
-//! and all others are dropped without a word.
+//! The network may duplicate a message. A command that was appended twice would be applied twice, and could undo another client's
+//! write in between. The same would happen if a duplicate of an accepted command were rejected, because the sender proposes
+//! rejected commands again. So the leader accepts or rejects only the first copy of each group and silently drops the others.
 //!
-//! A message is of use only in its sender's term, and a member leads a term at most once, without a restart in between; so
-//! it is enough that a leader remembers what it was sent in its present term, in memory, and in the terms before for
-//! copies that come late. Copies that come after a restart need no memory, because links end with the process at either
-//! end: what was sent to one process of a member does not reach the next.
+//! A message is valid only in its sender's term, and a member leads a term at most once and without a restart. It is therefore
+//! enough for a leader to remember, in memory, the groups of its current term, and of earlier terms for late duplicates. Nothing
+//! has to survive a restart: connections end with either process, so a message sent to one process never reaches the next.
 //!
-//! For the same reason a command that was forwarded in term T can only become an entry of term T. Once the sender has applied
-//! an entry of a later term without having seen the command, the command is lost for certain and may be proposed again.
+//! For the same reason, a command forwarded in term T can only become an entry of term T. Once the sender has applied an entry of a
+//! later term without seeing the command, the command is certainly lost and may be proposed again.
 
 use bytes::Bytes;
 use reeve_engine::command::{Command, RequestId};
 use reeve_raft::{MemberId, ProposalId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Bytes of commands in one message, about.
+/// Approximate bytes of commands per message.
 const GROUP_BYTES: usize = 1 << 20;
 
-/// A refusal that takes longer than so many election timeouts is not passed on: nobody waits any more.
+/// A sent group is forgotten after this many election timeouts, because its clients have timed out by then.
 const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 
-/// Stretches of groups that a leader tells apart for one process of a sender. Large groups go another way than small ones,
-/// so that thousands may overtake one; but they do so in a row, and each row is one stretch.
+/// Maximum number of ID ranges that a leader tracks per sending process. Large groups use a different lane from small ones, so
+/// thousands may overtake one. Those have consecutive IDs and form a single range.
 const MAX_RANGES: usize = 4096;
 
-/// Processes of one sender that are remembered in a term: restarts of a member while the same leader leads.
+/// Processes remembered per sender and term. There are several if a member restarts under the same leader.
 const PROCESSES: usize = 8;
 
-/// Terms that are remembered.
+/// Number of terms that are remembered.
 const TERMS: usize = 2;
 
-/// What leaves as one message.
+/// Commands that are forwarded in one message.
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// Comes back in a refusal.
+    /// Identifies the group in a rejection.
     pub(crate) id: ProposalId,
-    /// The commands.
+    /// The encoded commands.
     pub(crate) commands: Vec<Bytes>,
 }
 
@@ -52,15 +50,15 @@ struct SentGroup {
     requests: Vec<RequestId>,
 }
 
-/// Commands that another member is to propose. See the module.
+/// The sender's side of forwarding.
 #[derive(Debug)]
 pub(crate) struct Forwarding {
     waiting: Vec<Bytes>,
-    /// Oldest first.
+    /// Sent groups, oldest first.
     open: VecDeque<SentGroup>,
     /// Term and tick at which each of this process's unanswered requests was sent, by sequence number.
     unanswered: BTreeMap<u64, (u64, u64)>,
-    /// The member part of this process's request ids.
+    /// The member part of this process's request IDs.
     nonce: u64,
     next: ProposalId,
     ticks: u64,
@@ -68,8 +66,8 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    /// Ids begin with a part that follows from the incarnation, so that a late refusal of what an earlier process has
-    /// sent is not taken for one of this process.
+    /// The upper half of each proposal ID derives from the incarnation, so that a late rejection meant for an earlier process is
+    /// ignored.
     pub(crate) fn new(incarnation: u64, nonce: u64, election_ticks: u32) -> Self {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Forwarding {
@@ -83,14 +81,14 @@ impl Forwarding {
         }
     }
 
-    /// An id that this process has not used.
+    /// Returns an unused proposal ID.
     pub(crate) fn next_id(&mut self) -> ProposalId {
         let id = self.next;
         self.next += 1;
         id
     }
 
-    /// An id for one request that is sent at once, in `term`.
+    /// Registers a single request that is sent immediately, in `term`.
     pub(crate) fn open(&mut self, request: RequestId, term: u64) -> ProposalId {
         self.record(vec![request], term)
     }
@@ -111,7 +109,7 @@ impl Forwarding {
         id
     }
 
-    /// Takes a command that leaves with the next turn.
+    /// Queues a command for the next turn.
     pub(crate) fn add(&mut self, command: Bytes) {
         self.waiting.push(command);
     }
@@ -144,7 +142,7 @@ impl Forwarding {
         Group { id, commands }
     }
 
-    /// The requests of a group that was refused; none if it is not known (any more).
+    /// Returns the requests of a rejected group; none if the group is unknown or has expired.
     pub(crate) fn refused(&mut self, id: ProposalId) -> Vec<RequestId> {
         let index = self.open.binary_search_by_key(&id, |group| group.id);
         let Some(group) = index.ok().and_then(|index| self.open.remove(index)) else {
@@ -156,7 +154,7 @@ impl Forwarding {
         group.requests
     }
 
-    /// The outcome of a request is known.
+    /// Marks the outcome of a request as known.
     pub(crate) fn answered(&mut self, request: RequestId) {
         if request.member == self.nonce {
             self.unanswered.remove(&request.sequence);
@@ -188,7 +186,7 @@ impl Forwarding {
             .collect()
     }
 
-    /// A heartbeat interval has passed.
+    /// Advances the clock by one heartbeat interval and expires old groups.
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
@@ -199,29 +197,29 @@ impl Forwarding {
     }
 }
 
-/// What this member was sent in the terms that it has led. See the module.
+/// The leader's side of forwarding: the groups that it received in the terms that it led.
 #[derive(Debug, Default)]
 pub(crate) struct DedupTable {
-    /// The last terms in which something was sent, oldest first.
+    /// The most recent terms in which groups arrived, oldest first.
     terms: VecDeque<(u64, Senders)>,
-    /// What was sent in this term and before it is forgotten.
+    /// The groups of this term and earlier ones have been evicted.
     forgotten: u64,
 }
 
-/// The processes of each sender, oldest first, by the part of the id that names them.
+/// The processes of each sender, oldest first, identified by the upper half of the proposal ID.
 type Senders = BTreeMap<MemberId, VecDeque<(u64, Seen)>>;
 
-/// Groups of one process.
+/// The proposal IDs received from one process.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Everything up to here counts as seen.
+    /// All IDs up to this one count as seen.
     floor: ProposalId,
-    /// Stretches without a gap above it: first and last.
+    /// Contiguous ranges above `floor`, as first and last ID.
     ranges: BTreeMap<ProposalId, ProposalId>,
 }
 
 impl DedupTable {
-    /// Whether a group is sent for the first time in this term, which this member leads. Asked once for each message.
+    /// Records a group in `term`, which this member leads, and returns whether it is the first copy. Call once per message.
     pub(crate) fn is_new(&mut self, term: u64, from: MemberId, id: ProposalId) -> bool {
         let is_newest = self.terms.back().is_some_and(|(newest, _)| *newest == term);
         if !is_newest {
@@ -246,8 +244,7 @@ impl DedupTable {
         processes[place].1.insert(id)
     }
 
-    /// Whether a group may have been taken in a term that this member does not lead (any more), so that it must not be
-    /// refused.
+    /// Whether a group may have been accepted in a term that this member does not currently lead. If so, it must not be rejected.
     pub(crate) fn may_be_accepted(&self, term: u64, from: MemberId, id: ProposalId) -> bool {
         if term <= self.forgotten {
             return true;
@@ -270,7 +267,7 @@ impl Seen {
         id <= self.floor || range.is_some_and(|(_, last)| id <= *last)
     }
 
-    /// Whether it was not there before.
+    /// Returns whether `id` is new.
     fn insert(&mut self, id: ProposalId) -> bool {
         if self.contains(id) {
             return false;

@@ -1,23 +1,21 @@
-//! Member and cluster identities, computed as etcd computes them, so that a member started with the same flags bears
-//! the same ids and tools that remember them go on working.
+//! Member and cluster IDs, computed as in etcd. A member started with the same flags gets the same IDs, so tools that store them
+//! keep working.
 
 use sha1::{Digest, Sha1};
 
-/// The id of a member that is part of the cluster from its first start: it follows from the member's peer URLs and the
-/// cluster token alone, so that every member computes the same ids for all.
+/// The ID of a founding member. It depends only on the peer URLs and the cluster token, so all members compute the same IDs.
 #[must_use]
 pub fn bootstrap_member_id(peer_urls: &[String], cluster_token: &str) -> u64 {
     member_id(peer_urls, cluster_token, None)
 }
 
-/// The id of a member that is added to a running cluster: the second of its addition is part of it, so that a removed
-/// member's id never returns.
+/// The ID of a member added to a running cluster. It includes the time of the addition, so a removed member's ID is not reused.
 #[must_use]
 pub fn added_member_id(peer_urls: &[String], unix_seconds: i64) -> u64 {
     member_id(peer_urls, "", Some(unix_seconds))
 }
 
-/// The id of a cluster that begins with the given members.
+/// The ID of a cluster founded by the given members.
 #[must_use]
 pub fn cluster_id(member_ids: &[u64]) -> u64 {
     let mut sorted = member_ids.to_vec();

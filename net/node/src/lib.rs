@@ -1,15 +1,16 @@
-//! One Reeve member without its network: Raft, log, tree and leases wired together.
+//! One Reeve member without networking: Raft, WAL, store and leases wired together.
 //!
-//! Deterministic: time, disk completions, messages and requests reach it as values, so the same code runs in the server
-//! and under the simulator. The host calls [`Node::turn`] whenever something may have happened, and gets out of it what
-//! may now be told to clients, and what is to be sent to other members.
+//! The node is deterministic. Time, disk completions, messages and requests reach it as values, so the same code runs in the server
+//! and in the simulator. The host calls [`Node::turn`] whenever there may be input, and gets back responses for clients and
+//! messages for other members.
 //!
-//! Requests go the same way on every member: [`Node::propose`] hands a command to the leader wherever that is, and the
-//! answer comes when this member has applied the entry itself; [`Node::read`] asks for a linearizable read of this
-//! member's own root. Either may remain without an answer when messages are lost or the leader changes, so the host lets
-//! each request time out; what was refused for certain it is told at once. A command that awaits room it proposes again, after
-//! each [`Node::tick`] and when [`Turn::room_settled`] says so. [`Node::submit_lease_request`] asks what only the leader
-//! knows of a lease.
+//! Requests work the same way on every member. [`Node::propose`] sends a command to the leader, and its result is returned once
+//! this member has applied the entry. [`Node::read`] requests a linearizable read of this member's root.
+//! [`Node::submit_lease_request`] renews or inspects a lease, which only the leader can do.
+//!
+//! A request may get no response if messages are lost or the leader changes, so the host must time it out. Definite rejections are
+//! reported immediately. The host retries a command that waits for space after each [`Node::tick`], and when [`Turn::room_settled`]
+//! is set.
 
 mod apply;
 mod deprecated;
@@ -44,54 +45,53 @@ pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};
 pub use restored::RestoredMembers;
 
-/// Settings of a node. All members of a cluster should have the same, but for their ids, seed and nonce.
+/// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// This member; not 0.
+    /// This member's ID; not 0.
     pub member_id: u64,
-    /// The members of a cluster that begins now, the same on all of them; empty for a member that joins a cluster. They
-    /// count only if the log was never written to.
+    /// The founding members of a new cluster, identical on all of them; empty for a joining member. Ignored unless the WAL is new.
     pub founders: Vec<MemberRecord>,
-    /// Take all other members out of the cluster, whose quorum is lost for ever.
+    /// Remove all other members, to recover from a permanent loss of quorum.
     pub force_new_cluster: bool,
-    /// The highest format of commands that this member reads: [`COMMAND_FORMAT`](reeve_engine::command::COMMAND_FORMAT),
-    /// unless a test plays another release.
+    /// The highest command format that this member supports: [`COMMAND_FORMAT`](reeve_engine::command::COMMAND_FORMAT), unless a
+    /// test simulates another release.
     pub format: u64,
     /// Ticks without a leader before an election.
     pub election_ticks: u32,
-    /// The same in milliseconds; leases live on for so long when leadership changes.
+    /// The election timeout in milliseconds. Leases are extended by this much after a leader change.
     pub election_ms: u64,
-    /// Whether a candidate first asks if it could win.
+    /// Whether to run a pre-vote before each election.
     pub pre_vote: bool,
-    /// The least time to live of a lease in seconds.
+    /// The minimum lease TTL in seconds.
     pub minimum_lease_ttl: i64,
-    /// After so many milliseconds the revoke of a lease is proposed again.
+    /// Milliseconds after which the revoke of an expired lease is proposed again.
     pub lease_retry_ms: u64,
-    /// Bytes of entries in one message to another member; one larger entry still travels alone.
+    /// Maximum bytes of entries per append message. A larger entry is sent alone.
     pub append_bytes: u64,
     /// Bytes of log entries that stay in memory after they are applied.
     pub log_cache_bytes: usize,
-    /// Bytes of committed entries that may wait in memory to be applied; one always may, and so may what a start has found. What
-    /// is committed beyond it is read back from the log when its turn comes, if the log's cache does not hold it.
+    /// Bytes of committed entries that may wait in memory to be applied. One entry is always allowed, as are the entries recovered
+    /// at startup. Later entries come from the log cache or are read back from the WAL.
     pub apply_bytes: u64,
-    /// Bytes of the end of the log that are read into memory at a start; the rest is read back when it is applied.
+    /// Bytes at the end of the WAL that are loaded at startup. The rest is read back during the replay.
     pub recovered_bytes: u64,
-    /// The member part of the ids of requests made here: the member mixed with a number drawn at this start.
+    /// The member part of this process's request IDs: the member ID mixed with a random number drawn at startup.
     pub request_nonce: u64,
     /// Seed of the election timeouts.
     pub seed: u64,
-    /// A value that no earlier start of this member had.
+    /// A value that differs from that of every earlier start of this member.
     pub incarnation: u64,
-    /// When changed pages are written to the page file.
+    /// When and how dirty pages are written to the page file.
     pub checkpoints: CheckpointOptions,
-    /// With so many keys or more, what puts change of them is kept apart from them.
+    /// The number of keys at which the store migrates to the large-store layout.
     pub large_store_keys: u64,
-    /// How snapshots travel to members that lag.
+    /// Settings for sending snapshots to lagging members.
     pub snapshots: SnapshotOptions,
-    /// Ticks between two comparisons of the members' states; 0 for none.
+    /// Ticks between corruption checks; 0 disables them.
     pub comparison_ticks: u64,
-    /// What is compacted while this member leads, without being asked.
+    /// Automatic compaction, which runs while this member is the leader.
     pub auto_compaction: Option<AutoCompaction>,
-    /// A defect that a test of the tests has switched on.
+    /// A deliberate bug, used to verify that the tests detect it.
     pub planted: Planted,
 }

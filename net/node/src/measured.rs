@@ -1,32 +1,32 @@
-//! What a node has done since its host asked, for those who count and time it.
+//! Counters and timings that the node collects for the host's metrics.
 
 use crate::CheckpointReason;
 use reeve_raft::MemberId;
 use std::time::{Duration, Instant};
 
-/// Filled by the node, and emptied by its host after each turn.
+/// Measurements that the node adds and the host drains after each turn.
 #[derive(Debug, Default)]
 pub struct Measured {
-    /// The host's clock. Without one nobody measures, and nothing is noted here.
+    /// The host's clock. If it is `None`, nothing is recorded.
     pub clock: Option<fn() -> Instant>,
-    /// Commands that were applied; equal ones that follow each other are together.
+    /// Applied commands. Consecutive commands of the same kind and outcome share one item.
     pub applied: Vec<AppliedCommands>,
-    /// How long applying them has taken in all.
+    /// Total time spent applying them.
     pub applying: Duration,
-    /// Bytes of keys and values that they have put.
+    /// Bytes of keys and values that they put.
     pub put_bytes: u64,
-    /// Changes that compactions have let go of.
+    /// Key revisions removed by compaction.
     pub compacted_changes: u64,
-    /// How long each piece of work for compactions has taken: all else has to wait for its end.
+    /// The duration of each compaction slice, during which the node does nothing else.
     pub compaction_slices: Vec<Duration>,
-    /// What has become of snapshots on their way between members.
+    /// State changes of snapshot transfers.
     pub transfers: Vec<Transfer>,
     /// The reason for each checkpoint that started. The final checkpoint of a clean shutdown is not included.
     pub checkpoints: Vec<CheckpointReason>,
 }
 
 impl Measured {
-    /// When something begins; `None` if nobody measures.
+    /// The current time, or `None` if the host does not measure.
     pub(crate) fn begin(&self) -> Option<Instant> {
         self.clock.map(|now| now())
     }
@@ -36,7 +36,7 @@ impl Measured {
         now.saturating_duration_since(begun)
     }
 
-    /// Notes what was applied since then.
+    /// Records the commands applied since `begun`.
     pub(crate) fn note_applied(
         &mut self,
         begun: Instant,
@@ -48,13 +48,13 @@ impl Measured {
         self.put_bytes += put_bytes;
     }
 
-    /// Notes a piece of work for a compaction that began then.
+    /// Records a compaction slice that started at `begun`.
     pub(crate) fn note_compacted(&mut self, begun: Instant, changes: u64) {
         self.compaction_slices.push(self.since(begun));
         self.compacted_changes += changes;
     }
 
-    /// Notes what has become of snapshots.
+    /// Records state changes of snapshot transfers.
     pub(crate) fn note_transfers(&mut self, transfers: &mut Vec<Transfer>) {
         match self.clock {
             Some(_) => self.transfers.append(transfers),
@@ -73,15 +73,15 @@ impl Measured {
 /// Commands of one kind with one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppliedCommands {
-    /// What they are called; see [`Body::name`](reeve_engine::command::Body::name).
+    /// The command kind; see [`Body::name`](reeve_engine::command::Body::name).
     pub name: &'static str,
-    /// Whether they were carried out, and not refused.
+    /// Whether the commands succeeded.
     pub is_success: bool,
-    /// How many.
+    /// The number of commands.
     pub count: u64,
 }
 
-/// Counts one more.
+/// Counts one applied command.
 pub(crate) fn count_applied(all: &mut Vec<AppliedCommands>, name: &'static str, is_success: bool) {
     match all.last_mut() {
         Some(last) if last.name == name && last.is_success == is_success => last.count += 1,
@@ -93,26 +93,26 @@ pub(crate) fn count_applied(all: &mut Vec<AppliedCommands>, name: &'static str, 
     }
 }
 
-/// A step of a snapshot on its way between two members.
+/// A state change of a snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// The other member.
     pub peer: MemberId,
-    /// Whether it goes there, and does not come from there.
+    /// Whether this member is the sender.
     pub is_sent: bool,
-    /// What has happened.
+    /// The new state.
     pub step: TransferStep,
 }
 
-/// See [`Transfer`]. Each one begins, and then ends in one way or the other.
+/// The states of a [`Transfer`]. Each transfer starts with `Begun` and ends with `Done` or `Failed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferStep {
-    /// It has begun.
+    /// The transfer has started.
     Begun,
-    /// All of it has come, and takes the place of what this member had.
+    /// The snapshot is complete and is replacing the receiver's store.
     Installing,
-    /// The receiver has it.
+    /// The receiver has the snapshot's state.
     Done,
-    /// Nothing came of it.
+    /// The transfer was aborted.
     Failed,
 }

@@ -1,15 +1,15 @@
-//! What nodes say to each other beside the messages of the consensus core.
+//! Parcels: the envelope for messages between members other than Raft messages.
 //!
 //! ```text
-//!  0  u8   version of the envelope
+//!  0  u8   envelope version
 //!  1  u8   kind
-//!  2  u16  zero; a later version may put bits here that the recipient must understand
-//!  4       the body, as its kind defines it
-//! -8  u64  xxh3-64 over all bytes before
+//!  2  u16  zero; reserved for flags that the recipient must understand
+//!  4       body, as defined by the kind
+//! -8  u64  xxh3-64 of all preceding bytes
 //! ```
 //!
-//! Numbers are little-endian. What cannot be read is refused as a whole: a member of a later release may say things that
-//! this one does not know, and whoever says them has to do without an answer.
+//! Numbers are little-endian. A parcel that cannot be decoded is rejected as a whole. A newer release may send kinds that this one
+//! does not know, and must then cope without a response.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use reeve_raft::MemberId;
@@ -20,41 +20,40 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
 
-/// Something for another member that is none of the consensus core's business. It may be lost, repeated, delayed or
-/// overtaken on its way.
+/// A message to another member other than a Raft message. It may be lost, duplicated, delayed or reordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parcel {
-    /// Whom it is for.
+    /// The recipient.
     pub to: MemberId,
-    /// It is large, and must not hold up what is prompt.
+    /// Whether the parcel is bulk data, which must not delay latency-sensitive messages.
     pub bulk: bool,
-    /// What it says, for [`Node::take_parcel`](crate::Node::take_parcel) there.
+    /// The encoded parcel, for the recipient's [`Node::take_parcel`](crate::Node::take_parcel).
     pub bytes: Bytes,
 }
 
-/// Why a parcel cannot be read.
+/// Why a parcel cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParcelError {
-    /// The bytes are not those that were sent.
+    /// The parcel is corrupt.
     #[error("checksum mismatch")]
     Checksum,
-    /// It is of a later release.
+    /// The envelope is from a newer release.
     #[error("unsupported version {version} with flags {flags:#x}")]
     Version {
-        /// Version of its envelope.
+        /// The envelope version.
         version: u8,
-        /// Its flags.
+        /// The envelope flags.
         flags: u16,
     },
-    /// It is of a later release.
+    /// The kind is from a newer release.
     #[error("unknown kind {0}")]
     Kind(u8),
-    /// The body is not what its kind says.
+    /// The body is invalid for its kind.
     #[error("malformed body: {0}")]
     Malformed(&'static str),
 }
 
-/// Encloses a body.
+/// Wraps a body in an envelope.
 pub(crate) fn encode_parcel(kind: u8, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len() + CHECKSUM_BYTES);
     bytes.put_slice(&[VERSION, kind, 0, 0]);
@@ -64,7 +63,7 @@ pub(crate) fn encode_parcel(kind: u8, body: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Opens a parcel: its kind and its body.
+/// Verifies a parcel and returns its kind and body.
 pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), ParcelError> {
     let Some(end) = bytes
         .len()
@@ -83,7 +82,7 @@ pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), ParcelError> {
     Ok((bytes[1], bytes.slice(HEADER_BYTES..end)))
 }
 
-/// Bytes of a release, from hexadecimal digits.
+/// Decodes hexadecimal bytes that were recorded from an earlier release.
 #[cfg(test)]
 pub(crate) fn released(digits: &str) -> Bytes {
     let pairs = digits.as_bytes().chunks(2);
@@ -95,7 +94,7 @@ pub(crate) fn released(digits: &str) -> Bytes {
 mod tests {
     use super::*;
 
-    /// What the release of commit 694e89e says and reads.
+    /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
         let said = released("01070000626f647950df19f9649c7f5e");

@@ -3,7 +3,7 @@
 
 /// A leader transfers leadership because of its fsync latency.
 pub const SLOW_DISK: &str = "this member's disk is slow";
-/// The disk has refused to allocate space.
+/// An allocation failed because the disk is full.
 pub const DISK_FULL: &str = "the disk is full";
 /// Applying waits for free space.
 pub const APPLY_STALLED: &str = "the disk has no room";

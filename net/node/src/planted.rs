@@ -1,32 +1,32 @@
-//! Defects that can be switched on to prove that the simulator finds them.
+//! Deliberate bugs that can be enabled to verify that the simulator detects them.
 
-/// A defect to run with; none by default, and none at all in builds without the feature `planted-bugs`.
+/// The deliberate bug to run with. The default is none, and builds without the `planted-bugs` feature have none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted {
     #[cfg(feature = "planted-bugs")]
     bug: Option<Bug>,
 }
 
-/// The defects that a test can switch on.
+/// The bugs that a test can enable.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     Consensus(reeve_raft::PlantedBug),
-    /// One of the storage engine, which the host switches on for its thread.
+    /// A bug in the storage engine, which the host enables for its thread.
     Engine(reeve_engine::PlantedBug),
-    /// A leader takes a forwarded command again when the network repeats it.
+    /// The leader accepts a duplicate of a forwarded command.
     DuplicateAccepted,
-    /// A read is answered as soon as its index is known, applied or not.
+    /// A read is served as soon as its index is known, even if that is not applied.
     ReadBeforeApplied,
-    /// A snapshot is used before the log's record of it is durable.
+    /// A snapshot is used before its WAL record is durable.
     SnapshotSwappedEarly,
-    /// A checkpoint may hold what the own log has not made durable.
+    /// A checkpoint may contain entries that the member's WAL has not fsynced.
     CheckpointAhead,
-    /// A member does not carry out every sixteenth entry, each member others.
+    /// Each member skips a different sixteenth of the entries.
     EntryLost,
-    /// A member goes on to let leases run out when it leads no more.
+    /// A former leader keeps expiring leases.
     LeaseExpiredByOldLeader,
-    /// The first entry after a start is applied twice.
+    /// The first entry after startup is applied twice.
     EntryAppliedTwice,
 }
 
@@ -71,13 +71,13 @@ const NAMED: [(&str, Bug); 14] = [
 
 #[cfg(feature = "planted-bugs")]
 impl Planted {
-    /// The names of all defects.
+    /// The names of all bugs.
     #[must_use]
     pub fn names() -> Vec<&'static str> {
         NAMED.iter().map(|(name, _)| *name).collect()
     }
 
-    /// The defect of this name.
+    /// The bug with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let found = NAMED.iter().find(|(known, _)| *known == name);
@@ -112,7 +112,7 @@ impl Planted {
         self.bug == Some(Bug::EntryAppliedTwice)
     }
 
-    /// Switches the storage engine's defects on or off for this thread, as this says.
+    /// Enables this bug in the storage engine for the current thread, or disables the engine's bugs.
     pub fn plant_in_engine(self) {
         reeve_engine::plant(match self.bug {
             Some(Bug::Engine(bug)) => Some(bug),
@@ -129,13 +129,13 @@ impl Planted {
 
 #[cfg(not(feature = "planted-bugs"))]
 impl Planted {
-    /// The names of all defects: none in this build.
+    /// The names of all bugs: none in this build.
     #[must_use]
     pub fn names() -> Vec<&'static str> {
         Vec::new()
     }
 
-    /// The defect of this name: there is none in this build.
+    /// The bug with this name: none in this build.
     #[must_use]
     pub fn named(_name: &str) -> Option<Self> {
         None
@@ -169,10 +169,10 @@ impl Planted {
         false
     }
 
-    /// Switches nothing: this build has no defects.
-    #[expect(clippy::unused_self, reason = "the other build looks into it")]
+    /// Does nothing in this build.
+    #[expect(clippy::unused_self, reason = "used with the `planted-bugs` feature")]
     pub fn plant_in_engine(self) {}
 
-    #[expect(clippy::unused_self, reason = "the other build looks into it")]
+    #[expect(clippy::unused_self, reason = "used with the `planted-bugs` feature")]
     pub(crate) fn plant(self, _: &mut reeve_raft::Config) {}
 }

@@ -1,7 +1,7 @@
-//! Pages that applying will need and that are not in memory: asked for together, and before they are needed.
+//! Prefetches the pages that upcoming commands need, in batches.
 //!
-//! A store that is larger than its memory has the row of nearly every command on a cold page. If each were asked for when
-//! its turn comes, applying would wait for the disk once for each command.
+//! In a store larger than memory, nearly every command touches a page that is not resident. Without prefetching, applying would
+//! wait for one disk read per command.
 
 use crate::NodeError;
 use bytes::Bytes;
@@ -10,34 +10,35 @@ use reeve_engine::mvcc::missing_pages;
 use reeve_engine::pages::{Outcome, PageFault, PageSpace};
 use reeve_raft::{Entry, EntryKind};
 
-/// Pages that are asked for at once, about: few enough to be there still when they are needed.
+/// Approximate number of pages per batch: few enough to be still resident when they are needed.
 const MAX_PAGES: usize = 64;
 
-/// Commands that are looked at for them,
+/// Maximum number of commands that are inspected for one batch.
 const MAX_COMMANDS: usize = 512;
 
-/// unless so many in a row miss nothing.
+/// Inspection stops after this many consecutive commands without a missing page.
 const MAX_CONSECUTIVE_HITS: usize = 32;
 
-/// So many entries in a row that miss nothing end the search: a store that fits in memory does without it.
+/// The prefetcher turns off after this many consecutive entries without a missing page, so a store that fits in memory pays
+/// nothing.
 const ACTIVE_ENTRIES: u32 = 1024;
 
-/// Whether entries are looked at when they reach the log, while they are being flushed.
+/// Finds the missing pages of entries as they are appended, so that loading them overlaps with the WAL fsync.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetcher {
-    /// Entries that are still to be looked at, unless one of them misses a page.
+    /// Entries left to inspect before the prefetcher turns off. A missing page resets it.
     remaining: u32,
-    /// What has been found since the last turn.
+    /// Missing pages found since the last turn.
     found: Vec<PageFault>,
 }
 
 impl Prefetcher {
-    /// Applying has had to wait for a page.
+    /// Turns the prefetcher on, because applying had to wait for a page.
     pub(crate) fn activate(&mut self) {
         self.remaining = ACTIVE_ENTRIES;
     }
 
-    /// Takes an entry that has just reached the log.
+    /// Looks for the missing pages of an entry that was just appended.
     pub(crate) fn inspect(&mut self, store: &Store, entry: &Entry) {
         if self.remaining == 0 || entry.kind != EntryKind::Command || self.found.len() >= MAX_PAGES
         {
@@ -52,18 +53,18 @@ impl Prefetcher {
         };
     }
 
-    /// Adds pages that something else will need soon.
+    /// Adds pages that another part of the node will need soon.
     pub(crate) fn add(&mut self, faults: Vec<PageFault>) {
         self.found.extend(faults);
     }
 
-    /// Takes the pages that were found.
+    /// Takes the pages to prefetch.
     pub(crate) fn take(&mut self) -> Vec<PageFault> {
         std::mem::take(&mut self.found)
     }
 }
 
-/// Adds to the pages for which applying stops those that this command and the next ones will need.
+/// Extends `faults` with the missing pages of the current and the following commands.
 pub(crate) fn add_upcoming<'a>(
     store: &Store,
     commands: impl Iterator<Item = &'a Bytes>,
@@ -80,7 +81,7 @@ pub(crate) fn add_upcoming<'a>(
     }
 }
 
-/// An operation that needs pages, from beginning to end: each one that is missing is waited for.
+/// Runs an operation to completion, blocking on each missing page.
 pub(crate) fn with_pages<T>(
     space: &PageSpace,
     operation: impl FnMut() -> Outcome<T>,

@@ -1,4 +1,4 @@
-//! Reads that know their index and wait until it is applied and published here.
+//! Linearizable reads that wait for their read index to be applied and published.
 
 use reeve_raft::{ReadId, ReadReady};
 use std::cmp::Reverse;
@@ -6,12 +6,12 @@ use std::collections::BinaryHeap;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitingReads {
-    /// Index and id, the lowest index first.
+    /// Read index and ID, lowest index first.
     heap: BinaryHeap<Reverse<(u64, ReadId)>>,
 }
 
 impl WaitingReads {
-    /// Takes reads that may be served once their index is applied.
+    /// Adds reads that may be served once their index is applied.
     pub(crate) fn await_index(&mut self, reads: impl Iterator<Item = ReadReady>) {
         self.heap
             .extend(reads.map(|read| Reverse((read.index, read.id))));
@@ -22,7 +22,7 @@ impl WaitingReads {
         self.heap.peek().map(|Reverse((index, _))| *index)
     }
 
-    /// Moves to `ready` those that a root with everything up to `applied` may answer.
+    /// Moves the reads whose index is at most `applied` to `ready`.
     pub(crate) fn take_ready(&mut self, applied: u64, ready: &mut Vec<ReadId>) {
         while let Some(Reverse((index, id))) = self.heap.peek() {
             if *index > applied {

@@ -1,12 +1,12 @@
-//! The digests of the entries that this member has applied last.
+//! The state digests at recently applied indexes, for the corruption check.
 
 use reeve_engine::mvcc::{Digest, State};
 use std::collections::VecDeque;
 
-/// Digests of the entries applied last: of so many that one turn does not outrun a question.
+/// Number of digests kept. It exceeds what one turn applies, so a pending request is answered before its index is evicted.
 const CAPACITY: usize = 8192;
 
-/// The digests at the entries that were applied last.
+/// A ring buffer of the most recent digests.
 #[derive(Debug)]
 pub(crate) struct RecentDigests {
     since: u64,
@@ -15,7 +15,7 @@ pub(crate) struct RecentDigests {
 }
 
 impl RecentDigests {
-    /// Begins with the present state.
+    /// Starts with the digest of the current state.
     pub(crate) fn new(state: &State) -> Self {
         RecentDigests {
             since: state.digest.since,
@@ -24,7 +24,7 @@ impl RecentDigests {
         }
     }
 
-    /// Takes note of the state after one more entry.
+    /// Records the digest after the next entry.
     pub(crate) fn note(&mut self, state: &State) {
         if self.values.len() == CAPACITY {
             self.values.pop_front();
@@ -33,7 +33,7 @@ impl RecentDigests {
         self.values.push_back(state.digest.value);
     }
 
-    /// The digest at an entry, if it was applied not long ago.
+    /// The digest at `index`, if that entry was applied recently.
     pub(crate) fn at(&self, index: u64) -> Option<Digest> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         let place = self.values.len().checked_sub(back + 1)?;

@@ -1,7 +1,7 @@
-//! A cluster that begins with what another one had: each of its members has the same store, and a log that goes on behind it.
+//! The membership of a cluster restored from existing data. All members start with the same store and a WAL that continues from it.
 //!
-//! As with etcd, the members count as added by one entry each, in the first term. Their log says that all of it lies in a
-//! snapshot, so that whoever joins later gets that and not the log alone.
+//! As in etcd, each member counts as added by one entry in term 1. The WAL marks those entries as covered by a snapshot, so a
+//! member that joins later receives a snapshot and not just the log.
 
 use crate::membership::CONFIGURATION_KEY;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use reeve_engine::pages::Outcome;
 use reeve_engine::wal::{AppendError, HardState, Record, SnapshotPoint, Wal};
 use reeve_raft::{ConfigurationError, ConfigurationState};
 
-/// The members with which such a cluster begins.
+/// The initial members of a restored cluster.
 #[derive(Clone, Debug)]
 pub struct RestoredMembers {
     records: Vec<MemberRecord>,
@@ -20,10 +20,10 @@ pub struct RestoredMembers {
 }
 
 impl RestoredMembers {
-    /// These members. All of them vote.
+    /// A new cluster in which all of these members are voters.
     ///
     /// # Errors
-    /// [`ConfigurationError`]: there is none, or two have the same id.
+    /// [`ConfigurationError`]: there is no member, or two have the same ID.
     pub fn new(records: Vec<MemberRecord>) -> Result<Self, ConfigurationError> {
         let configuration = ConfigurationState::new(records.iter().map(|record| record.id), [])?;
         Ok(RestoredMembers {
@@ -64,7 +64,7 @@ impl RestoredMembers {
     /// Writes the members to a store.
     ///
     /// # Errors
-    /// [`Stop`](reeve_engine::pages::Stop); repeat it then.
+    /// [`Stop`](reeve_engine::pages::Stop); resolve it and call this again.
     pub fn write(&self, store: &mut Store) -> Outcome<()> {
         for record in &self.records {
             save_member(store, record)?;
@@ -73,7 +73,7 @@ impl RestoredMembers {
         store.insert(TreeId::Members, CONFIGURATION_KEY, &[], Some(&row), true)
     }
 
-    /// Begins a log behind that store.
+    /// Writes the first records of a WAL that continues from that store.
     ///
     /// # Errors
     /// [`AppendError`].

@@ -1,9 +1,9 @@
-//! From what the consensus core wants written to what the log has made durable.
+//! Maps Raft's numbered writes to WAL positions, to report them once they are durable.
 
 use reeve_engine::wal::Position;
 use std::collections::VecDeque;
 
-/// Writes on their way to the disk: the core's number of each, and the flush group that holds all of it.
+/// Pending writes: Raft's number for each, and the WAL group that completes it.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     queue: VecDeque<(u64, Position)>,
@@ -21,7 +21,7 @@ impl Writes {
         self.queue.push_back((number, position));
     }
 
-    /// The number of the last write that is durable, if any has become so since the last call.
+    /// The number of the last write that has become durable since the previous call, if any.
     pub(crate) fn take_durable(&mut self, durable: Position) -> Option<u64> {
         let mut last = None;
         while let Some(&(number, position)) = self.queue.front() {

@@ -1,8 +1,9 @@
-//! The tests of whole nodes, as one program: the node on a simulated disk is compiled once.
+//! Tests of whole nodes, in one binary so that the node on a simulated disk is compiled once.
 
 mod several_members;
 mod single_member;
 
-/// The server's. That of the C library gives the memory of simulated disks back at once, and most of the time goes to page faults.
+/// The server's allocator. The C library's returns the simulated disks' memory immediately, and page faults then dominate the run
+/// time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,4 +1,4 @@
-//! A disk whose flushes are timed: the engine itself reads no clock.
+//! Wraps the disk to measure fsync latency, because the engine reads no clock.
 
 use super::{Level, Mark, Time, mark, observe, shift};
 use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
@@ -7,16 +7,16 @@ use std::{
     time::Instant,
 };
 
-/// The server's disk.
+/// The server's disk, with fsync timing.
 #[derive(Debug)]
 pub(crate) struct TimedDisk {
     disk: OptionalFsync<FileDisk>,
-    /// Flushes that are under way: a few at most.
+    /// The token, histogram and start time of each fsync in flight. There are only a few.
     flushes: Vec<(u64, Time, Instant)>,
 }
 
 impl TimedDisk {
-    /// The same disk, timed.
+    /// Wraps `disk`.
     pub(crate) fn new(disk: OptionalFsync<FileDisk>) -> Self {
         TimedDisk {
             disk,
@@ -51,7 +51,7 @@ impl AsFd for TimedDisk {
 
 impl Disk for TimedDisk {
     fn submit(&mut self, token: u64, operation: Operation) {
-        // The log makes each group durable in one step; the page file is flushed after many writes.
+        // The WAL writes and syncs a group in one operation. The page file uses a separate fsync.
         let what = match &operation {
             Operation::WriteDurable { buffer, .. } => {
                 shift(Level::LogBytes, buffer.len() as i64);

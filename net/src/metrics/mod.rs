@@ -1,13 +1,14 @@
-//! The numbers at `/metrics`, under etcd's names, so that dashboards and alerts for etcd go on working.
+//! The Prometheus metrics at `/metrics`. They use etcd's names, so that existing dashboards and alerts keep working.
 //!
-//! To add one:
+//! To add a metric:
 //!
-//! - What grows, rises and falls, or takes time: a line in a table in `names.rs`, and [`count`], [`shift`] or [`observe`] where it happens. That costs a
-//!   load and a store on the thread that counts; a scrape adds the threads up.
-//! - What can be looked up at any time: a line in `net/src/services/readings.rs`.
-//! - What the node does by itself: a field of `reeve_node::Measured`, which `net/src/sequencer/measured.rs` counts after each turn.
+//! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`shift`] or [`observe`]. An update is one
+//!   thread-local load and store, and a scrape sums over all threads.
+//! - For a value that can be read at scrape time, add a line in `net/src/services/readings.rs`.
+//! - For an event inside the node, add a field to `reeve_node::Measured`, which `net/src/sequencer/measured.rs` drains after each
+//!   turn.
 //!
-//! What etcd does not have is called `reeve_...`. The calls of each gRPC method are counted already, in `grpc.rs`.
+//! Metrics that etcd does not have start with `reeve_`. `grpc.rs` already counts the requests of every gRPC method.
 
 mod applied;
 mod cells;
@@ -46,8 +47,7 @@ pub(crate) use text::{Exposition, Kind};
 use cells::Sums;
 use names::{COUNTS, LEVELS, TIMES};
 
-/// What `/metrics` says of the counts of all threads, behind the `readings` that were looked up. To be called on a thread that
-/// nobody waits for: it takes some milliseconds.
+/// Renders the metrics of all threads, appended to `readings`. This takes a few milliseconds, so do not call it on a reactor.
 pub(crate) fn expose(readings: String) -> String {
     let mut readings = Exposition::behind(readings);
     let sums = Sums::take();

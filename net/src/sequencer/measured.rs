@@ -1,4 +1,4 @@
-//! What the node has done, on its way to `/metrics`.
+//! Exports the node's measurements to `/metrics`.
 
 use crate::metrics::{
     Count, Level, Time, TimedDisk, begin_transfer, count, count_checkpoint, end_transfer,
@@ -10,17 +10,17 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// A turn in which the node measures what it does.
+/// Creates a `Turn` with measurement enabled.
 pub(super) fn measured_turn() -> Turn {
     let mut turn = Turn::default();
     turn.measured.clock = Some(Instant::now);
     turn
 }
 
-/// Counts what was measured in a turn.
+/// Drains a turn's measurements into the metrics.
 pub(super) fn count_measured(measured: &mut Measured) {
     let amount: u64 = measured.applied.iter().map(|it| it.count).sum();
-    // An entry may take many turns.
+    // An entry may take many turns, so keep the elapsed time until one finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {
         let each = take(&mut measured.applying) / amount;
         for commands in measured.applied.drain(..) {
@@ -61,29 +61,29 @@ fn note_transfer(transfer: Transfer) {
     }
 }
 
-/// Times compactions, from when they are applied until their space is given back.
+/// Times each compaction from when it is applied until its space is reclaimed.
 #[derive(Debug, Default)]
 pub(super) struct Compactions {
-    /// The compacted revision, as it was seen last.
+    /// The compacted revision at the previous check.
     compacted: Option<i64>,
-    /// Since when space is to be given back.
+    /// When the running compaction was applied.
     begun: Option<Instant>,
-    /// When the last one was done, in seconds since 1970.
+    /// The Unix time at which the last compaction finished.
     last: i64,
 }
 
 impl Compactions {
-    /// The store is another one.
+    /// Resets the state after a snapshot has replaced the store.
     pub(super) fn forget(&mut self) {
         (self.compacted, self.begun) = (None, None);
     }
 
-    /// Looks how far they are after a turn that began then.
+    /// Checks the progress of compaction after a turn that started at `turn_begun`.
     pub(super) fn look(&mut self, node: &Node<TimedDisk>, turn_begun: Instant) {
         let compacted = node.state().compacted;
         let is_done = node.compaction_finished() >= compacted;
         let before = self.compacted.replace(compacted);
-        // What a start finds done is no news.
+        // Do not time a compaction that had already finished before startup.
         if before.map_or(!is_done, |before| before != compacted) {
             self.begun.get_or_insert(turn_begun);
         }

@@ -1,13 +1,12 @@
-//! Everything out.
+//! Collects the output for the host.
 
 use super::{Apply, Raft};
 use crate::entry::Entry;
 use crate::output::{Leadership, LogRead, LogReadPurpose, Output, Role};
 
 impl Raft {
-    /// Fills `output` with all that is to be done now and forgets it here; what was in `output` is
-    /// dropped. To be called after each turn of inputs: sending, grouping of reads and writing happen
-    /// per drain, so the more inputs come between two drains, the better they are batched.
+    /// Replaces the contents of `output` with all pending work. Call it after each batch of inputs. Messages, reads and writes are
+    /// batched per call, so more inputs between two calls give larger batches.
     pub fn drain(&mut self, output: &mut Output) {
         output.clear();
         match self.role {
@@ -39,9 +38,8 @@ impl Raft {
         self.evict();
     }
 
-    /// Lets entries go from memory. A leader keeps what it has not handed over: by that it measures what it may take
-    /// (`waiting_bytes`). Nobody asks another member how far it has applied what it is sent, so that one reads back what
-    /// it has not handed over when its turn comes.
+    /// Evicts entries from memory. A leader keeps those that it has not handed over, because they count towards its proposal limit
+    /// (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and reads them back to apply them.
     fn evict(&mut self) {
         let settled = match self.role {
             Role::Leader => self.apply.handed,
@@ -52,7 +50,7 @@ impl Raft {
             .evict(durable.min(settled), self.config.memory_bytes);
     }
 
-    /// Who leads, as far as this member knows.
+    /// The current term, leader and role.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         Leadership {
@@ -96,7 +94,7 @@ impl Raft {
             return;
         }
         if first < self.log.memory_first() {
-            // A few entries are not worth a reading: the host applies what it has first.
+            // Avoid small disk reads: wait until the host has applied half of its window.
             if capacity < self.config.apply_bytes.div_ceil(2) {
                 return;
             }
@@ -109,7 +107,7 @@ impl Raft {
             });
             return;
         }
-        // What a start has found is in memory in any case, as are the few entries behind it, and is applied most quickly in one piece.
+        // The entries recovered at startup, and the few after them, are already in memory and are fastest to apply as one batch.
         let capacity = if first <= self.apply.recovered {
             u64::MAX
         } else {
@@ -122,7 +120,7 @@ impl Raft {
 }
 
 impl Apply {
-    /// Bytes that may be handed over now; `None` if the host has enough to do.
+    /// Bytes that may be handed over now; `None` if the host's window is full.
     fn capacity(&self, limit: u64) -> Option<u64> {
         limit
             .checked_sub(self.window_bytes)

@@ -29,20 +29,20 @@ impl Election {
     }
 }
 
-/// How a campaign begins.
+/// The kind of campaign to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Campaign {
-    /// Ask first.
+    /// Run a pre-vote first.
     Pre,
-    /// Take a new term.
+    /// Start an election in a new term.
     Real,
-    /// Take a new term, and have voters vote even if they have heard from the leader recently.
+    /// Start an election in a new term, in which voters vote even if they have recently heard from the leader.
     Transfer,
 }
 
 impl Raft {
-    /// One tick of the host's timer has passed. Ticks that are late because the process stood still
-    /// should be dropped, not made up for.
+    /// Advances the timers by one tick. If the process was paused, the host should drop the missed ticks instead of delivering them
+    /// late.
     pub fn tick(&mut self) {
         self.election.quiet = self.election.quiet.saturating_sub(1);
         self.election.elapsed = self.election.elapsed.saturating_add(1);
@@ -61,8 +61,8 @@ impl Raft {
                 .elapsed
                 .is_multiple_of(self.config.heartbeat_ticks)
         {
-            // Whoever heard the old leader last may have refused because of that alone. To wait for the next timeout could
-            // cost two of them, if nobody else has a log to win with.
+            // A voter may have refused only because it heard from the old leader more recently. Waiting for the next timeout could
+            // cost two timeouts if no other member's log can win.
             self.ask_for_votes();
         }
     }
@@ -88,9 +88,8 @@ impl Raft {
         }
     }
 
-    /// Begins an election without waiting for the timeout, for instance at the host's start. Without
-    /// effect where an election would not be allowed: on a leader, a learner, while a committed
-    /// configuration entry is not applied, and, with leases on, while the leader is alive.
+    /// Starts an election without waiting for the timeout, for example at startup. Has no effect on a leader or a learner, while a
+    /// committed configuration entry is unapplied, or, with lease reads, while the leader is alive.
     pub fn campaign(&mut self) {
         if self.role != Role::Leader
             && !(self.config.lease_nanoseconds.is_some() && self.in_lease())
@@ -129,7 +128,7 @@ impl Raft {
         });
     }
 
-    /// The only voter has nobody to wait for.
+    /// The only voter campaigns without waiting for a timeout.
     pub(super) fn campaign_if_alone(&mut self) {
         if self.is_alone() && matches!(self.role, Role::Follower | Role::PreCandidate) {
             self.start_campaign(Campaign::Real);
@@ -141,14 +140,14 @@ impl Raft {
         self.configuration.voters() == [self.config.id]
     }
 
-    /// A member may campaign unless its own idea of the configuration may be out of date by more
-    /// than one change (design of etcd: a configuration counts from when it is applied).
+    /// A member may campaign unless its configuration may be out of date by more than one change. As in etcd, a configuration takes
+    /// effect when it is applied.
     fn may_campaign(&self) -> bool {
         let unapplied = self
             .apply
             .first_configuration()
             .is_some_and(|at| at <= self.hard.commit);
-        // Beyond that nobody would listen, nor would this member start again.
+        // Peers would reject a higher term, and so would this member at its next startup.
         let has_next_term = self.hard.term < MAX_PLAUSIBLE;
         self.configuration.is_voter(self.config.id)
             && !unapplied
@@ -193,13 +192,13 @@ impl Raft {
         }
     }
 
-    /// A voter has answered; our own vote counts once it is durable.
+    /// Counts a voter's response. This member's own vote counts once it is durable.
     pub(super) fn count_vote(&mut self, voter: MemberId, granted: bool) {
         if !self.configuration.is_voter(voter) {
             return;
         }
         match self.role {
-            // It is asked again and again, and its last word counts.
+            // Pre-vote requests are repeated, and the latest response counts.
             Role::PreCandidate => self.election.votes.insert(voter, granted),
             _ => Some(*self.election.votes.entry(voter).or_insert(granted)),
         };
@@ -219,7 +218,7 @@ impl Raft {
             }
             (Tally::Won, Role::PreCandidate) => self.start_campaign(Campaign::Real),
             (Tally::Won, _) => self.become_leader(),
-            // Nothing was taken from anybody: it goes on asking until the timeout.
+            // A lost pre-vote disturbs no one, so keep asking until the timeout.
             (Tally::Lost, Role::PreCandidate) => {}
             (Tally::Lost, _) => {
                 self.become_follower(self.hard.term, None);
@@ -231,8 +230,8 @@ impl Raft {
         }
     }
 
-    /// A campaign is known to fail, most likely because two have split the votes: the next one begins soon, at a moment that
-    /// is drawn anew. A pre-vote comes first, so that nobody's term is raised in vain.
+    /// Schedules the next campaign soon, at a new random time, because this one is likely to fail by a split vote. This needs
+    /// pre-vote, so that no term is raised needlessly.
     fn shorten_election_timeout(&mut self) {
         if self.config.pre_vote {
             let soon = 1 + self
@@ -244,7 +243,7 @@ impl Raft {
         }
     }
 
-    /// Takes a newer term: no vote in it yet, and what waited to be said in the old one is moot.
+    /// Moves to a newer term, clearing the vote and the messages held back in the old term.
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.hard.term, "terms only rise");
         self.hard.term = term;
@@ -294,11 +293,11 @@ impl Raft {
         for member in self.configuration.members().filter(|&member| member != own) {
             self.leading.progress.insert(member, Progress::new(next));
         }
-        // It goes to all peers with the next drain, which is as good as a heartbeat.
+        // The next drain sends this entry to all peers, which also serves as a heartbeat.
         self.append(EntryKind::Empty, bytes::Bytes::new());
     }
 
-    /// A change of the leader makes all waiting reads begin again.
+    /// Sets the leader. A change restarts all pending reads.
     pub(super) fn set_leader(&mut self, leader: Option<MemberId>) {
         if self.leader != leader {
             self.leader = leader;
@@ -311,8 +310,7 @@ impl Raft {
         self.election.timeout = election + self.election.random.below(election);
     }
 
-    /// Whether this member has promised not to help anybody against the present leader (thesis,
-    /// sections 4.2.3 and 6.4.1).
+    /// Whether this member must withhold its vote because it considers the current leader alive (thesis, sections 4.2.3 and 6.4.1).
     pub(super) fn in_lease(&self) -> bool {
         let heard = self.leader.is_some() && self.election.elapsed < self.config.election_ticks;
         self.role == Role::Leader || heard || self.election.quiet > 0
@@ -367,7 +365,7 @@ impl Raft {
         self.send(from, Body::VoteResponse { granted });
     }
 
-    /// The leader wants this member to take over.
+    /// The leader is transferring leadership to this member.
     pub(super) fn handle_timeout_now(&mut self) {
         if self.configuration.is_voter(self.config.id) {
             self.start_campaign(Campaign::Transfer);

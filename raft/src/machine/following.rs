@@ -29,7 +29,7 @@ impl Raft {
     ) -> Result<(), StepError> {
         let append = self.skip_committed(append);
         if append.end() < self.hard.commit {
-            // All of it is committed here, so it equals the leader's log without looking.
+            // All of these entries are committed here, so they match the leader's log without a check.
             self.following.matched = self.following.matched.max(self.hard.commit);
             self.following.wanted = self.following.wanted.max(Some(append.end()));
             return Ok(());
@@ -51,7 +51,7 @@ impl Raft {
         }
         self.take_entries(from, append.entries)?;
         if self.following.matched == 0 {
-            // What was durable before the leader spoke is no news to it on the way to what it sends.
+            // Do not acknowledge entries that were already durable separately from the new ones.
             self.following.acknowledged = self.writes.durable_index().min(append.end());
         }
         self.following.matched = self.following.matched.max(append.end());
@@ -60,7 +60,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Leaves out entries that are committed here, unless all are.
+    /// Skips the entries that are already committed here, unless all of them are.
     fn skip_committed<'a>(&self, append: Appended<'a>) -> Appended<'a> {
         let known = self.hard.commit.saturating_sub(append.previous.index) as usize;
         match known
@@ -76,7 +76,7 @@ impl Raft {
         }
     }
 
-    /// Appends what is new, after dropping what contradicts it.
+    /// Appends the new entries, after truncating any that conflict with them.
     fn take_entries(&mut self, from: MemberId, entries: &[Entry]) -> Result<(), StepError> {
         let differs = |entry: &&Entry| self.log.term(entry.index) != Some(entry.term);
         let Some(first) = entries.iter().find(differs).map(|entry| entry.index) else {
@@ -97,7 +97,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Tells the leader what is durable here, if that is news or was asked for.
+    /// Sends the durable match index to the leader, if it has advanced or the leader waits for it.
     pub(super) fn acknowledge(&mut self) {
         let (Role::Follower, Some(leader)) = (self.role, self.leader) else {
             return;

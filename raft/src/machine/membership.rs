@@ -1,4 +1,4 @@
-//! Changes of the configuration and of the leader at the leader's own wish.
+//! Configuration changes and leadership transfer.
 
 use bytes::Bytes;
 
@@ -14,13 +14,12 @@ use crate::progress::Progress;
 use crate::quorum;
 
 impl Raft {
-    /// Appends a configuration change on the leader. It takes effect on each member when that member
-    /// applies it; if it makes no sense then, it has no effect on any. (Only so does the proposer learn
-    /// why, wherever it is: the leader's opinion would not reach it.)
+    /// Appends a configuration change on the leader. It takes effect on each member when that member applies it; if it is invalid
+    /// then, it has no effect on any. Validating at that point lets a proposer on any member learn the reason.
     ///
     /// # Errors
-    /// [`ProposeError`]; in particular while an earlier change is not applied here, and before an
-    /// entry of the leader's own term is committed.
+    /// [`ProposeError`]; in particular while an earlier change is unapplied here, and before an entry of the leader's own term is
+    /// committed.
     pub fn propose_configuration(
         &mut self,
         change: &ConfigurationChange,
@@ -46,15 +45,15 @@ impl Raft {
         self.propose_configuration(&change)
     }
 
-    /// Resolves one configuration entry that the host is applying; to be called once for each, in
-    /// order, before [`applied`](Self::applied) includes it. `None` if the host found the change
-    /// unfit, which it must do alike on all members. Returns the configuration from now on.
+    /// Resolves the configuration entry that the host is applying. Call it once per entry, in order, before
+    /// [`applied`](Self::applied) includes the entry. Pass `None` if the host rejects the change, which it must do identically on
+    /// all members. Returns the new configuration.
     pub fn apply_configuration(
         &mut self,
         change: Option<&ConfigurationChange>,
     ) -> &ConfigurationState {
         self.apply.resolved += 1;
-        // A change that does not fit has no effect, on any member: all judge it on the same state.
+        // An invalid change has no effect on any member, because all validate it against the same state.
         if let Some(next) = change.and_then(|change| self.configuration.with(change).ok())
             && next != self.configuration
         {
@@ -77,7 +76,7 @@ impl Raft {
             .progress
             .retain(|&member, _| configuration.contains(member));
         for member in configuration.members().filter(|&member| member != own) {
-            // A new peer counts as heard of, so that it gets its time before the quorum is checked.
+            // A new peer starts as active, so that it has time to respond before the next quorum check.
             self.leading.progress.entry(member).or_insert_with(|| {
                 let mut progress = Progress::new(next);
                 progress.active = true;
@@ -97,17 +96,17 @@ impl Raft {
         self.confirm_rounds();
     }
 
-    /// Whether this leader's removal is in its log, or applied. It appends nothing more then: whoever
-    /// has the entry that removes it has all that it has, and gets its vote. Otherwise the rest
-    /// of a cluster of even size might need that vote and never get it.
+    /// Whether this leader's own removal is in its log or applied. It then appends nothing more, so any member with the removal
+    /// entry has its whole log and can get its vote. Otherwise the rest of an even-sized cluster might need that vote and never get
+    /// it.
     pub(super) fn is_leaving(&self) -> bool {
         let own = Some(self.config.id);
         let mut pending = self.apply.configurations.iter();
         self.leading.leaving.is_some() || pending.any(|change| change.removes == own)
     }
 
-    /// A leader that was removed steps down when a majority of the others knows of it (thesis,
-    /// section 4.2.2; here they must know, because a configuration counts from when it is applied).
+    /// A removed leader steps down once a majority of the others knows that the removal is committed. The thesis (section 4.2.2)
+    /// does not wait for that, but here a configuration takes effect only when it is applied.
     pub(super) fn finish_leaving(&mut self) {
         let Some(index) = self.leading.leaving else {
             return;
@@ -127,9 +126,8 @@ impl Raft {
         self.become_follower(self.hard.term, None);
     }
 
-    /// Hands leadership to a voter: it is brought up to date, no proposals are taken meanwhile, and
-    /// then it starts an election. If nothing has come of it after an election timeout, this member
-    /// goes on.
+    /// Transfers leadership to a voter. Proposals are rejected while the target catches up, and then it starts an election. The
+    /// transfer is abandoned after one election timeout.
     ///
     /// # Errors
     /// [`TransferError`].
@@ -160,7 +158,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Asks the target to start once it has everything.
+    /// Sends `TimeoutNow` to the target once it has the whole log.
     pub(super) fn continue_transfer(&mut self) {
         let Some(transfer) = &mut self.leading.transfer else {
             return;

@@ -1,7 +1,6 @@
-//! The state machine of one member. Each file here adds one part of its duties:
-//! `election` (timers and votes), `replication` (the leader's side of the log), `following` (the
-//! follower's side), `membership`, `reading`, `snapshots`, `receiving` (messages in) and `draining`
-//! (everything out).
+//! The Raft state machine of one member. Each submodule implements one part: `election` (timers and votes), `replication` (the
+//! leader's side of the log), `following` (the follower's side), `membership`, `reading`, `snapshots`, `receiving` (incoming
+//! messages) and `draining` (output).
 
 mod draining;
 mod election;
@@ -29,9 +28,8 @@ use crate::reads::Reads;
 use crate::writes::Writes;
 use crate::{MemberId, ProposalId};
 
-/// One member's part in the consensus. Feed it ticks, messages, proposals and reports of finished
-/// work; after each turn call [`drain`](Raft::drain) and do what the [`Output`](crate::Output) asks. The
-/// [crate documentation](crate) numbers the duties of the host.
+/// The Raft state machine of one member. Feed it ticks, messages, proposals and reports of finished work. After each turn, call
+/// [`drain`](Raft::drain) and execute the [`Output`](crate::Output). The [crate documentation](crate) lists the host's obligations.
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
@@ -47,9 +45,9 @@ pub struct Raft {
     leading: Leading,
     reads: Reads,
     lease: Lease,
-    /// Messages that may leave.
+    /// Messages that are ready to be sent.
     outbox: Vec<Message>,
-    /// Messages that wait for the write of this number, in order.
+    /// Messages that wait until the write with this number is durable, in order.
     held: VecDeque<(u64, Message)>,
     requests: Requests,
     reported: Option<Leadership>,
@@ -59,44 +57,44 @@ pub struct Raft {
 #[derive(Debug)]
 struct Election {
     random: Random,
-    /// Ticks since the leader was heard, a vote was given, or the campaign began; for a leader, since
-    /// it last checked its quorum.
+    /// Ticks since the last message from the leader, the last granted vote or the start of the campaign. On a leader, ticks since
+    /// the last quorum check.
     elapsed: u32,
     /// Ticks since the last heartbeat.
     heartbeat_elapsed: u32,
-    /// The drawn timeout.
+    /// The randomized election timeout.
     timeout: u32,
-    /// Ticks for which a restarted member still withholds its vote, if leases are on.
+    /// Ticks for which a restarted member still withholds its vote, if lease reads are enabled.
     quiet: u32,
     votes: BTreeMap<MemberId, bool>,
-    /// The present campaign was asked for by the leader, or follows an early pre-vote.
+    /// The current campaign was requested by the leader, or follows an early pre-vote.
     transfer: bool,
-    /// The present pre-vote began early, because the host reported the leader down.
+    /// The current pre-vote began early, because the host reported the leader down.
     early: bool,
 }
 
-/// The way of committed entries into the state machine.
+/// Tracks committed entries from hand-over to the host until they are applied.
 #[derive(Debug)]
 struct Apply {
     applied: u64,
     /// Last index handed to the host.
     handed: u64,
-    /// The last entry that a start has found.
+    /// The last index recovered at startup.
     recovered: u64,
-    /// Stretches handed and not yet applied: last index and bytes.
+    /// Batches handed over and not yet applied: the last index and the bytes of each.
     window: VecDeque<(u64, u64)>,
     window_bytes: u64,
     /// Entries are being read back.
     reading: bool,
     /// Entries that were read back and wait to be handed over.
     arrived: Vec<Entry>,
-    /// The configuration entries above `applied`, as far as they are known.
+    /// The known configuration entries above `applied`.
     configurations: VecDeque<PendingChange>,
-    /// A stretch whose configuration entries are not known ends here.
+    /// Entries up to this index were not loaded at startup and may include configuration entries.
     unknown_up_to: u64,
     /// How many configuration entries above `applied` the host has resolved.
     resolved: usize,
-    /// A snapshot of this index is being installed; nothing is handed over before it is applied.
+    /// The index of a snapshot that is being installed. No entries are handed over until it is applied.
     installing: Option<u64>,
 }
 
@@ -104,34 +102,33 @@ struct Apply {
 #[derive(Clone, Copy, Debug)]
 struct PendingChange {
     index: u64,
-    /// Whom it removes.
+    /// The member that it removes, if any.
     removes: Option<MemberId>,
 }
 
-/// What a follower knows in its present term.
+/// A follower's state in the current term.
 #[derive(Debug, Default)]
 struct Following {
-    /// Up to here the log equals the leader's.
+    /// The log matches the leader's up to this index.
     matched: u64,
     /// Last index acknowledged to the leader.
     acknowledged: u64,
-    /// The leader waits for an answer once this index is durable.
+    /// The leader expects an acknowledgement once this index is durable.
     wanted: Option<u64>,
 }
 
-/// What a leader knows.
+/// A leader's state in the current term.
 #[derive(Debug, Default)]
 struct Leading {
     progress: BTreeMap<MemberId, Progress>,
-    /// Index of the first entry of the own term.
+    /// The index of the first entry of this term.
     term_start: u64,
     transfer: Option<Transfer>,
-    /// This member is not in the configuration any more since this index, and leads only until the
-    /// others know.
+    /// The index at which this member was removed. It remains leader only until the others know that this is committed.
     leaving: Option<u64>,
-    /// A TimeoutNow has left in this term, so somebody may be elected at any time.
+    /// A `TimeoutNow` was sent in this term, so another member may be elected at any time.
     may_be_deposed: bool,
-    /// For quorums: one value per voter.
+    /// A buffer for quorum calculations, with one value per voter.
     scratch: Vec<u64>,
 }
 
@@ -142,17 +139,17 @@ struct Transfer {
     asked: bool,
 }
 
-/// The clock as the host tells it, and how long leadership is vouched for.
+/// The state of the leader's read lease.
 #[derive(Debug, Default)]
 struct Lease {
     now: u64,
-    /// Begin of the latest confirmed round.
+    /// The start time of the latest confirmed round.
     confirmed: Option<u64>,
-    /// Rounds up to here do not count.
+    /// Rounds up to this number do not extend the lease.
     invalid_up_to: u64,
 }
 
-/// Things for the next output besides messages.
+/// Pending output other than messages.
 #[derive(Debug, Default)]
 struct Requests {
     install: Option<SnapshotPoint>,
@@ -162,11 +159,10 @@ struct Requests {
 }
 
 impl Raft {
-    /// Starts a member from what its disk holds. A member that is the only voter begins its election
-    /// at once.
+    /// Starts a member from its recovered state. The only voter starts its election immediately.
     ///
     /// # Errors
-    /// [`StartError`] if the settings or the recovered state are impossible.
+    /// [`StartError`] if the settings or the recovered state are invalid.
     pub fn new(config: Config, recovered: Recovered) -> Result<Self, StartError> {
         config.check()?;
         recovered.check()?;
@@ -209,7 +205,7 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Sends to a peer: at once if the current term and vote are durable, else as soon as they are.
+    /// Sends a message, holding it back until the current term and vote are durable.
     fn send(&mut self, to: MemberId, body: Body) {
         assert!(to != self.config.id, "a member does not send to itself");
         let unsynced =
@@ -233,19 +229,15 @@ impl Raft {
     }
 
     #[cfg(not(any(test, feature = "planted-bugs")))]
-    #[expect(
-        clippy::unused_self,
-        reason = "the other build looks into the settings"
-    )]
+    #[expect(clippy::unused_self, reason = "used with the `planted-bugs` feature")]
     const fn planted(&self, _: PlantedBug) -> bool {
         false
     }
 
-    /// All writes up to and including number `write` are durable. Reports may be skipped: the last
-    /// one stands for all before it.
+    /// Reports that all writes up to and including number `write` are durable. Numbers may be skipped.
     ///
     /// # Panics
-    /// If that write was never asked for.
+    /// If that write was never requested.
     pub fn persisted(&mut self, write: u64) {
         self.writes.persisted(write);
         while self
@@ -265,7 +257,7 @@ impl Raft {
         }
     }
 
-    /// The state machine contains everything up to `index`, which was handed over before.
+    /// Reports that the state machine contains all entries up to `index`.
     ///
     /// # Panics
     /// If `index` was never handed over, or if a configuration entry up to it was not resolved by
@@ -280,8 +272,8 @@ impl Raft {
         if index > self.hard.commit {
             assert!(index <= self.log.last_index(), "what is committed is here");
             let mut known = self.apply.configurations.iter().map(|change| change.index);
-            // Whoever restarts with an outdated configuration may need the vote of a member that has
-            // left, so this commitment is not left to the next entry.
+            // A member that restarts with an outdated configuration may need the vote of a removed member. So persist this commit
+            // index now instead of with the next entry.
             if known.any(|at| at > self.hard.commit && at <= index) {
                 self.writes.must_persist_commit();
             }
@@ -313,7 +305,7 @@ impl Apply {
         apply
     }
 
-    /// An entry has come into the log.
+    /// Records an appended entry.
     fn appended(&mut self, entry: &Entry) {
         if entry.kind == EntryKind::Configuration && entry.index > self.applied {
             let removes = match ConfigurationChange::from_bytes(&entry.data) {
@@ -327,7 +319,7 @@ impl Apply {
         }
     }
 
-    /// Everything from `index` on has left the log.
+    /// Records that the log was truncated from `index` on.
     fn truncated(&mut self, index: u64) {
         assert!(index > self.handed, "what was handed over stays");
         while self
@@ -340,7 +332,7 @@ impl Apply {
         self.unknown_up_to = self.unknown_up_to.min(index - 1);
     }
 
-    /// The first index above `applied` at which a configuration entry stands or may stand.
+    /// The first index above `applied` that holds, or may hold, a configuration entry.
     fn first_configuration(&self) -> Option<u64> {
         if self.unknown_up_to > self.applied {
             return Some(self.applied + 1);
@@ -348,14 +340,14 @@ impl Apply {
         self.configurations.front().map(|change| change.index)
     }
 
-    /// A configuration entry is proposed only when the one before it is applied by its leader. So all
-    /// but the last one in a log are committed, whatever else is known.
+    /// An index that is certainly committed. A leader proposes a configuration entry only after applying the previous one, so all
+    /// but the last one in a log are committed.
     fn proven_commit(&self) -> u64 {
         let mut from_the_end = self.configurations.iter().rev();
         from_the_end.nth(1).map_or(0, |change| change.index)
     }
 
-    /// The last such index.
+    /// The last index above `applied` that holds, or may hold, a configuration entry.
     fn last_configuration(&self) -> Option<u64> {
         let unknown = (self.unknown_up_to > self.applied).then_some(self.unknown_up_to);
         self.configurations

@@ -1,4 +1,4 @@
-//! Linearizable reads: rounds, lease, and the way from a follower.
+//! Linearizable reads: ReadIndex rounds, lease reads, and forwarding from followers.
 
 use super::Raft;
 use crate::error::ReadError;
@@ -10,9 +10,9 @@ use crate::reads::Reader;
 use crate::{MemberId, ReadId};
 
 impl Raft {
-    /// Asks, on any member, for the index from which a linearizable read may be served. It comes in
-    /// [`Output::reads`](crate::Output::reads), once a leader can be asked; a read that nobody wants
-    /// any more is simply ignored when it comes. Ids are the host's own affair.
+    /// Requests the read index for a linearizable read, on any member. It appears in [`Output::reads`](crate::Output::reads) once a
+    /// leader is reachable. The host chooses the IDs. A read cannot be cancelled; the host ignores a result that it no longer
+    /// needs.
     ///
     /// # Errors
     /// [`ReadError::TooMany`].
@@ -25,9 +25,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether the state machine, as it is, may serve linearizable reads without any message: this
-    /// member is the only voter and has applied an entry of its term. Everything that was ever
-    /// acknowledged is in it.
+    /// Whether the state machine may serve linearizable reads without a read index. That holds if this member is the only voter and
+    /// has applied an entry of its term, because it then contains every acknowledged write.
     #[must_use]
     pub fn local_reads_valid(&self) -> bool {
         self.is_alone()
@@ -35,9 +34,8 @@ impl Raft {
             && self.apply.applied >= self.leading.term_start
     }
 
-    /// Tells the time in nanoseconds of a clock that never steps back and goes on while the machine
-    /// sleeps. To be called before [`tick`](Self::tick) and [`drain`](Self::drain) if leases are on:
-    /// a round counts from the last time told before it.
+    /// Sets the time, in nanoseconds of a monotonic clock that keeps running during suspend. With lease reads, call it before
+    /// [`tick`](Self::tick) and [`drain`](Self::drain): a round's lease counts from the last time set before the round.
     pub fn observe_time(&mut self, now: u64) {
         self.lease.now = self.lease.now.max(now);
     }
@@ -47,8 +45,8 @@ impl Raft {
     pub fn lease_read(&mut self, now: u64) -> Option<u64> {
         self.observe_time(now);
         let lease = self.config.lease_nanoseconds?;
-        // A member that was told to start an election does not wait for the lease to end, nor does
-        // one that a configuration change leaves as the only voter.
+        // The target of a transfer does not wait for the lease to expire, nor does a member that a configuration change makes the
+        // only voter.
         let may_be_deposed = self.leading.may_be_deposed
             || self.is_leaving()
             || self.apply.first_configuration().is_some();
@@ -63,7 +61,7 @@ impl Raft {
         (self.lease.now < end).then_some(self.hard.commit)
     }
 
-    /// Starts a round of heartbeats for all waiting reads, if there are any and there may be one.
+    /// Starts one heartbeat round for all waiting reads, if another round is allowed.
     pub(super) fn serve_reads(&mut self) {
         if !self.reads.has_waiting() || !self.is_term_committed() {
             return;
@@ -120,7 +118,7 @@ impl Raft {
         }
     }
 
-    /// Passes waiting reads on to the leader.
+    /// Forwards the waiting reads to the leader.
     pub(super) fn forward_reads(&mut self) {
         let (Role::Follower, Some(leader)) = (self.role, self.leader) else {
             return;

@@ -1,4 +1,4 @@
-//! Messages in: checks, terms, and the way to the part that handles each.
+//! Incoming messages: validation, term handling and dispatch.
 
 use super::Raft;
 use super::following::Appended;
@@ -9,11 +9,10 @@ use crate::message::{Body, MAX_PLAUSIBLE, MAX_SNAPSHOT_INDEX, MAX_TERM_LEAP, Mes
 use crate::output::Role;
 
 impl Raft {
-    /// Takes a message from a peer.
+    /// Handles a message from a peer.
     ///
     /// # Errors
-    /// [`StepError`] for a message that no honest member sends to this one; it had no effect. Stale
-    /// messages are no errors.
+    /// [`StepError`] for a message that no correct peer sends; it had no effect. Stale messages are not errors.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         check(&message, self.config.id)?;
         if message.term > self.hard.term + MAX_TERM_LEAP {
@@ -29,7 +28,7 @@ impl Raft {
             self.handle_pre_vote(from, term, last);
             return Ok(());
         }
-        // A voter that would help need not have reached the candidate's term.
+        // A voter that grants a pre-vote need not have reached the candidate's term.
         let may_lag = matches!(body, Body::PreVoteResponse { .. });
         if term < self.hard.term && !may_lag {
             self.step_stale(from, body);
@@ -44,7 +43,7 @@ impl Raft {
         self.dispatch(from, body)
     }
 
-    /// A newer term has come up; tells whether the message is to be handled in it.
+    /// Handles a message's newer term. Returns whether to adopt the term and process the message.
     fn adopt_term(&mut self, from: MemberId, term: u64, body: &Body) -> bool {
         if matches!(
             body,
@@ -65,13 +64,13 @@ impl Raft {
         let keeps_timer = lacks_entries && self.role == Role::Follower;
         self.become_follower(term, None);
         if keeps_timer {
-            // Candidates that lack entries, and whose clocks are quicker, would otherwise hold off for ever those that can win.
+            // Otherwise candidates with stale logs and faster clocks could forever keep those that can win from campaigning.
             (self.election.elapsed, self.election.timeout) = waited;
         }
         true
     }
 
-    /// Answers what was sent in a term that is over, so that the sender learns of the newer one.
+    /// Responds to a message from an earlier term, so that the sender learns the current one.
     fn step_stale(&mut self, from: MemberId, body: Body) {
         match body {
             Body::Append { .. } | Body::Commit { .. } | Body::Heartbeat { .. } => {
@@ -79,7 +78,7 @@ impl Raft {
             }
             Body::Vote { .. } => self.send(from, Body::VoteResponse { granted: false }),
             Body::Snapshot { point } => {
-                // What is committed stays so: the data is as good as from the present leader.
+                // A snapshot holds only committed entries, so it is as valid as one from the current leader.
                 self.handle_snapshot(point);
                 self.send(from, Body::NewerTerm);
             }
@@ -92,7 +91,7 @@ impl Raft {
         }
     }
 
-    /// The leader of the current term has spoken.
+    /// Accepts the sender as the leader of the current term, and resets the election timer.
     fn accept_leader(&mut self, from: MemberId, term: u64) -> Result<(), StepError> {
         match (self.role, self.leader) {
             (Role::Leader, _) => {
@@ -126,7 +125,7 @@ impl Raft {
             }
             Body::Vote { last, .. } => self.handle_vote(from, last),
             Body::VoteResponse { granted } => {
-                // Before the own term is durable no request has left, so this answers nothing.
+                // No vote request is sent before the term is durable, so an earlier response is spurious.
                 if self.role == Role::Candidate && self.writes.is_term_durable() {
                     self.count_vote(from, granted);
                 }
@@ -203,7 +202,7 @@ impl Raft {
     }
 }
 
-/// Refuses what cannot come from an honest peer, before anything is changed.
+/// Rejects messages that no correct peer sends, before any state changes.
 fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
     let from = message.from;
     let malformed = |what| Err(StepError::Malformed { from, what });
@@ -214,7 +213,7 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
         return malformed("sender");
     }
     if message.term == 0 || message.term > MAX_PLAUSIBLE {
-        // Term 0 has no leader and no vote; only the first pre-vote of a new cluster is asked in it.
+        // Term 0 has no leader and no vote. Only the first pre-vote of a new cluster uses it.
         if message.term != 0 || !is_possible_in_term_0(&message.body) {
             return malformed("term");
         }

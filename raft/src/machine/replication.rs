@@ -1,4 +1,4 @@
-//! The leader's side of the log: proposals, sending, answers, commitment.
+//! The leader's side of replication: proposals, append messages, responses and the commit index.
 
 use std::sync::Arc;
 
@@ -17,23 +17,21 @@ use crate::quorum;
 use crate::{MemberId, ProposalId};
 
 impl Raft {
-    /// Appends a command on the leader and returns where it will stand if it is committed. If another
-    /// term's entry is committed at that index, the command is lost; if the leader changes before
-    /// either, its fate is open.
+    /// Appends a command on the leader and returns its index and term. If an entry of another term is committed at that index, the
+    /// command is lost. If the leader changes before either is committed, the outcome is unknown.
     ///
     /// # Errors
-    /// [`ProposeError`]; nothing was appended then.
+    /// [`ProposeError`]; nothing was appended.
     pub fn propose(&mut self, data: Bytes) -> Result<LogPoint, ProposeError> {
         self.check_proposal(data.len() as u64 + crate::ENTRY_OVERHEAD)?;
         Ok(self.append(EntryKind::Command, data))
     }
 
-    /// Sends proposals to the leader, without a guarantee. A refusal comes back as `id` in
-    /// [`Output::refused`](crate::Output::refused); the host learns of success when it applies them.
+    /// Forwards proposals to the leader, without a delivery guarantee. A rejection appears as `id` in
+    /// [`Output::refused`](crate::Output::refused); the host learns of success when it applies the entries.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] if this member leads itself (use [`propose`](Self::propose)) or
-    /// knows no leader.
+    /// [`ProposeError::NotLeader`] if this member is the leader (use [`propose`](Self::propose)) or knows no leader.
     pub fn forward(
         &mut self,
         id: ProposalId,
@@ -49,8 +47,8 @@ impl Raft {
         }
     }
 
-    /// Tells a member that nothing of the group `id` is appended, which it has forwarded: for a host that has a reason of its own.
-    /// The group must not be given to [`step`](Self::step).
+    /// Rejects the group `id` that a member has forwarded, for a reason of the host's own. The group must not be passed to
+    /// [`step`](Self::step).
     pub fn refuse(&mut self, from: MemberId, id: ProposalId) {
         self.send(from, Body::ProposeRefused { id });
     }
@@ -108,14 +106,14 @@ impl Raft {
         Ok(())
     }
 
-    /// Bytes of entries that are not committed, not handed to the host, or not on this member's own disk, which the quorum
-    /// may do without. All of them are in memory, but for those that had left it before this member became leader.
+    /// Bytes of entries that are uncommitted, not handed to the host, or not yet on this member's disk (a quorum can commit without
+    /// it). Entries that were evicted before this member became leader are not counted.
     fn waiting_bytes(&self) -> u64 {
         let settled = self.apply.handed.min(self.writes.durable_index());
         self.log.bytes(settled + 1, self.log.last_index())
     }
 
-    /// Appends an entry of the own term.
+    /// Appends an entry of the current term.
     pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> LogPoint {
         assert!(self.role == Role::Leader, "only a leader appends");
         let entry = Entry {
@@ -130,14 +128,14 @@ impl Raft {
         point
     }
 
-    /// Whether an entry of the leader's own term is committed, so that its commit index is no older
-    /// than anything any leader has committed before it.
+    /// Whether an entry of the leader's own term is committed, so that its commit index covers everything that earlier leaders
+    /// committed.
     pub(super) fn is_term_committed(&self) -> bool {
         self.role == Role::Leader && self.hard.commit >= self.leading.term_start
     }
 
-    /// Commits what a majority holds durably, this member's own disk counting like any other (thesis,
-    /// section 10.2.1), as far as it is of the own term (Raft paper, section 5.4.2).
+    /// Commits the entries that are durable on a majority, provided that the last of them is of the current term (Raft paper,
+    /// section 5.4.2). This member's disk counts like any other (thesis, section 10.2.1).
     pub(super) fn advance_commit(&mut self) {
         let Leading {
             progress, scratch, ..
@@ -150,7 +148,7 @@ impl Raft {
                 None => unreachable!("a leader knows every other voter"),
             });
         }
-        // A leader that is leaving counts itself no more, as it is no voter.
+        // A removed leader is not a voter, so it does not count itself.
         let agreed = quorum::agreed(scratch);
         let own_term = self.log.term(agreed) == Some(self.hard.term);
         if own_term || self.planted(PlantedBug::CommitOfOldTerm) {
@@ -206,7 +204,7 @@ impl Raft {
         self.finish_leaving();
     }
 
-    /// A link is down: whatever was on the way may be lost.
+    /// Reports that the connection to a peer is down, so messages in flight may be lost.
     pub fn peer_unreachable(&mut self, peer: MemberId) {
         if let Some(progress) = self.leading.progress.get_mut(&peer)
             && progress.phase() == PeerPhase::Replicate
@@ -236,7 +234,7 @@ impl Raft {
         }));
     }
 
-    /// Whether a majority was heard of since the last time this was asked.
+    /// CheckQuorum: whether a majority has responded since the last call.
     pub(super) fn quorum_is_active(&mut self) -> bool {
         let progress = &mut self.leading.progress;
         let own = self.config.id;
@@ -249,7 +247,7 @@ impl Raft {
         active == quorum::Tally::Won
     }
 
-    /// Sends every peer what it may have now.
+    /// Sends each peer as much as its window allows.
     pub(super) fn replicate(&mut self) {
         assert!(
             self.writes.is_term_durable(),
@@ -269,11 +267,11 @@ impl Raft {
         }
     }
 
-    /// Takes entries that were read back from the host's log. There may be fewer than asked for, but
-    /// the first must be there. Entries that nobody waits for any more are dropped.
+    /// Accepts entries that the host read back from its log. There may be fewer than requested, but the first must be present.
+    /// Entries that are no longer needed are dropped.
     ///
     /// # Errors
-    /// [`LogReadError`] if they are not the entries of this log: the host's log is damaged.
+    /// [`LogReadError`] if they do not match this log, which means that the host's log is corrupt.
     pub fn entries_read(
         &mut self,
         purpose: LogReadPurpose,
@@ -282,14 +280,14 @@ impl Raft {
         let first = entries.first().map_or(0, |entry| entry.index);
         for (entry, index) in entries.iter().zip(first..) {
             let differs = self.log.term(index).is_some_and(|term| term != entry.term);
-            // What is to be applied was committed when it was asked for. What a peer was to have may have been
-            // superseded since, and what is there now may even be committed.
+            // Entries to apply were committed when they were requested, so they must match. Entries for a peer may have been
+            // superseded since, even by committed ones.
             let is_certain = purpose == LogReadPurpose::Apply && index <= self.hard.commit;
             if entry.index != index || differs && is_certain {
                 return Err(LogReadError { index });
             }
             if differs {
-                // What is still wanted is asked for again.
+                // The entries are requested again if they are still needed.
                 self.drop_log_read(purpose);
                 return Ok(());
             }
@@ -347,7 +345,7 @@ impl Raft {
         );
     }
 
-    /// The host cannot read the entries back: the peer gets a snapshot instead.
+    /// Reports that the host cannot read the entries back. A peer that needs them gets a snapshot.
     pub fn entries_unavailable(&mut self, purpose: LogReadPurpose) {
         match purpose {
             LogReadPurpose::Apply => self.apply.reading = false,
@@ -363,7 +361,7 @@ impl Raft {
     }
 }
 
-/// What sending needs to see of the leader.
+/// The parts of the leader's state that sending needs.
 struct Sender<'a> {
     config: &'a Config,
     log: &'a Log,
@@ -371,7 +369,7 @@ struct Sender<'a> {
     commit: u64,
     outbox: &'a mut Vec<Message>,
     requests: &'a mut Requests,
-    /// Peers at the same place share one batch.
+    /// The last batch and its first index. Peers at the same index share it.
     last_batch: Option<(u64, Arc<[Entry]>)>,
 }
 
@@ -379,7 +377,7 @@ impl Sender<'_> {
     fn replicate_to(&mut self, peer: MemberId, progress: &mut Progress) {
         let last = self.log.last_index();
         if progress.next <= self.log.start().index {
-            // Also where the window is full: the point before the next entry is gone as well.
+            // This applies even if the window is full, because the point before the next entry is compacted too.
             if progress.is_reachable() {
                 progress.need_snapshot();
                 self.requests.snapshots_needed.push(peer);
@@ -405,7 +403,7 @@ impl Sender<'_> {
         }
     }
 
-    /// The commit index has moved, and no entries went that way to tell it.
+    /// Sends the commit index, if it has advanced and no append message carried it.
     fn send_commit(&mut self, peer: MemberId, progress: &mut Progress) {
         let index = self.commit.min(progress.next - 1);
         if index <= progress.sent_commit {

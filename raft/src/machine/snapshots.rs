@@ -1,4 +1,4 @@
-//! Snapshots to and from peers, and forgetting the old part of the log.
+//! Snapshots and log compaction.
 
 use super::Raft;
 use crate::MemberId;
@@ -7,8 +7,8 @@ use crate::message::Body;
 use crate::output::{PeerPhase, Role, SnapshotPoint};
 
 impl Raft {
-    /// Forgets the log up to `index`, at most what is applied and durable here. Peers that need what
-    /// is gone get a snapshot. Returns where the log begins now.
+    /// Discards the log up to `index`, but not beyond what is applied and durable here. Peers that need discarded entries get a
+    /// snapshot. Returns the index of the new start point.
     pub fn compact(&mut self, index: u64) -> u64 {
         let index = index
             .min(self.apply.applied)
@@ -19,7 +19,7 @@ impl Raft {
         self.log.start().index
     }
 
-    /// Whether a snapshot that a peer offers would be of use. Asked before its data is fetched.
+    /// Whether this member needs the offered snapshot. Call it before fetching the data.
     #[must_use]
     pub fn wants_snapshot(&self, point: &SnapshotPoint) -> bool {
         point.point.index > self.hard.commit
@@ -27,9 +27,8 @@ impl Raft {
             && self.log.term(point.point.index) != Some(point.point.term)
     }
 
-    /// The host has a snapshot for a peer that asked for one: the message that carries `point` leaves,
-    /// and the host sends the data beside it. Without effect if the peer needs none any more or the
-    /// log no longer follows the snapshot; returns whether it had one.
+    /// Sends the snapshot message with `point` to a peer that needs a snapshot. The host sends the data separately. Returns `false`
+    /// if the peer no longer needs one, or if the log no longer continues from this snapshot.
     pub fn send_snapshot(&mut self, peer: MemberId, point: SnapshotPoint) -> bool {
         let index = point.point.index;
         let known = self.log.term(index) == Some(point.point.term) && index <= self.hard.commit;
@@ -48,7 +47,7 @@ impl Raft {
         true
     }
 
-    /// The snapshot could not be made, sent or installed: the peer is probed again when it is heard of.
+    /// Reports that a snapshot could not be made, sent or installed. The peer is probed again after its next response.
     pub fn snapshot_failed(&mut self, peer: MemberId) {
         if let Some(progress) = self.leading.progress.get_mut(&peer)
             && matches!(progress.phase(), PeerPhase::Snapshot { .. })
@@ -58,8 +57,8 @@ impl Raft {
         }
     }
 
-    /// The peer has stepped the snapshot's message. To be reported only when the peer says so; its
-    /// acknowledgement does the same, so this matters only if that is lost.
+    /// Reports that the peer has stepped the snapshot message; call it only on the peer's confirmation. The peer's Raft
+    /// acknowledgement has the same effect, so this matters only if that is lost.
     pub fn snapshot_finished(&mut self, peer: MemberId) {
         if let Some(progress) = self.leading.progress.get_mut(&peer)
             && let PeerPhase::Snapshot { index: Some(index) } = progress.phase()
@@ -69,14 +68,14 @@ impl Raft {
         }
     }
 
-    /// Replaces everything by a snapshot whose data is complete and durable beside the state machine.
+    /// Replaces the log and the state machine with a snapshot whose data is complete and durable.
     pub(super) fn handle_snapshot(&mut self, snapshot: SnapshotPoint) {
         let point = snapshot.point;
         if self.apply.installing.is_some() {
             return;
         }
         if point.index <= self.hard.commit {
-            // Answered with what is here, so that the sender stops waiting.
+            // Acknowledge the existing entries, so that the sender stops waiting.
             self.following.matched = self.following.matched.max(self.hard.commit);
             self.following.wanted = self.following.wanted.max(Some(point.index));
             return;
@@ -115,7 +114,7 @@ impl Raft {
 }
 
 impl super::Apply {
-    /// A snapshot of this index supersedes all that was on the way.
+    /// Discards all pending entries, because a snapshot at `index` supersedes them.
     fn install(&mut self, index: u64) {
         self.handed = index;
         self.window.clear();

@@ -1,4 +1,4 @@
-//! What can be seen of a member from outside.
+//! Read-only accessors for a member's state.
 
 use super::Raft;
 use crate::MemberId;
@@ -14,13 +14,13 @@ impl Raft {
         &self.config
     }
 
-    /// This member.
+    /// This member's ID.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.config.id
     }
 
-    /// Term, vote and commit index as of now, durable or not.
+    /// The current term, vote and commit index, which may not be durable yet.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard
@@ -32,7 +32,7 @@ impl Raft {
         self.hard.term
     }
 
-    /// The present role.
+    /// The current role.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
@@ -44,7 +44,7 @@ impl Raft {
         self.leader
     }
 
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.role == Role::Leader
@@ -75,7 +75,7 @@ impl Raft {
         self.writes.durable_index()
     }
 
-    /// End of the log.
+    /// The index and term of the last entry.
     #[must_use]
     pub fn last_point(&self) -> LogPoint {
         self.log.last()
@@ -99,28 +99,28 @@ impl Raft {
         self.log.memory_first()
     }
 
-    /// Bytes of the entries that are in memory, as counted by [`Entry::size`](crate::Entry::size). On a member that does
-    /// not lead they are within [`Config::memory_bytes`] unless the first of them is not durable or not committed.
+    /// Bytes of the entries in memory, as counted by [`Entry::size`](crate::Entry::size). Except on a leader, this is within
+    /// [`Config::memory_bytes`] unless the oldest of them is not yet durable or committed.
     #[must_use]
     pub fn bytes_in_memory(&self) -> u64 {
         self.log
             .bytes(self.log.memory_first(), self.log.last_index())
     }
 
-    /// Whom leadership is being handed to.
+    /// The target of the leadership transfer in progress, if any.
     #[must_use]
     pub fn transferring_to(&self) -> Option<MemberId> {
         self.leading.transfer.map(|transfer| transfer.to)
     }
 
-    /// On a leader, its peers in the order of their ids; elsewhere nothing.
+    /// A leader's peers in ID order; empty on other members.
     pub fn peers(&self) -> impl Iterator<Item = PeerStatus> + '_ {
         self.leading.progress.iter().map(|(&member, progress)| {
             progress.status(member, self.configuration.is_learner(member))
         })
     }
 
-    /// On a leader, the voter to hand over to: heard of lately, and furthest along.
+    /// On a leader, the best target for a transfer: the active voter with the highest match index.
     #[must_use]
     pub fn best_successor(&self) -> Option<MemberId> {
         self.peers()

@@ -94,8 +94,8 @@ fn the_leader_brings_all_logs_of_figure_3_6_to_its_own() {
     }
 }
 
-/// 3.5: a rejection carries the term of the conflict and where it begins, so that one round trip is
-/// enough for each term, and none is needed for each entry.
+/// 3.5: a rejection carries the conflicting term and its first index, so backtracking takes one round trip per term instead of one
+/// per entry.
 #[test]
 fn one_rejection_skips_a_whole_term() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
@@ -142,8 +142,8 @@ fn only_a_candidate_with_all_committed_entries_can_win() {
     assert_eq!(lab.role(2), Role::Leader);
 }
 
-/// 3.6.2, figure 3.7: an entry of an earlier term on a majority can still be superseded, so it is not
-/// committed. (The story with all messages is in scripts/old_term.txt.)
+/// 3.6.2, figure 3.7: an entry of an earlier term on a majority can still be superseded, so it is not committed. The full message
+/// trace is in scripts/old_term.txt.
 #[test]
 fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
     let mut lab = Lab::with(&[1, 2, 3, 4, 5], &[], &[], |config| {
@@ -175,7 +175,7 @@ fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
         .count();
     assert_eq!(copies, 3);
     assert_eq!(lab.raft(1).commit_index(), 0);
-    // And indeed: 5 wins with 3 and 4, and supersedes it.
+    // Member 5 then wins with the votes of 3 and 4, and supersedes the entry.
     lab.host(1).crash(0, 0);
     lab.host(2).crash(0, 0);
     lab.cut.clear();
@@ -235,7 +235,7 @@ fn a_restarted_member_does_not_vote_twice_in_a_term() {
     );
 }
 
-/// 3.8: what was acknowledged is there after a crash.
+/// 3.8: acknowledged entries survive a crash.
 #[test]
 fn acknowledged_entries_survive_a_crash() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -281,7 +281,7 @@ fn the_target_of_a_transfer_starts_an_election_at_once() {
     assert_eq!(lab.role(1), Role::Follower);
 }
 
-/// 3.10: if it does not succeed within an election timeout, the leader goes on.
+/// 3.10: if the transfer does not succeed within an election timeout, the leader resumes.
 #[test]
 fn a_transfer_is_given_up_after_an_election_timeout() {
     let mut lab = Lab::of(&[1, 2, 3]);

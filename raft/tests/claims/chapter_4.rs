@@ -1,5 +1,5 @@
-//! Thesis, chapter 4: changes of the cluster. One difference, as in etcd: a configuration counts from
-//! when it is applied, not from when it is appended.
+//! Thesis, chapter 4: membership changes. As in etcd and unlike the thesis, a configuration takes effect when it is applied, not
+//! when it is appended.
 
 use reeve_raft::{Body, ChangeKind, ProposeError, Role};
 
@@ -45,7 +45,7 @@ fn one_change_at_a_time() {
     );
 }
 
-/// The bug in single-server changes, and its mend (Ongaro, raft-dev, 2015).
+/// The known bug in single-server changes, and its fix (Ongaro, raft-dev, 2015).
 #[test]
 fn no_change_before_an_entry_of_the_leaders_term_is_committed() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |config| config.pre_vote = false);
@@ -61,7 +61,7 @@ fn no_change_before_an_entry_of_the_leaders_term_is_committed() {
     );
 }
 
-/// The difference: until it is applied, the old configuration counts.
+/// Unlike in the thesis, the old configuration stays in effect until the new one is applied.
 #[test]
 fn a_configuration_counts_from_when_it_is_applied() {
     let mut lab = Lab::with(&[1], &[], &[2], |_| {});
@@ -82,7 +82,7 @@ fn a_configuration_counts_from_when_it_is_applied() {
     assert_eq!(lab.raft(1).commit_index(), 3);
 }
 
-/// The price of the difference: nobody campaigns with a configuration it knows to be superseded.
+/// As a consequence, a member does not campaign with a configuration that it knows to be superseded.
 #[test]
 fn no_campaign_while_a_committed_change_is_not_applied() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |_| {});
@@ -107,8 +107,7 @@ fn no_campaign_while_a_committed_change_is_not_applied() {
     assert_eq!(lab.role(2), Role::PreCandidate);
 }
 
-/// A second configuration entry in a log proves that the first is committed, whatever a crash has
-/// made forget.
+/// A second configuration entry in a log proves that the first is committed, even if a crash lost the commit index.
 #[test]
 fn two_changes_in_a_log_prove_the_first_committed() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4, 5], |_| {});
@@ -205,8 +204,8 @@ fn a_removed_member_votes_and_does_not_campaign() {
     );
 }
 
-/// 4.1: a member takes entries from a leader that is not in its configuration, and votes for such a
-/// candidate: otherwise nobody could join.
+/// 4.1: a member accepts entries from a leader that is not in its configuration, and votes for such a candidate. Otherwise no
+/// member could join.
 #[test]
 fn a_member_obeys_leaders_it_does_not_know() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |_| {});
@@ -244,7 +243,7 @@ fn a_removed_member_does_not_disturb() {
     }
 }
 
-/// 4.2.3: votes are withheld while the leader is heard, unless it asked for the election itself.
+/// 4.2.3: votes are withheld while the leader is alive, unless it requested the election itself.
 #[test]
 fn a_member_that_hears_the_leader_withholds_its_vote() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -261,7 +260,7 @@ fn a_member_that_hears_the_leader_withholds_its_vote() {
     );
 }
 
-/// A change that makes no sense has no effect on any member.
+/// An invalid change has no effect on any member.
 #[test]
 fn an_invalid_change_has_no_effect() {
     let mut lab = Lab::of(&[1, 2]);
@@ -283,7 +282,7 @@ fn an_invalid_change_has_no_effect() {
     assert!(matches!(result, Err(ProposeError::Configuration(_))));
 }
 
-/// A snapshot brings the configuration it was made under.
+/// A snapshot includes the configuration at its index.
 #[test]
 fn a_snapshot_carries_the_configuration() {
     let mut lab = Lab::with(&[1, 2], &[], &[3], |_| {});
@@ -295,7 +294,7 @@ fn a_snapshot_carries_the_configuration() {
         point: checkpoint.machine.applied,
         configuration: checkpoint.configuration,
     };
-    // A member of another start gets it.
+    // A member with a different initial configuration receives it.
     let mut other = Lab::with(&[1, 2], &[], &[3], |_| {});
     let message = reeve_raft::Message {
         from: 1,

@@ -1,4 +1,4 @@
-//! Thesis, chapter 6: how clients use it.
+//! Thesis, chapter 6: client interaction.
 
 use bytes::Bytes;
 use reeve_raft::{Body, EntryKind, ProposeError, ReadContext, ReadError, Role};
@@ -21,7 +21,7 @@ fn a_follower_names_the_leader_and_forwards() {
     assert_eq!(lab.raft(2).applied_index(), 3);
 }
 
-/// 6.2: and learns if they were not taken.
+/// 6.2: the follower learns if the leader rejected a forwarded proposal.
 #[test]
 fn a_forwarded_proposal_that_is_refused_comes_back() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -97,7 +97,7 @@ fn a_new_leader_does_not_read_before_it_has_committed() {
     );
 }
 
-/// 6.4, steps 2 and 3: the commit index of the time counts once a majority has answered.
+/// 6.4, steps 2 and 3: the commit index at the time of the request becomes the read index once a majority has responded.
 #[test]
 fn a_read_waits_for_a_round_of_heartbeats_with_a_majority() {
     let mut lab = Lab::of(&[1, 2, 3, 4, 5]);
@@ -157,7 +157,7 @@ fn reads_share_a_round_and_never_an_earlier_one() {
     assert_eq!(ids, [1, 2], "the third needs the second round");
 }
 
-/// 6.4: learners' answers confirm nothing.
+/// 6.4: responses from learners do not confirm leadership.
 #[test]
 fn a_round_counts_voters_only() {
     let mut lab = Lab::with(&[1, 2, 3], &[4, 5], &[], |_| {});
@@ -201,7 +201,7 @@ fn a_deposed_leader_reads_nothing_stale() {
     assert_eq!(lab.role(1), Role::Leader, "it has not noticed");
     lab.raft(1).read_index(1).unwrap();
     assert!(lab.settle(1).reads.is_empty());
-    // The cut ends; the read is answered by the new leader, with what was committed meanwhile.
+    // The partition heals. The new leader answers the read, with an index that includes what was committed meanwhile.
     lab.cut.clear();
     lab.tick(new, 1);
     let mut read = Vec::new();
@@ -264,7 +264,7 @@ fn a_follower_reads_through_the_leader() {
     assert_eq!((reads[0].id, reads[0].index), (4, 1));
 }
 
-/// etcd's issue 20418: an answer to an earlier question is not an answer to a repeated one.
+/// etcd's issue 20418: a response to an earlier request must not complete its retry.
 #[test]
 fn a_late_response_does_not_complete_a_later_read() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -274,7 +274,7 @@ fn a_late_response_does_not_complete_a_later_read() {
     let [Body::ReadIndex { context: first }] = lab.sent(2, 1)[..] else {
         panic!()
     };
-    // No answer: the reads travel again, under another number.
+    // Without a response, the reads are forwarded again under a new number.
     for _ in 0..10 {
         lab.give(1, 2, 1, Body::Heartbeat { round: 0 });
         lab.tick(2, 1);
@@ -298,7 +298,7 @@ fn a_late_response_does_not_complete_a_later_read() {
         },
     );
     assert!(lab.settle(2).reads.is_empty());
-    // Nor does the answer to a question of the life before count.
+    // A response to a request from before the restart does not count either.
     lab.host(2).crash(0, 0);
     lab.host(2).restart(0);
     lab.give(1, 2, 1, Body::Heartbeat { round: 0 });
@@ -316,7 +316,7 @@ fn a_late_response_does_not_complete_a_later_read() {
     assert!(lab.settle(2).reads.is_empty());
 }
 
-/// 6.4.1: a lease begins with the round's departure and ends after the agreed time.
+/// 6.4.1: a lease starts when the round is sent and ends after the configured time.
 #[test]
 fn a_lease_counts_from_before_the_round_left() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| {
@@ -341,7 +341,7 @@ fn a_lease_counts_from_before_the_round_left() {
     assert_eq!(lab.raft(2).lease_read(1060), None, "only the leader");
 }
 
-/// A single voter: everything that was ever acknowledged is in its state machine.
+/// A single voter's state machine contains every acknowledged write.
 #[test]
 fn a_single_voter_reads_without_asking() {
     let mut lab = Lab::of(&[1]);

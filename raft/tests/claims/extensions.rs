@@ -1,4 +1,4 @@
-//! Thesis, section 9.6 (pre-vote) and chapter 10 (performance), and what asynchronous storage asks for.
+//! Thesis, section 9.6 (pre-vote) and chapter 10 (performance), and the requirements of asynchronous storage.
 
 use bytes::Bytes;
 use reeve_raft::{Body, PeerPhase, Role};
@@ -25,7 +25,7 @@ fn a_pre_vote_changes_nothing_durable() {
     assert_eq!((lab.role(1), lab.raft(1).term()), (Role::PreCandidate, 0));
 }
 
-/// 9.6: a member that was cut off does not disturb when it comes back.
+/// 9.6: a partitioned member does not disrupt the cluster when it rejoins.
 #[test]
 fn a_member_that_was_cut_off_comes_back_in_the_same_term() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -39,7 +39,7 @@ fn a_member_that_was_cut_off_comes_back_in_the_same_term() {
     assert_eq!(lab.raft(3).leader(), Some(1));
 }
 
-/// 9.6: a pre-vote is granted on the terms of a vote.
+/// 9.6: a pre-vote is granted under the same conditions as a vote.
 #[test]
 fn a_pre_vote_is_refused_where_a_vote_would_be() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -73,7 +73,7 @@ fn a_pre_vote_is_refused_where_a_vote_would_be() {
     );
 }
 
-/// A voter may be in an earlier term than the one that asks, and its pre-vote counts all the same.
+/// A pre-vote counts even if the voter is in an earlier term than the candidate.
 #[test]
 fn a_pre_vote_from_an_earlier_term_counts() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -92,7 +92,7 @@ fn a_pre_vote_from_an_earlier_term_counts() {
     assert_eq!((lab.role(1), lab.raft(1).term()), (Role::Candidate, 9));
 }
 
-/// An answer to an earlier campaign does not count.
+/// A response to an earlier campaign does not count.
 #[test]
 fn a_pre_vote_for_another_term_does_not_count() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -111,7 +111,7 @@ fn a_pre_vote_for_another_term_does_not_count() {
     assert_eq!(lab.role(1), Role::PreCandidate);
 }
 
-/// 10.2.1: the leader writes to its disk while it replicates; the others may be enough.
+/// 10.2.1: the leader writes to its disk in parallel with replication, and the followers alone can form the quorum.
 #[test]
 fn a_quorum_commits_without_the_leaders_disk() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -179,7 +179,7 @@ fn followers_share_the_entries_of_a_batch() {
     assert!(std::sync::Arc::ptr_eq(a, b));
 }
 
-/// 10.2.2: a lost message is found by the one after it.
+/// 10.2.2: the next message reveals a lost one.
 #[test]
 fn a_gap_in_the_pipeline_leads_back_to_probing() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -206,7 +206,7 @@ fn a_gap_in_the_pipeline_leads_back_to_probing() {
     assert_eq!(lab.log(2), lab.log(1));
 }
 
-/// Several writes may be outstanding; one answer covers what a flush made durable.
+/// Several writes may be outstanding. One acknowledgement covers everything that an fsync made durable.
 #[test]
 fn a_follower_acknowledges_what_is_durable_and_no_more() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -223,7 +223,7 @@ fn a_follower_acknowledges_what_is_durable_and_no_more() {
     assert_eq!(lab.sent(2, 1), [Body::AppendResponse { index: 4 }]);
 }
 
-/// An entry and the one that superseded it are not confused by a late report of the disk.
+/// A late fsync of a superseded entry does not make its replacement count as durable.
 #[test]
 fn the_fsync_of_a_superseded_entry_does_not_count() {
     let mut lab = Lab::of(&[1, 2, 3]);
@@ -246,7 +246,7 @@ fn the_fsync_of_a_superseded_entry_does_not_count() {
     );
 }
 
-/// A snapshot of what is there already is answered and not installed.
+/// A snapshot of entries that the member already has is acknowledged but not installed.
 #[test]
 fn a_snapshot_that_is_not_needed_moves_only_the_commit_index() {
     let mut lab = Lab::of(&[1, 2, 3]);

@@ -26,7 +26,7 @@ fn reply_false_if_term_is_older_than_current_term() {
 
 #[test]
 fn reply_false_if_the_log_has_no_entry_at_previous_with_its_term() {
-    // Too short, and of another term.
+    // One log is too short, and the other has a different term.
     for (log, previous, hint) in [
         (vec![1, 1], at(3, 1), at(2, 1)),
         (vec![1, 1, 2], at(3, 3), at(3, 2)),
@@ -60,7 +60,7 @@ fn append_any_new_entries_not_already_in_the_log() {
 #[test]
 fn entries_that_are_there_already_delete_nothing() {
     let mut lab = follower(&[1, 1, 2, 3]);
-    // An older message of the same leader, overtaken by a newer one.
+    // An older message from the same leader arrives after a newer one.
     let answers = lab.ask(1, 2, 3, append(at(1, 1), &[1], 0));
     assert_eq!(answers, [Body::AppendResponse { index: 2 }]);
     assert_eq!(lab.log(2), [1, 1, 2, 3]);
@@ -70,7 +70,7 @@ fn entries_that_are_there_already_delete_nothing() {
 fn commit_index_becomes_the_minimum_of_leader_commit_and_last_new_entry() {
     for (commit, expected) in [(1, 1), (3, 3), (9, 3)] {
         let mut lab = follower(&[1, 1, 2, 2]);
-        // The fourth entry is beyond what this message vouches for.
+        // This message does not establish that the fourth entry matches.
         lab.ask(1, 2, 3, append(at(2, 1), &[2], commit));
         assert_eq!(lab.raft(2).commit_index(), expected);
     }
@@ -111,8 +111,7 @@ fn what_is_committed_is_never_deleted() {
         term: 3,
         body: append(at(1, 1), &[2, 3], 3),
     };
-    // The entry at 2 is committed with term 1, so it is skipped unseen; 3 differs from what is
-    // committed there.
+    // The entry at 2 is committed with term 1, so it is skipped unchecked. The entry at 3 differs from the committed one.
     let result = lab.host(2).step(message, None);
     assert_eq!(result, Err(StepError::Contradiction { from: 1, index: 3 }));
     assert_eq!(lab.log(2), [1, 1, 2]);

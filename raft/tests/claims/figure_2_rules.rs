@@ -57,7 +57,7 @@ fn a_newer_term_in_any_request_or_answer_makes_a_follower() {
                 _ => {}
             }
             assert_eq!(lab.role(1), role);
-            // A vote that would disturb a living leader is not heard at all (section 4.2.3).
+            // A vote request is ignored while the leader is alive (section 4.2.3).
             let ignored = matches!(body, Body::Vote { .. }) && role == Role::Leader;
             lab.host(1)
                 .step(
@@ -106,7 +106,7 @@ fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
     assert_eq!(lab.role(1), Role::Follower, "not before one timeout");
     lab.tick(1, 11);
     assert_eq!(lab.role(1), Role::Candidate, "not after two");
-    // A leader's message and a vote that is given reset the timer; a vote that is refused need not.
+    // A leader's message and a granted vote reset the timer. A refused vote need not.
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.tick(2, 9);
     lab.ask(1, 2, 1, vote(at(0, 0)));
@@ -120,7 +120,7 @@ fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
 fn candidates_that_cannot_win_do_not_reset_election_timers() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.disk(2, &[1, 2], hard(2, None));
-    // The quick one lacks an entry.
+    // The candidate with the faster clock lacks an entry.
     let mut term = 2;
     while lab.role(2) == Role::Follower {
         term += 1;

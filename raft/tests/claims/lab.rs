@@ -1,4 +1,4 @@
-//! A small cluster whose every message is in the hand of the test.
+//! A small cluster in which the test controls every message.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -42,7 +42,7 @@ impl Lab {
         lab
     }
 
-    /// Starts a member anew with a durable log of these terms.
+    /// Restarts a member with a durable log of these terms.
     pub(crate) fn disk(&mut self, id: MemberId, terms: &[u64], hard_state: HardState) {
         let host = self.host(id);
         host.crash(0, 0);
@@ -72,7 +72,7 @@ impl Lab {
             .collect()
     }
 
-    /// Lets a member act; what it sends is on the wire.
+    /// Runs a member's turn and puts its messages on the wire.
     pub(crate) fn settle(&mut self, id: MemberId) -> Turn {
         let turn = self.host(id).turn();
         let reachable = |message: &&Message| {
@@ -100,7 +100,7 @@ impl Lab {
         self.settle(id)
     }
 
-    /// Hands a message to a member and returns its answers to the sender that need no flush.
+    /// Delivers a message, and returns the responses that need no fsync.
     pub(crate) fn give(
         &mut self,
         from: MemberId,
@@ -122,14 +122,14 @@ impl Lab {
         bodies(&self.settle(to), from)
     }
 
-    /// As `give`, and then lets the member flush; answers before and after.
+    /// Like `give`, followed by an fsync. Returns the responses from before and after it.
     pub(crate) fn ask(&mut self, from: MemberId, to: MemberId, term: u64, body: Body) -> Vec<Body> {
         let mut answers = self.give(from, to, term, body);
         answers.extend(bodies(&self.flush(to), from));
         answers
     }
 
-    /// Takes all messages off the wire that go from one to the other.
+    /// Removes and returns all messages on the wire from `from` to `to`.
     pub(crate) fn sent(&mut self, from: MemberId, to: MemberId) -> Vec<Body> {
         let (those, others): (Vec<_>, Vec<_>) = self
             .wire
@@ -147,14 +147,14 @@ impl Lab {
         }
     }
 
-    /// Delivers what is on the wire now, and nothing that comes of it.
+    /// Delivers the messages now on the wire, but not the responses to them.
     pub(crate) fn deliver_all(&mut self) {
         for message in std::mem::take(&mut self.wire) {
             self.deliver(message);
         }
     }
 
-    /// Everything goes on until nothing happens any more.
+    /// Runs the cluster until it is idle.
     pub(crate) fn run(&mut self) {
         for _ in 0..10_000 {
             if let Some(message) = self.wire.pop_front() {
@@ -171,7 +171,7 @@ impl Lab {
         panic!("timed out");
     }
 
-    /// Makes a member leader of a quiet cluster.
+    /// Makes a member the leader of an idle cluster.
     pub(crate) fn lead(&mut self, id: MemberId) {
         self.raft(id).campaign();
         self.settle(id);
@@ -189,7 +189,7 @@ impl Lab {
     }
 }
 
-/// What a turn sends to one member.
+/// The messages that a turn sends to one member.
 pub(crate) fn bodies(turn: &Turn, to: MemberId) -> Vec<Body> {
     let those = turn.messages.iter().filter(|message| message.to == to);
     those.map(|message| message.body.clone()).collect()

@@ -1,6 +1,5 @@
-//! One test for each claim of the Raft paper's figure 2 and of chapters 3, 4 and 6 of Ongaro's thesis
-//! (and for the few of chapters 9 and 10 that the core builds on), named after the claim. Where Reeve
-//! differs on purpose, the test says so.
+//! One test for each claim in figure 2 of the Raft paper and in chapters 3, 4 and 6 of Ongaro's thesis, plus the parts of chapters
+//! 9 and 10 that the core uses. Where Reeve differs on purpose, the test says so.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 

@@ -1,4 +1,4 @@
-//! What must hold at every moment, whatever happens (Raft paper, figure 3), and for reads.
+//! The safety invariants of Raft (Raft paper, figure 3) and of reads.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use reeve_raft::{Entry, LogPoint, MemberId, Raft, Role};
 
 use crate::support::{Disk, Machine};
 
-/// All that is known of the one history the members agree on.
+/// The global history, against which every member is checked.
 #[derive(Default)]
 pub(crate) struct Checks {
     /// Leader of each term.
     leaders: BTreeMap<u64, MemberId>,
     /// Each entry that ever was in any log: its data, and the term of the entry before it.
     entries: BTreeMap<(u64, u64), (Entry, u64)>,
-    /// Committed entries by index, with the lowest term in which a member knew it.
+    /// Committed entries by index, with the lowest term in which a member saw each as committed.
     committed: BTreeMap<u64, (LogPoint, u64)>,
-    /// State machine by index.
+    /// The state machine's hash at each index.
     states: BTreeMap<u64, u64>,
 }
 
@@ -98,7 +98,7 @@ impl Checks {
         Ok(())
     }
 
-    /// What a leader has newly committed is durable on a majority.
+    /// Entries that a leader has newly committed are durable on a majority.
     pub(crate) fn durable<'a>(
         &self,
         raft: &Raft,

@@ -1,4 +1,4 @@
-//! What clients ask for.
+//! Simulated client requests.
 
 use reeve_raft::MemberId;
 

@@ -1,4 +1,4 @@
-//! What goes wrong, and what operators do.
+//! Injected faults and operator actions.
 
 use reeve_raft::{ChangeKind, ConfigurationChange, MemberId};
 
@@ -61,7 +61,7 @@ impl World {
         Ok(())
     }
 
-    /// A member has become leader; some do not live long.
+    /// Sometimes crashes or partitions a newly elected leader.
     pub(crate) fn maybe_topple(&mut self, id: MemberId) {
         if !self.calm && self.random.chance(self.options.topple_permille) {
             let delay = self.random.between(0, 3 * self.options.delay);
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// Takes a leader away from the others.
+    /// Removes a leader, by a crash or a partition.
     pub(crate) fn topple(&mut self, id: MemberId) {
         if self.calm {
             return;
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// One member dies, sometimes all of them.
+    /// Crashes one member, or sometimes all of them.
     fn crash_some(&mut self, id: MemberId) {
         let all = self.random.chance(100);
         for victim in self.options.all() {
@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    /// A member dies and comes back soon or later.
+    /// Crashes a member and restarts it after a random delay.
     pub(crate) fn crash_and_restart(&mut self, id: MemberId) {
         self.crash(id);
         let longest = self.random.pick(&[20 * MILLISECOND, SECOND]);
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// Somebody who may be leader, as an operator would find it.
+    /// A member that considers itself the leader, as an operator would find it.
     pub(crate) fn some_leader(&mut self) -> Option<MemberId> {
         let leaders: Vec<_> = self
             .nodes
@@ -154,7 +154,7 @@ impl World {
         (!leaders.is_empty()).then(|| self.random.pick(&leaders))
     }
 
-    /// Asks for one change or several at once, and sometimes parts the members soon after.
+    /// Proposes one or more membership changes, and sometimes partitions the cluster soon after.
     fn change(&mut self) -> Result<(), String> {
         let Some(leader) = self.some_leader() else {
             return Ok(());
@@ -207,7 +207,7 @@ impl World {
         self.settle(id)
     }
 
-    /// Reports and orders that come at a bad moment.
+    /// Calls the core's reporting and control methods at arbitrary moments.
     fn nuisance(&mut self, id: MemberId) -> Result<(), String> {
         let peer = self.random.pick(&self.options.all());
         let kind = self.random.below(4);

@@ -1,10 +1,8 @@
-//! Whole clusters under faults, in one thread and virtual time, from one seed each: messages are lost,
-//! repeated, delayed and reordered, links are cut one way or both, members crash and lose what was not
-//! flushed, stand still, join and leave. While this goes on the invariants of Raft are checked after
-//! each event (`checks`), and at the end, with the faults over, the cluster must work again.
+//! Deterministic simulation of whole clusters under faults, in one thread and virtual time. Messages are lost, duplicated, delayed
+//! and reordered. Links are cut in one or both directions. Members pause, join, leave, and crash with the loss of unsynced writes.
+//! Raft's invariants are checked after each event (`checks`), and the cluster must recover once the faults end.
 //!
-//! `REEVE_RAFT_SEEDS=1000 REEVE_RAFT_FIRST_SEED=1 cargo test --workspace --test raft network::`
-//! runs other seeds than the usual ones.
+//! To run other seeds: `REEVE_RAFT_SEEDS=1000 REEVE_RAFT_FIRST_SEED=1 cargo test --workspace --test raft network::`.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,7 +25,7 @@ use reeve_raft::PlantedBug;
 use summary::Summary;
 use world::World;
 
-/// Seeds of a run while somebody waits for it, and of a thorough one (`REEVE_THOROUGH`, as in CI).
+/// The number of seeds in a normal run. `SEEDS` applies with `REEVE_THOROUGH`, as in CI.
 const FEW_SEEDS: u64 = 60;
 const SEEDS: u64 = 300;
 /// A planted bug must be found within this many seeds.
@@ -39,7 +37,7 @@ fn number(variable: &str, default: u64) -> u64 {
         .map_or(default, |text| text.parse().unwrap())
 }
 
-/// Runs one seed; an assertion that fails in the core counts as a finding like any other.
+/// Runs one seed. A failed assertion in the core is reported like any other violation.
 fn run(options: Options) -> Result<Summary, String> {
     catch_unwind(AssertUnwindSafe(|| World::new(options).run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -85,15 +83,15 @@ fn a_seed_is_deterministic() {
     }
 }
 
-/// The next seed that finds a planted bug, and how it shows. `first` spares those before it that find nothing.
+/// The first seed from `first` on that detects a planted bug, and the violation that it reports.
 fn seed_that_finds(bug: PlantedBug, first: u64) -> (u64, String) {
-    // Even seeds are stormy.
+    // Even seeds use the `stormy` options.
     for seed in (first..first + 2 * SEEDS_PER_BUG).step_by(2) {
         let options = Options {
             planted: Some(bug),
             ..Options::of_seed(seed)
         };
-        // A bug may also leave a cluster that cannot go on; what counts here is that it is caught red-handed.
+        // A bug may also keep the cluster from recovering, but only a safety violation counts here.
         if let Err(finding) = run(options)
             && !finding.starts_with("recovery")
         {

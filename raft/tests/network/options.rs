@@ -1,14 +1,14 @@
-//! What kind of cluster and trouble a seed stands for. Seeds differ in which faults occur at all, so
-//! that rare combinations are not drowned (swarm testing).
+//! Derives the cluster and the faults from a seed. Each seed enables a different subset of faults, so that rare combinations get
+//! tested (swarm testing).
 
 use reeve_raft::{Config, MemberId, PlantedBug};
 
 use super::random::Random;
 
-/// Microseconds.
+/// Simulated time is in microseconds.
 pub(crate) const MILLISECOND: u64 = 1000;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
-/// Between two ticks of a member whose clock is right.
+/// The tick interval of a member without clock drift.
 pub(crate) const TICK: u64 = 10 * MILLISECOND;
 
 #[derive(Clone, Debug)]
@@ -23,9 +23,9 @@ pub(crate) struct Options {
     pub(crate) repeat_permille: u64,
     /// Longest usual delay of a message.
     pub(crate) delay: u64,
-    /// Messages that take up to a hundred times longer.
+    /// The share of messages that take up to a hundred times longer.
     pub(crate) late_permille: u64,
-    /// Longest flush.
+    /// The maximum fsync latency.
     pub(crate) flush: u64,
     /// Average time between faults of each kind; 0 turns the kind off.
     pub(crate) crash: u64,
@@ -35,9 +35,9 @@ pub(crate) struct Options {
     pub(crate) transfer: u64,
     pub(crate) compact: u64,
     pub(crate) nuisance: u64,
-    /// How often a new leader falls at once, by a crash or a cut.
+    /// How often a new leader is immediately crashed or partitioned.
     pub(crate) topple_permille: u64,
-    /// How often a member dies in the middle of a flush.
+    /// How often a member crashes during an fsync.
     pub(crate) die_writing_permille: u64,
     /// Average time between requests of clients.
     pub(crate) propose: u64,
@@ -98,8 +98,8 @@ impl Options {
         }
     }
 
-    /// A small, quick cluster in which leaders fall as soon as they are elected: what it takes to meet
-    /// the rare interleavings of elections, old entries and configurations.
+    /// A small, fast cluster whose leaders fail right after their election. This reaches the rare interleavings of elections, old
+    /// entries and configuration changes.
     fn stormy(self, r: &mut Random) -> Self {
         let mut config = self.config;
         config.max_append_bytes = r.pick(&[1, 1, 100]);

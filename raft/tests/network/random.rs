@@ -1,4 +1,4 @@
-//! The one source of chance of a simulated cluster.
+//! The only source of randomness in a simulated cluster.
 
 use reeve_random::SplitMix64;
 

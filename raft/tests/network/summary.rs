@@ -1,6 +1,6 @@
-//! What has happened, in numbers.
+//! Event counts of simulation runs.
 
-/// What has happened in one run, or in many.
+/// The event counts of one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) events: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Summary {
     pub(crate) installs: u64,
     pub(crate) log_reads: u64,
     pub(crate) refused: u64,
-    /// A hash over all that happened, to compare two runs.
+    /// A hash of all events, for comparing two runs.
     pub(crate) trace: u64,
 }
 
@@ -40,7 +40,7 @@ impl Summary {
         self.trace = self.trace.rotate_left(1) ^ other.trace;
     }
 
-    /// Every kind of event has occurred; a kind that never does is not tested.
+    /// Asserts that every kind of event has occurred, so that none goes untested.
     pub(crate) fn check_coverage(&self) {
         let counts = [
             self.delivered,

@@ -37,12 +37,12 @@ pub(crate) enum Event {
     Read,
     Fault(Fault),
     Heal(MemberId, MemberId),
-    /// A cut around a member, beyond the regular ones.
+    /// Partitions a member, in addition to the scheduled partitions.
     Cut(MemberId),
     Topple(MemberId),
     /// Many proposals to one member.
     Burst(MemberId),
-    /// A member dies if it is still in this life.
+    /// Crashes a member, unless it has restarted since.
     Die {
         id: MemberId,
         life: u64,
@@ -62,7 +62,7 @@ pub(crate) enum Fault {
 
 pub(crate) struct Node {
     pub(crate) host: Host,
-    /// Counts restarts, so that what belongs to an earlier life is recognised.
+    /// Counts restarts, so that events meant for an earlier process can be ignored.
     pub(crate) life: u64,
     /// This member's clock runs at `rate` / 1000 of the true speed.
     pub(crate) rate: u64,
@@ -71,7 +71,7 @@ pub(crate) struct Node {
     applying: bool,
     /// Commit index whose durability was checked.
     checked: u64,
-    /// Reads in progress: what they must see at least.
+    /// Pending reads, with the minimum index that each must see.
     pub(crate) reads: BTreeMap<u64, u64>,
 }
 
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// The members as they are, for the reader of a finding.
+    /// The members' states, for a failure report.
     fn describe(&self) -> String {
         let mut text = format!("at {} ms; {:?}\n", self.now / MILLISECOND, self.options);
         for (id, node) in &self.nodes {
@@ -248,8 +248,8 @@ impl World {
         }
     }
 
-    /// Does something on a member if it is still in the same life, then lets it act. What comes while
-    /// it stands still is done when it goes on.
+    /// Runs an action on a member and then its turn, unless the member has restarted. Actions on a paused member are deferred until
+    /// it resumes.
     fn with_live(
         &mut self,
         id: MemberId,
@@ -300,7 +300,7 @@ impl World {
         self.settle(id)
     }
 
-    /// Lets a member act on what it has been given, and checks what it does.
+    /// Runs a member's turn and checks its output.
     pub(crate) fn settle(&mut self, id: MemberId) -> Result<(), String> {
         let clock = self.clock(id);
         let node = self.nodes.get_mut(&id).unwrap();
@@ -396,7 +396,7 @@ impl World {
         }
     }
 
-    /// A message is sent; its fate is drawn.
+    /// Sends a message, which may be randomly lost, duplicated or delayed.
     fn transmit(&mut self, message: Message) {
         let mut data = None;
         if let Body::Snapshot { point } = &message.body {
@@ -451,7 +451,7 @@ impl World {
         };
         self.snapshots
             .insert((id, peer, machine.applied.index), machine);
-        // The transport notices sooner or later that nothing came of it.
+        // The transport eventually notices that the transfer failed.
         self.schedule(SECOND, Event::MakeSnapshot { id, life, peer });
         self.settle(id)
     }
@@ -471,7 +471,7 @@ impl World {
         self.settle(id)
     }
 
-    /// A member dies; some of its unflushed writes may have reached the disk.
+    /// Crashes a member. Some of its unsynced writes may have reached the disk.
     pub(crate) fn crash(&mut self, id: MemberId) {
         let keep = self.random.pick(&[0, 0, 0, 1, 2]);
         let parts = if self.random.chance(300) {
@@ -502,7 +502,7 @@ impl World {
         Ok(())
     }
 
-    /// There is a leader, and all of its members have what it has.
+    /// Checks that there is a leader and that all members have caught up with it.
     fn check_recovery(&mut self) -> Result<(), String> {
         let leaders = self
             .nodes

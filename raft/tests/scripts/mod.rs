@@ -1,25 +1,25 @@
-//! Golden scripts: each `*.txt` here is a session with a small cluster. Lines with `>` are commands, the
-//! lines after them what the members did, as recorded. `UPDATE=1 cargo test --workspace --test
-//! raft scripts::` records anew; what has changed then is to be read and judged like code.
+//! Golden tests: each `*.txt` file here is a session with a small cluster. Lines with `>` are commands, and the lines after them
+//! are the recorded output. `UPDATE=1 cargo test --workspace --test raft scripts::` records them again; review the changes like
+//! code.
 //!
-//! Points of the log are written index/term. Commands (members are numbers):
+//! Log points are written as index/term, and members as numbers. The commands:
 //!
-//! | command | what it does |
+//! | command | effect |
 //! |---|---|
 //! | `cluster 1 2 3 [learners 4] [spares 5] [option=value ..]` | starts members; options as in `Config` |
-//! | `tick M [n]`, `campaign M` | time passes; an election is asked for |
-//! | `deliver [A->B]`, `drop [A->B]` | what is on the way now arrives, or is lost |
-//! | `flush M [n]`, `apply M [n]`, `read-log M` | the disk and the state machine of a member work |
-//! | `run`, `run quietly` | everything goes on until nothing happens any more |
-//! | `cut A B ..`, `heal` | members that nothing reaches from now on; all are reached again |
-//! | `propose M text [n]`, `forward M text`, `change M kind X`, `transfer M X` | requests |
-//! | `read M id ..`, `time M ns`, `lease M ns` | reads; the clock of a member |
-//! | `disk M term .. [term=T] [vote=V] [commit=C]` | a member starts with a log of these terms |
-//! | `crash M [n]`, `restart M` | a member dies (n writes had reached the disk), and comes back |
-//! | `checkpoint M`, `compact M keep` | the state machine is saved; old entries are dropped |
-//! | `snapshot M X`, `snapshot-failed M X`, `snapshot-finished M X`, `unreachable M X` | reports |
-//! | `status [M]` | how a member sees the world |
-//! | `memory M` | the entries that a member has in memory |
+//! | `tick M [n]`, `campaign M` | advances time; starts an election |
+//! | `deliver [A->B]`, `drop [A->B]` | delivers or drops the messages in flight |
+//! | `flush M [n]`, `apply M [n]`, `read-log M` | completes a member's writes, applies or log reads |
+//! | `run`, `run quietly` | runs until the cluster is idle |
+//! | `cut A B ..`, `heal` | partitions members; ends the partition |
+//! | `propose M text [n]`, `forward M text`, `change M kind X`, `transfer M X` | submits requests |
+//! | `read M id ..`, `time M ns`, `lease M ns` | reads; sets a member's clock |
+//! | `disk M term .. [term=T] [vote=V] [commit=C]` | starts a member with a log of these terms |
+//! | `crash M [n]`, `restart M` | crashes a member after n writes reached the disk; restarts it |
+//! | `checkpoint M`, `compact M keep` | saves the state machine; drops old entries |
+//! | `snapshot M X`, `snapshot-failed M X`, `snapshot-finished M X`, `unreachable M X` | reports from the host |
+//! | `status [M]` | prints a member's state |
+//! | `memory M` | prints the entries that a member has in memory |
 
 #![allow(
     clippy::unwrap_used,
@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 
 use session::Session;
 
-/// A script with what its commands print now.
+/// Runs a script and returns it with the current output of its commands.
 fn replay(script: &str) -> String {
     let mut session = Session::default();
     let mut out = String::new();

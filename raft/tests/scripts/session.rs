@@ -1,4 +1,4 @@
-//! Carries out the commands of a script.
+//! Executes the commands of a script.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -41,7 +41,7 @@ impl<'a> Words<'a> {
 }
 
 impl Session {
-    /// Does what a line says and returns what was seen.
+    /// Executes one line and returns its output.
     pub(crate) fn execute(&mut self, line: &str) -> String {
         let mut words = Words(line.split_whitespace());
         let command = words.word();
@@ -183,7 +183,7 @@ impl Session {
         self.settle(id);
     }
 
-    /// Ticks; what repeats itself is told once.
+    /// Runs ticks, and prints repeated output only once.
     fn tick(&mut self, id: MemberId, count: u64) {
         let before = std::mem::take(&mut self.out);
         let (mut last, mut repeated) = (String::new(), 0);
@@ -229,7 +229,7 @@ impl Session {
         }
     }
 
-    /// Lets a member act, and tells what it did.
+    /// Runs a member's turn and prints its output.
     fn settle(&mut self, id: MemberId) {
         let host = self.hosts.get_mut(&id).unwrap();
         if !host.is_up() {
@@ -288,7 +288,7 @@ impl Session {
         }
     }
 
-    /// Delivers or loses what is on the way now, perhaps only on one link.
+    /// Delivers or drops the messages in flight, optionally on one link only.
     fn carry(&mut self, link: Option<&str>, arrives: bool) {
         let link = link.map(|link| {
             let (from, to) = link.split_once("->").unwrap();
@@ -323,7 +323,7 @@ impl Session {
         self.settle(id);
     }
 
-    /// Carries on until nothing is left to do.
+    /// Runs until the cluster is idle.
     fn run(&mut self) {
         for _ in 0..10_000 {
             if let Some(message) = self.wire.pop_front() {
@@ -341,7 +341,7 @@ impl Session {
         panic!("timed out");
     }
 
-    /// Lets the first member with something to write or apply do so.
+    /// Completes the pending writes or applies of the first member that has any.
     fn work(&mut self) -> bool {
         for id in self.hosts.keys().copied().collect::<Vec<_>>() {
             let host = self.hosts.get_mut(&id).unwrap();

@@ -1,4 +1,4 @@
-//! How things are written in scripts.
+//! Formats values for the scripts' output.
 
 use reeve_raft::{
     Body, ConfigurationChange, ConfigurationState, Entry, EntryKind, HardState, LogPoint,

@@ -1,5 +1,4 @@
-//! A host for tests that keeps the contract of the crate documentation to the letter, with a disk
-//! that loses at a crash what was not flushed.
+//! A test host that follows the contract in the crate documentation exactly. Its disk loses unsynced writes in a crash.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
@@ -13,7 +12,7 @@ use reeve_raft::{
     Recovered, SnapshotPoint,
 };
 
-/// The state machine: what was applied, as one number.
+/// The state machine: a hash of the applied entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Machine {
     pub(crate) applied: LogPoint,
@@ -34,14 +33,14 @@ impl Machine {
     }
 }
 
-/// A state machine together with the configuration it stands under.
+/// A state machine with its configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoint {
     pub(crate) machine: Machine,
     pub(crate) configuration: ConfigurationState,
 }
 
-/// What survives a crash.
+/// The durable state, which survives a crash.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
@@ -72,7 +71,7 @@ impl Disk {
             .get(index.checked_sub(self.start.index + 1)? as usize)
     }
 
-    /// Whether the entry at this point is here, or known to be contained in what is.
+    /// Whether the entry at this point is in the log or covered by the checkpoint.
     pub(crate) fn holds(&self, point: LogPoint) -> bool {
         point.index <= self.start.index
             || self
@@ -108,8 +107,7 @@ impl Disk {
         }
     }
 
-    /// What a start finds. Only the entries from `tail` on are given in full, if that is later than
-    /// where the log begins.
+    /// The state recovered at startup. Only the entries from `tail` on are loaded; for earlier ones, only the terms are.
     fn recovered(&self, tail: u64) -> Recovered {
         let mut terms: Vec<LogPoint> = Vec::new();
         let (older, newer): (Vec<_>, Vec<_>) = self
@@ -133,7 +131,7 @@ impl Disk {
     }
 }
 
-/// A write on its way to the disk.
+/// A write that is not durable yet.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingWrite {
     pub(crate) sequence: u64,
@@ -142,7 +140,7 @@ pub(crate) struct PendingWrite {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// What a turn gave out, besides what the host keeps for itself.
+/// The output of a turn, except for what the host handles itself.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     pub(crate) wrote: Option<PendingWrite>,
@@ -164,9 +162,9 @@ pub(crate) struct Host {
     pub(crate) pending: VecDeque<PendingWrite>,
     pub(crate) machine: Machine,
     pub(crate) to_apply: VecDeque<Entry>,
-    /// Snapshot data that has arrived and is durable, waiting for the core's verdict.
+    /// Snapshot data that is complete and durable, until the core accepts or rejects it.
     offered: Option<Machine>,
-    /// A snapshot whose write is not durable yet, so that it is not swapped in.
+    /// An accepted snapshot that is not in use yet, because its write is not durable.
     installing: Option<(u64, Machine)>,
     output: Output,
 }
@@ -208,8 +206,8 @@ impl Host {
         self.raft = Some(Raft::new(self.config.clone(), self.disk.recovered(tail)).unwrap());
     }
 
-    /// The process dies. The first `keep` writes had reached the disk, and of the next one the first
-    /// `parts` parts: hard state, snapshot, and then each entry.
+    /// Crashes the member. The first `keep` writes survive, and the first `parts` parts of the next one: hard state, snapshot, then
+    /// each entry.
     pub(crate) fn crash(&mut self, keep: usize, parts: usize) {
         for _ in 0..keep.min(self.pending.len()) {
             let write = self.pending.pop_front().unwrap();
@@ -242,7 +240,7 @@ impl Host {
         self.raft().step(message)
     }
 
-    /// Drains the core and does its bidding as far as the host is concerned.
+    /// Drains the core and handles the host's part of the output.
     pub(crate) fn turn(&mut self) -> Turn {
         let mut output = std::mem::take(&mut self.output);
         self.raft().drain(&mut output);
@@ -280,7 +278,7 @@ impl Host {
         turn
     }
 
-    /// Makes the first `count` outstanding writes durable with one flush.
+    /// Makes the first `count` outstanding writes durable with one fsync.
     pub(crate) fn flush(&mut self, count: usize) {
         let mut last = None;
         for _ in 0..count.min(self.pending.len()) {
@@ -319,7 +317,7 @@ impl Host {
         }
     }
 
-    /// The state machine as it is, with its configuration.
+    /// The current state machine and its configuration.
     pub(crate) fn snapshot(&self) -> Checkpoint {
         let configuration = self.raft.as_ref().unwrap().configuration().clone();
         Checkpoint {
@@ -328,7 +326,7 @@ impl Host {
         }
     }
 
-    /// Writes a checkpoint if the own log holds everything in it, as the contract demands.
+    /// Writes a checkpoint if all of its entries are durable in this member's log, as the contract requires.
     pub(crate) fn checkpoint(&mut self) -> bool {
         let allowed =
             self.installing.is_none() && self.machine.applied.index <= self.raft().durable_index();

@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: a member whose cluster has lost its quorum for ever goes on alone, with what it has.
+//! `--force-new-cluster`: after a permanent loss of quorum, one member continues alone with its own data.
 
 use super::change::{MemberAction, MemberChange};
 use crate::NodeError;
@@ -9,9 +9,8 @@ use reeve_engine::wal::{Entry as LogEntry, HardState, Record, Replay, Wal};
 use reeve_raft::{ChangeKind, ConfigurationChange, Entry, EntryKind, MemberId, Recovered};
 use std::collections::BTreeSet;
 
-/// Takes all other members out of the cluster: entries that remove them are put at the end of the log and count as
-/// committed, as does all that is before them, because somebody may have been told of it. They stand in a term of their
-/// own. A member that is alone already is left as it is.
+/// Removes all other members by appending removal entries in a new term. These and all earlier entries are marked committed,
+/// because the earlier ones may have been acknowledged to a client. Does nothing if the member is already alone.
 ///
 /// # Errors
 /// [`NodeError`].
@@ -71,8 +70,8 @@ pub(crate) fn force_new_cluster(
     Ok(())
 }
 
-/// The members besides `own` as of the end of the log, committed or not: who may know of what this member has missed.
-/// `table` is as of the entry `applied`.
+/// The members other than `own` at the end of the Raft log, including uncommitted changes. They may have entries that this member
+/// missed. `table` is the membership at index `applied`.
 ///
 /// # Errors
 /// [`NodeError`].
@@ -85,7 +84,7 @@ pub fn last_known_others(
 ) -> Result<Vec<MemberRecord>, NodeError> {
     let members = &mut table.members;
     each_change(wal, disk, applied + 1, |change| {
-        // What makes no sense is refused when it is applied.
+        // An invalid change is rejected when it is applied.
         let Ok(change) = MemberChange::from_configuration_change(change) else {
             return;
         };
@@ -108,7 +107,7 @@ pub fn last_known_others(
     Ok(table.members.into_values().collect())
 }
 
-/// Hands out the changes of the members in the log from `first` on.
+/// Calls `take` for each membership change in the WAL from index `first` on.
 fn each_change(
     wal: &mut Wal,
     disk: &mut dyn Disk,

@@ -1,53 +1,53 @@
-//! What a change of the members says besides kind and id: the context of a configuration entry.
+//! Membership changes, and their encoding in the context of a Raft configuration entry.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use reeve_engine::command::RequestId;
 use reeve_engine::members::MemberRecord;
 use reeve_raft::{ChangeKind, ConfigurationChange, ConfigurationError, MemberId};
 
-/// First byte of a context; another value is a later release's.
+/// The first byte of a context. Other values are reserved for later releases.
 const FORMAT: u8 = 1;
 
-/// Flag: a learner becomes a voter, so nothing but that changes.
+/// Flag: promote a learner and leave its record otherwise unchanged.
 const PROMOTE: u8 = 1;
 
-/// Bytes before the record: format, flags, request id, limit of learners.
+/// Bytes before the member record: format, flags, request ID and learner limit.
 const FIXED_BYTES: usize = 2 + 16 + 4;
 
-/// What shall happen to a member.
+/// The action of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberAction {
-    /// It joins, with a vote or as a learner.
+    /// Add a voter or a learner.
     Add {
-        /// What is known of it.
+        /// The new member's record.
         record: MemberRecord,
-        /// A learner joins only if there are fewer learners than this.
+        /// A learner is added only if there are fewer learners than this.
         max_learners: u32,
     },
-    /// The learner gets a vote.
+    /// Promote a learner to a voter.
     Promote,
-    /// It leaves, for ever.
+    /// Remove the member permanently.
     Remove,
-    /// It is reached elsewhere from now on.
+    /// Change the member's peer URLs.
     Update {
-        /// Where.
+        /// The new peer URLs.
         peer_urls: Vec<String>,
     },
 }
 
-/// A change of one member, and who waits for the answer.
+/// A change to one member, with the request that asked for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberChange {
-    /// Whom it is about; not 0.
+    /// The affected member's ID; not 0.
     pub member: MemberId,
-    /// Comes back in [`CommandResult`](crate::Answered).
+    /// Returned in the [`CommandResult`](crate::CommandResult).
     pub request: RequestId,
-    /// What shall happen.
+    /// The action to perform.
     pub action: MemberAction,
 }
 
 impl MemberChange {
-    /// The change as an entry holds it.
+    /// Encodes the change for a Raft entry.
     #[must_use]
     pub fn to_configuration_change(&self) -> ConfigurationChange {
         let mut flags = 0;
@@ -91,11 +91,11 @@ impl MemberChange {
         }
     }
 
-    /// Reads what [`to_configuration_change`](Self::to_configuration_change) wrote. A change without a context is one of a
-    /// member of which nothing is known; adding a learner as a voter promotes it then.
+    /// Decodes the output of [`to_configuration_change`](Self::to_configuration_change). A change with an empty context refers to a
+    /// member without a record; in that form, adding a learner as a voter promotes it.
     ///
     /// # Errors
-    /// [`ConfigurationError::Malformed`] if the context is damaged or a later release's.
+    /// [`ConfigurationError::Malformed`] if the context is corrupt or from a later release.
     pub fn from_configuration_change(
         change: &ConfigurationChange,
     ) -> Result<Self, ConfigurationError> {
@@ -147,7 +147,7 @@ impl MemberChange {
     }
 }
 
-/// Whether the data of a configuration entry can be read: what cannot must never get into a log.
+/// Whether the data of a configuration entry can be decoded. Data that cannot must never enter the Raft log.
 pub(crate) fn is_readable(data: &Bytes) -> bool {
     ConfigurationChange::from_bytes(data)
         .and_then(|change| MemberChange::from_configuration_change(&change))

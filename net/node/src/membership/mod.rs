@@ -1,9 +1,8 @@
-//! Who belongs to the cluster, as of the applied entries.
+//! Cluster membership as of the applied index.
 //!
-//! Voters, learners and the records of all members are rows of the store, written with the entries that change them: so
-//! every checkpoint holds those that belong to its own index, and what is applied again after a restart changes them
-//! again. A cluster begins with one entry for each founder, alike on all of them; a member that joins later gets these
-//! entries, or a snapshot, like all others.
+//! Voters, learners and member records are rows in the store, written when their entries are applied. Every checkpoint therefore
+//! holds the membership at its own index, and a replay repeats the later changes. A cluster starts with one entry per founding
+//! member, identical on all of them. A member that joins later receives these entries, or a snapshot, by normal replication.
 
 mod alone;
 mod change;
@@ -24,20 +23,20 @@ use reeve_engine::pages;
 use reeve_engine::wal::{Entry as LogEntry, HardState, Record, Wal};
 use reeve_raft::{ConfigurationChange, ConfigurationState, Entry, EntryKind};
 
-/// The key of the row that holds voters and learners, in the tree of members.
+/// The key, in the members tree, of the row that lists voters and learners.
 pub(crate) const CONFIGURATION_KEY: &[u8] = b"configuration";
 
-/// The term of the entries that a cluster begins with, as with etcd.
+/// The term of a cluster's first entries, as in etcd.
 const FOUNDING_TERM: u64 = 1;
 
-/// What became of a change of the members.
+/// The result of an applied membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembersChanged {
     /// Index of the entry.
     pub index: u64,
-    /// The change; `None` if its bytes made no sense.
+    /// The change; `None` if it could not be decoded.
     pub change: Option<ConfigurationChange>,
-    /// The members from now on; or why the change did not fit, in which case it had no effect on any member.
+    /// The new configuration, or why the change was rejected. A rejected change has no effect on any member.
     pub outcome: Result<ConfigurationState, Refusal>,
 }
 
@@ -49,8 +48,8 @@ pub(crate) fn load(store: &Store) -> pages::Outcome<Option<Vec<u8>>> {
     Ok(record.blob()?.map(<[u8]>::to_vec))
 }
 
-/// Writes the entries with which a cluster begins to a log that was never written to: one for each founder, in the order
-/// of their ids. They count as committed, because every founder has the same. Gives them.
+/// Appends a cluster's first entries to a new WAL and returns them: one per founding member, in ID order. They are marked
+/// committed, because all founding members write the same entries.
 ///
 /// # Errors
 /// [`NodeError`].

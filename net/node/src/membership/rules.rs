@@ -1,20 +1,21 @@
-//! What a change comes to, in etcd's rules: a pure function of the applied state, so that all members judge alike.
+//! Validates membership changes by etcd's rules. This is a pure function of the applied state, so all members reach the same
+//! result.
 
 use super::change::{MemberAction, MemberChange};
 use reeve_engine::command::Refusal;
 use reeve_engine::members::{MemberRecord, MemberTable};
 use reeve_raft::{ChangeKind, ConfigurationChange, ConfigurationError, ConfigurationState};
 
-/// What a change comes to.
+/// The effect of a valid membership change.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ChangeOutcome {
-    /// Voters and learners from now on.
+    /// The new voters and learners.
     pub(crate) configuration: ConfigurationState,
-    /// The member's record from now on; `None` if it is removed.
+    /// The member's new record; `None` if it is removed.
     pub(crate) record: Option<MemberRecord>,
 }
 
-/// Judges a change on the state that the entries before it have made.
+/// Validates a change against the state after all earlier entries.
 pub(crate) fn validate(
     table: &MemberTable,
     configuration: &ConfigurationState,
@@ -26,7 +27,7 @@ pub(crate) fn validate(
         return Err(Refusal::MemberNotFound);
     }
     let is_member = configuration.contains(id);
-    // A member of a cluster that was founded by an early release has no record until it changes.
+    // In a cluster founded by an early release, a member has no record until its first change.
     let known = || MemberRecord {
         learner: configuration.is_learner(id),
         ..table
@@ -90,7 +91,7 @@ fn promoted(record: MemberRecord) -> MemberRecord {
     }
 }
 
-/// No two members have a peer URL in common.
+/// Checks that no other member uses one of these peer URLs.
 fn check_urls(table: &MemberTable, id: u64, urls: &[String]) -> Result<(), Refusal> {
     let others = table.members.values().filter(|member| member.id != id);
     for other in others {

@@ -1,28 +1,28 @@
-//! What this member proposes as the leader, for its own clients and those of others, it takes only if its page file has room.
+//! Admission control: the leader proposes a command, local or forwarded, only if its page file has space for it.
 //!
-//! What is committed has to be applied, whatever it takes: a member that lacks room for one entry applies nothing more until its
-//! disk has some. So the member that leads looks first whether a command fits, beside all that it has proposed and not applied.
-//! If it does not, the disk is asked for more while the command waits; once the disk has refused, so is the command. Of the pages
-//! that are always kept free (the reserve),
+//! A committed entry must be applied, so a member without space for one stalls until space is freed. The leader therefore checks
+//! that a command fits, together with everything that it has proposed and not yet applied. If it does not fit, the command waits
+//! while the file grows. If the disk is full, the command is rejected.
 //!
-//! ```text
-//! what stores something leaves          all          4096 pages, 32 MiB, in a server; half, until the disk has refused
-//! what deletes keys leaves              a quarter    1024 pages: for compaction, which alone brings the room of deleted keys
-//!                                                    back, and for copies of changed pages, until two checkpoints have passed
-//! everything else, as compaction        nothing
-//! ```
+//! Some pages are always kept free (the reserve: 4,096 pages or 32 MiB in the server). Each kind of command must leave part of it:
 //!
-//! What makes users and roles take more counts like a deletion.
+//! | Command | Must leave |
+//! |---|---|
+//! | stores data | all of the reserve if the disk is full, otherwise half |
+//! | deletes keys, or adds to users and roles | a quarter |
+//! | anything else, such as compaction | nothing |
 //!
-//! What others have proposed that led before is not counted. Whoever begins to lead takes nothing before it has applied that.
+//! The last quarter is for compaction, which alone frees the space of deleted keys, and for copy-on-write pages, which are freed
+//! two checkpoints later.
 //!
-//! What is refused so to another member's client goes on there: leadership is handed over to that member.
+//! Proposals of earlier leaders are not counted, so a new leader admits nothing until it has applied them. If the leader rejects a
+//! forwarded command for lack of space, it transfers leadership to the sender.
 //!
-//! Members that do not lead are not asked before something is committed. One that has no room for it waits for its disk, and
-//! serves what it has published.
+//! Followers are not consulted before a commit. A follower without space for an entry waits for its disk and keeps serving its
+//! published root.
 //!
-//! Copies of changed pages are not counted, as they come back; but only between two entries. So on every member an entry begins
-//! when as many pages are free as it may take, or when neither the disk nor a checkpoint gives any more.
+//! Copy-on-write pages are not counted, because they are freed again, though only between entries. So on every member an entry
+//! starts only when as many pages are free as it may need, or when neither file growth nor a checkpoint can provide more.
 
 use super::wal_space::Origin;
 use super::{Node, ProposalRefusal, Turn};
@@ -36,68 +36,68 @@ use std::collections::VecDeque;
 
 const PAGE: u64 = PAGE_BYTES as u64;
 
-/// Bytes that any command takes besides its own, as far as that was not looked up.
+/// Estimated overhead in bytes of a command whose exact demand was not computed.
 const OVERHEAD: u64 = 256;
 
-/// Groups of other members that wait here for room, at most. Further ones are refused at once.
+/// Maximum number of forwarded groups that wait for space. Further ones are rejected immediately.
 const MAX_HELD_GROUPS: usize = 64;
 
-/// Milliseconds after which it is told that nothing is applied any more.
+/// How long applying must be stalled before a warning is logged.
 const STALL_WARNING_MS: u64 = 3000;
 
-/// Milliseconds between two lines about refused deletions.
+/// Minimum interval between warnings about rejected deletes.
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
-/// What commands take at most, if that can be seen at a glance.
+/// An upper bound on the space that the commands need, if it can be computed without reading the store.
 fn quick_demand(commands: &[Bytes]) -> Option<Demand> {
     let mut sum = Demand::default();
     for command in commands {
         let demand = Demand::at_a_glance(command)?;
         sum.bytes += demand.bytes;
         sum.adjacent += demand.adjacent;
-        // What one copies comes back before the next begins.
+        // The pages that one command copies are freed before the next one starts.
         sum.changed = sum.changed.max(demand.changed);
     }
     Some(sum)
 }
 
-/// See the module.
+/// The leader's space reservations, and what is waiting for space.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// Entries that were proposed here and are not applied: index, and what they may take.
+    /// Entries proposed here and not yet applied: the index and the reserved space of each.
     open: VecDeque<(u64, Demand)>,
-    /// The sum of that.
+    /// The sum of the reservations in `open`.
     reserved: Demand,
-    /// The last term that this member has led, as far as somebody wanted to propose something.
+    /// The last term in which this member admitted commands as the leader.
     term: u64,
-    /// Pages that a command lacks. The disk is asked for them at the end of the turn.
+    /// Pages that a waiting command lacks. The file is grown by this much at the end of the turn.
     requested_pages: u64,
-    /// A command waits until all that was proposed before is applied. So do those that come after it, or its turn never came.
+    /// A command waits until all earlier proposals are applied. Later commands wait too, so that it cannot starve.
     awaits_others: bool,
-    /// Something was proposed that has found its places between others: until it is applied, nothing else may take them.
+    /// An admitted command relies on specific runs of free pages. Nothing else may allocate them until it is applied.
     has_reserved_runs: bool,
-    /// Since the last tick, a command was put off until a checkpoint brings pages back.
+    /// Since the last tick, a command was deferred until a checkpoint frees pages.
     awaits_checkpoint: bool,
-    /// Groups of commands that other members have forwarded, and that wait for room.
+    /// Forwarded groups that wait for space.
     held: Vec<Message>,
-    /// The sender of one that there is no room for. A member whose disk is full takes nothing that grows the store, so this one
-    /// has more room.
+    /// The sender of a group that did not fit. A member with a full disk forwards nothing that grows the store, so the sender has
+    /// more space than this member.
     transfer_target: Option<MemberId>,
-    /// What was refused, to be told with the next turn.
+    /// A warning about a rejected command, to be logged in the next turn.
     refused: Option<String>,
     silent_until_ms: u64,
-    /// The entry that is being applied lacks room.
+    /// The entry being applied is waiting for space.
     pub(super) lacks_space: bool,
-    /// So many pages should be free before the next entry begins; 0 if it need not wait.
+    /// Pages that should be free before the next entry starts; 0 if it need not wait.
     pub(super) next_entry_pages: u64,
-    /// Since when, and whether that was told.
+    /// When applying stalled, and whether that was logged.
     stalled_since: Option<(u64, bool)>,
 }
 
 impl Admission {
-    /// An entry was proposed that may take so much.
+    /// Reserves space for the entry proposed at `index`.
     pub(super) fn reserve(&mut self, index: u64, demand: Demand) {
-        // Whatever stood there was of an earlier term, and is gone.
+        // Reservations at or above this index belong to entries of an earlier term that were overwritten.
         while let Some(&(last, lost)) = self.open.back()
             && last >= index
         {
@@ -114,7 +114,7 @@ impl Admission {
         self.reserved.adjacent -= demand.adjacent;
     }
 
-    /// Entries up to this one are applied.
+    /// Releases the reservations up to `index`.
     fn applied(&mut self, index: u64) {
         while let Some(&(first, demand)) = self.open.front()
             && first <= index
@@ -124,34 +124,34 @@ impl Admission {
         }
     }
 
-    /// A heartbeat interval has passed: whoever waits asks again now, unless its client has given up.
+    /// Clears the checkpoint request. A waiting command renews it when it is retried, unless its client has given up.
     pub(super) fn tick(&mut self) {
         self.awaits_checkpoint = false;
     }
 
-    /// Whether somebody waits for the pages that a checkpoint brings back.
+    /// Whether a command waits for a checkpoint to free pages.
     pub(super) fn awaits_checkpoint(&self) -> bool {
         self.awaits_checkpoint
     }
 
-    /// Takes the member that should lead because it has more room, if there is one.
+    /// Takes the member that should become leader because it has more space, if there is one.
     pub(super) fn take_transfer_target(&mut self) -> Option<MemberId> {
         self.transfer_target.take()
     }
 
-    /// Takes the number of pages that the next entry has waited for.
+    /// Takes the number of free pages that the next entry was waiting for.
     pub(super) fn take_next_entry_pages(&mut self) -> u64 {
         std::mem::take(&mut self.next_entry_pages)
     }
 
-    /// Takes the pages that the disk is to be asked for because a command lacks them.
+    /// Takes the number of pages by which the file should grow for waiting commands.
     pub(super) fn take_growth_request(&mut self) -> u64 {
         std::mem::take(&mut self.requested_pages)
     }
 }
 
 impl<D: Disk> Node<D> {
-    /// Finds room for commands that are to be proposed: for all of them, or for none. Answers what they may take.
+    /// Admits all of the commands or none. Returns the space to reserve for them.
     pub(super) fn admit(
         &mut self,
         commands: &[Bytes],
@@ -166,7 +166,7 @@ impl<D: Disk> Node<D> {
     fn admit_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
         self.await_inherited();
         if self.admission.awaits_others {
-            // What lacks room itself may wait for long: then another member should hear of it, and lead.
+            // If applying is stalled, the wait may be long. Reject the command so that another member can take over.
             return Err(if self.waits_for_room() {
                 ProposalRefusal::NoSpace
             } else {
@@ -195,7 +195,7 @@ impl<D: Disk> Node<D> {
                 self.prefetcher.add(faults);
                 return Err(ProposalRefusal::AwaitsRoom);
             }
-            // With room on the disk nobody else waits for pages. Damage is reported by whoever needs what lies there.
+            // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
             Err(_) => return Ok(least),
         };
         let left = match room.purpose {
@@ -216,23 +216,23 @@ impl<D: Disk> Node<D> {
         self.admit_from_reserve(&room, left)
     }
 
-    /// Has all commands wait, if this member has just begun to lead, for those before that it has not applied.
+    /// On a new leader, holds back all commands until the entries of earlier terms are applied.
     fn await_inherited(&mut self) {
         let term = self.raft.term();
         if !self.raft.is_leader() || std::mem::replace(&mut self.admission.term, term) == term {
             return;
         }
         let last = self.raft.last_point().index;
-        // The last entry is the one with which it begins, and takes nothing.
+        // The last entry is the leader's own empty entry, which needs no space.
         if last > self.pipeline.applier().state().applied_index + 1 {
             self.admission.reserve(last, Demand::default());
             self.admission.awaits_others = true;
         }
     }
 
-    /// Whether commands may take more room than a disk has that was not found full so far: there they have to be counted, too.
+    /// Whether the commands may be so large that they need an exact estimate even though the disk is not known to be full.
     fn may_be_large(&self, commands: &[Bytes]) -> bool {
-        // Whoever deletes everything takes three times what there is, at most.
+        // Deleting everything needs at most three times the store's size.
         let most = Demand {
             bytes: 3 * self.store.used_bytes(),
             ..Demand::default()
@@ -241,14 +241,14 @@ impl<D: Disk> Node<D> {
             && Room::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
     }
 
-    /// Takes commands that another member has forwarded, all of them or none: they need room like this member's own.
+    /// Admits or rejects a forwarded group as a whole, by the same rules as local commands.
     pub(super) fn admit_group(&mut self, message: Message) -> Result<(), StepError> {
         let leads = self.raft.is_leader() && message.term == self.raft.term();
         let found = match &message.body {
             Body::Propose { id, data, .. } if leads => {
                 Some((*id, self.admit(data, Origin::Forwarded)))
             }
-            // The core refuses it.
+            // Raft rejects it.
             _ => None,
         };
         let from = message.from;
@@ -278,8 +278,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// A heartbeat interval has passed. What other members have forwarded and still waits is refused: they send it again as long as
-    /// a client waits for it.
+    /// Rejects the forwarded groups that still wait after a heartbeat interval. Their senders retry for as long as a client waits.
     pub(super) fn tick_admission(&mut self) {
         self.admission.tick();
         for message in std::mem::take(&mut self.admission.held) {
@@ -289,42 +288,42 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Looks again at what waits for room.
+    /// Retries the forwarded groups that wait for space.
     pub(super) fn retry_held_groups(&mut self) {
         for message in std::mem::take(&mut self.admission.held) {
-            // An error had no effect, and its sender is at fault.
+            // An error has no effect here and is the sender's fault.
             let _ = self.admit_group(message);
         }
     }
 
-    /// Pages that have to be free for this and for all that was proposed before.
+    /// Free pages needed for `bytes` and all earlier reservations, leaving `left` pages.
     fn wanted(&self, bytes: u64, left: u64) -> u64 {
         (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + left
     }
 
-    /// So many pages more at the end of the file are room enough.
+    /// Pages by which the file must grow to fit `demand`.
     fn shortfall(&self, demand: Demand, left: u64) -> u64 {
         let shortfall = self.wanted(demand.bytes, left);
         let shortfall = shortfall.saturating_sub(self.store.free_pages());
         if demand.adjacent == 0 {
             return shortfall;
         }
-        // Twice its own: a change that has to wait for a page is made anew, while its first copy is still there.
+        // Doubled, because an operation that hits a page fault is redone while its first copy is still allocated.
         let at_end = self.admission.reserved.adjacent + 2 * demand.adjacent;
         shortfall.max(at_end.saturating_sub(self.store.free_pages_at_end()))
     }
 
-    /// Finds room in a file that the disk does not let grow.
+    /// Admits commands from the free pages of a file that cannot grow.
     fn admit_from_reserve(&mut self, room: &Room, left: u64) -> Result<Demand, ProposalRefusal> {
         let demand = Demand::from(room);
         let wanted = self.wanted(demand.bytes, left);
         if wanted <= self.store.free_pages() {
-            // Pages that lie side by side somewhere are certain only for what nobody comes before.
+            // Runs of free pages are guaranteed only if no earlier proposal can allocate them.
             if !self.admission.open.is_empty() {
                 self.admission.awaits_others = true;
                 return Err(ProposalRefusal::AwaitsRoom);
             }
-            // Twice, for the same reason as at the end of the file.
+            // Doubled for the same reason as in `shortfall`.
             if !self
                 .store
                 .has_runs(&[&room.runs[..], &room.runs[..]].concat())
@@ -360,7 +359,8 @@ impl<D: Disk> Node<D> {
         Err(ProposalRefusal::NoSpace)
     }
 
-    /// With so many pages free, the next entry begins without a closer look: a disk that has never refused any gives more in time.
+    /// Free pages above which an entry starts without a space estimate. If no allocation has ever failed, the file will grow in
+    /// time.
     pub(super) fn ample_pages(&self) -> u64 {
         if self.store.was_refused_space() {
             u64::MAX
@@ -369,7 +369,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether the next entry waits for free pages: the disk may give some, or else checkpoints.
+    /// Whether the next entry should wait for free pages from file growth or a checkpoint.
     pub(super) fn awaits_free_pages(&mut self) -> bool {
         if self.admission.next_entry_pages == 0 {
             return false;
@@ -389,28 +389,28 @@ impl<D: Disk> Node<D> {
         can_wait
     }
 
-    /// Whoever waits for room goes on if the disk has answered.
+    /// Wakes the work that waits for space, if a resize has finished.
     pub(super) fn wake_waiters(&self, has_resize_finished: bool, turn: &mut Turn) {
         turn.room_settled |= has_resize_finished;
         turn.work_left |= has_resize_finished && self.admission.next_entry_pages > 0;
     }
 
-    /// Whether nothing has been applied for a while because there is no room for it.
+    /// Whether applying has been stalled for a while by lack of space.
     pub(super) fn waits_for_room(&self) -> bool {
         matches!(self.admission.stalled_since, Some((_, true)))
     }
 
-    /// Whether pages are kept for what is to be applied next, so that no upkeep may take any. What there is no room for all the
-    /// same can only get some by upkeep.
+    /// Whether free pages are reserved for the next entries, so that background work must not allocate. If applying is stalled
+    /// anyway, background work may run, because only it can free space.
     pub(super) fn has_reserved_runs(&self) -> bool {
         self.admission.has_reserved_runs && !self.admission.lacks_space
     }
 
-    /// Counts what has been applied.
+    /// Releases the reservations of applied entries.
     pub(super) fn release_reservations(&mut self, turn: &mut Turn) {
         let applied = match self.raft.is_leader() {
             true => self.pipeline.applier().state().applied_index,
-            // What becomes of the others is the next leader's business.
+            // The remaining entries are now the next leader's responsibility.
             false => u64::MAX,
         };
         self.admission.applied(applied);
@@ -424,7 +424,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Tells what lacks room.
+    /// Logs rejected commands and stalled applying.
     pub(super) fn report_space(&mut self, now_ms: u64, turn: &mut Turn) {
         if let Some(refused) = self.admission.refused.take()
             && now_ms >= self.admission.silent_until_ms
@@ -469,7 +469,7 @@ mod tests {
         assert_eq!(admission.reserved, pages(14));
         admission.applied(3);
         assert_eq!(admission.reserved, pages(11));
-        // A later term has other entries in these places.
+        // A later term overwrites these indexes.
         admission.reserve(4, pages(1));
         assert_eq!(admission.reserved, pages(1));
         admission.applied(9);

@@ -21,7 +21,7 @@ pub(super) const KIND_AUTH_STATE_RESPONSE: u8 = 49;
 
 const RESPONSE_BYTES: usize = 17;
 
-/// See the module.
+/// The pending auth state confirmations.
 #[derive(Debug, Default)]
 pub(super) struct AuthConfirmations {
     /// Confirmations that wait for their read index.
@@ -49,7 +49,7 @@ impl AuthConfirmations {
         }
     }
 
-    /// A heartbeat interval has passed.
+    /// Detects, once per heartbeat interval, whether applying has stalled.
     pub(super) fn tick(&mut self) {
         let index = self.waiting.first_index();
         self.is_stalled = index.is_some() && index == self.waited_for;

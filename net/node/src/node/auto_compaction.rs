@@ -1,5 +1,5 @@
-//! Compacting the history without being asked, as `--auto-compaction-mode` and `--auto-compaction-retention` say. The leader
-//! proposes it, by etcd's timetable; every member keeps the timetable, so that a new leader goes on where the old one was.
+//! Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`), on etcd's schedule. The leader proposes the
+//! compactions. Every member tracks the schedule, so that a new leader continues it.
 
 use crate::node::{Node, Turn};
 use crate::phrases::AUTO_COMPACTION_FAILED;
@@ -8,39 +8,39 @@ use reeve_engine::disk::Disk;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What is compacted without being asked.
+/// The retention policy of automatic compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Revisions older than this.
+    /// Compact revisions older than this.
     Periodic(Duration),
-    /// Revisions that lie so far behind the newest.
+    /// Keep this many revisions.
     Revision(u64),
 }
 
-/// A longer time is kept to by a compaction each hour.
+/// With a longer retention, compaction runs once per hour.
 const MAX_INTERVAL_MS: u64 = 60 * 60 * 1000;
 
-/// The revisions are noted so many times in the time between two compactions.
+/// How often the revision is sampled between two compactions.
 const SAMPLES_PER_INTERVAL: u64 = 10;
 
-/// The time between two compactions by number of revisions.
+/// The interval between compactions in revision mode.
 const REVISION_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 #[derive(Debug)]
 pub(crate) struct CompactionSchedule {
     what: AutoCompaction,
-    /// Unset until time has been heard of.
+    /// `None` until the first sample.
     next_sample_ms: Option<u64>,
-    /// The revisions at the last looks, the oldest first.
+    /// The sampled revisions, oldest first.
     seen: VecDeque<i64>,
-    /// The revision of the last compaction, and when it took effect; before the first one, the beginning.
+    /// The revision and time of the last compaction. Before the first one, the time of the first sample.
     last: (i64, u64),
     has_compacted: bool,
-    /// A compaction that was proposed, and when.
+    /// The revision and time of a proposed compaction that is not applied yet.
     proposed: Option<(i64, u64)>,
 }
 
-/// Where the history stands at a look.
+/// The current and the compacted revision.
 #[derive(Clone, Copy, Debug)]
 struct History {
     revision: i64,
@@ -63,7 +63,7 @@ impl CompactionSchedule {
         }
     }
 
-    /// The time between two compactions, and between two looks.
+    /// The intervals between compactions and between samples, in milliseconds.
     fn intervals(&self) -> (u64, u64) {
         match self.what {
             AutoCompaction::Periodic(age) => {
@@ -74,7 +74,7 @@ impl CompactionSchedule {
         }
     }
 
-    /// The revision to compact now, if it is time to.
+    /// Takes a sample if one is due, and returns the revision to compact now, if any.
     fn sample(&mut self, now_ms: u64, history: History, leads: bool) -> Option<i64> {
         let (pause, sample_interval) = self.intervals();
         match self.next_sample_ms {
@@ -87,7 +87,7 @@ impl CompactionSchedule {
         let wanted = match self.what {
             _ if is_first => None,
             AutoCompaction::Periodic(age) => {
-                // The whole time has to pass once; then there is a compaction each hour at least.
+                // The full retention must pass once. After that, compaction runs at least hourly.
                 let wait = if self.has_compacted {
                     pause
                 } else {
@@ -111,7 +111,7 @@ impl CompactionSchedule {
         let wanted =
             wanted.filter(|revision| leads && *revision > 0 && *revision != self.last.0)?;
         if wanted <= history.compacted {
-            // Somebody else has done it.
+            // A client or an earlier leader has already compacted it.
             self.done(wanted, now_ms);
             return None;
         }
@@ -126,7 +126,7 @@ impl CompactionSchedule {
 }
 
 impl<D: Disk> Node<D> {
-    /// Proposes a compaction when it is time to, and tells what has become of it.
+    /// Proposes a compaction when one is due, and logs its result.
     pub(crate) fn run_auto_compaction(&mut self, now_ms: u64, turn: &mut Turn) {
         let Some(schedule) = &mut self.auto_compaction else {
             return;
@@ -171,7 +171,7 @@ impl<D: Disk> Node<D> {
         let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
             unreachable!("a compaction is not nested");
         };
-        // If it is refused now, it is tried again at the next look.
+        // A rejected proposal is retried at the next sample.
         let _ = self.raft.propose(command);
         schedule.proposed = Some((revision, now_ms));
     }
@@ -183,7 +183,7 @@ mod tests {
 
     const MINUTE: u64 = 60 * 1000;
 
-    /// Every minute one revision, from 1 at the beginning; the compactions with their minutes, as the leader makes them.
+    /// Simulates one revision per minute, starting at 1. Returns the minute and revision of each compaction.
     fn compactions(what: AutoCompaction, minutes: u64, leads: fn(u64) -> bool) -> Vec<(u64, i64)> {
         let (mut schedule, mut compacted, mut all) =
             (CompactionSchedule::new(what), -1, Vec::new());
@@ -202,7 +202,7 @@ mod tests {
         all
     }
 
-    /// What etcd's loop does with the same clock and revisions.
+    /// The expected values are those of etcd's compactor with the same clock and revisions.
     #[test]
     fn periodic_mode_samples_ten_times_per_period() {
         let periodic = |minutes: u64| AutoCompaction::Periodic(Duration::from_secs(minutes * 60));
@@ -215,7 +215,7 @@ mod tests {
             compactions(periodic(10), 41, always),
             [(10, 1), (20, 10), (30, 20), (40, 30)]
         );
-        // Beyond an hour: the whole time first, then every hour.
+        // With a retention above one hour: after the full retention, then hourly.
         assert_eq!(
             compactions(periodic(180), 310, always),
             [(180, 1), (240, 55), (300, 115)]

@@ -1,50 +1,51 @@
-//! How a host has checkpoints made.
+//! The host's settings for checkpoints.
 
-/// The log between two checkpoints of a small store: disks are small where stores are.
+/// The WAL interval of a small store. It is short because small stores often have small disks.
 const LOG_BYTES: u64 = 32 << 20;
 
-/// And of a large one: applying it again takes a start about two seconds.
+/// The WAL interval of a large store. Replaying this much takes about two seconds.
 const LOG_LIMIT: u64 = 160 << 20;
 
-/// Pages written in advance at once, at most.
+/// Maximum size of one early write-back.
 const SETTLED_BYTES: u64 = 24 << 20;
 
-/// When changed pages are written to the page file, and how.
+/// When and how dirty pages are written to the page file.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointOptions {
-    /// A checkpoint begins when so many bytes of pages have changed,
+    /// Bytes of dirty pages that trigger a checkpoint.
     pub dirty_bytes: u64,
-    /// or when so many bytes were written to the log since the last one began, or, if that is more, a sixth of what a store holds
-    /// beyond a small one: the larger it is, the more a checkpoint writes,
+    /// The minimum WAL interval: bytes of WAL growth that trigger a checkpoint. The interval grows with the store, because a larger
+    /// store has larger checkpoints.
     pub log_bytes: u64,
-    /// but never more than this, as a start applies them again,
+    /// The maximum WAL interval, which bounds the replay at startup.
     pub log_limit: u64,
-    /// where so many bytes do not count that only fill blocks, as most of a lone client's do,
+    /// Bytes of block padding that do not count as WAL growth. A single client's WAL is mostly padding.
     pub padding_bytes: u64,
-    /// or, at a quiet moment, after so many entries.
+    /// Applied entries that trigger a checkpoint once the member is idle.
     pub entries: u64,
-    /// Under load too, checkpoints begin while the older of the two is this many entries behind. The log is truncated at that one.
+    /// Even under load, checkpoints start while the older one is this many entries behind. The WAL is truncated at the older one.
     pub entries_limit: u64,
-    /// A moment is quiet when nothing was appended for so many milliseconds.
+    /// Milliseconds without an append after which the member counts as idle.
     pub quiet_ms: u64,
-    /// So many bytes of changed pages that will hardly change again are written in advance.
+    /// Bytes of settled pages (dirty, but unlikely to change again) that trigger an early write-back.
     pub settled_bytes: u64,
-    /// While so many bytes of changed pages are in memory, nothing more is applied. Well above `dirty_bytes`.
+    /// Bytes of dirty pages at which applying pauses. Must be well above `dirty_bytes`.
     pub dirty_limit: u64,
-    /// Bytes written in one turn, about; more when much has changed.
+    /// Approximate bytes written per turn. Slices are larger when many pages are dirty.
     pub slice_bytes: u64,
-    /// Bytes after which the page file is flushed, so that a flush of the log never waits long for one of the page file.
+    /// Bytes between fsyncs of the page file, so that a WAL fsync never waits long behind one.
     pub sync_bytes: u64,
-    /// Bytes written in a millisecond while clients write and there is time for it, fewer beside one client; 0: as in any other turn.
+    /// Throttled write rate, in bytes per millisecond, while clients are writing. It is lower with few clients; 0 disables
+    /// throttling.
     pub pace: u64,
-    /// Entries below the older checkpoint that stay in the log for members that lag,
+    /// Entries before the older checkpoint that are retained for lagging members.
     pub keep_entries: u64,
-    /// unless the log takes more bytes than this. A member that needs what is gone gets a snapshot.
+    /// WAL size above which `keep_entries` is ignored. A member that needs a truncated entry gets a snapshot.
     pub keep_bytes: u64,
 }
 
 impl CheckpointOptions {
-    /// Options that follow from the number of bytes of changed pages after which a checkpoint begins.
+    /// Derives all options from the dirty-page threshold.
     #[must_use]
     pub fn for_dirty_bytes(dirty_bytes: u64) -> Self {
         CheckpointOptions {

@@ -1,8 +1,7 @@
-//! From the changed pages in memory to the page file: checkpoints, room in the file ahead of need, and the end of the log
-//! that no checkpoint needs any more.
+//! Writes dirty pages to the page file, grows and shrinks that file, and truncates the WAL behind checkpoints.
 //!
-//! All of it happens in slices, one a turn, and through the node's own disk: under the simulator a crash can come between
-//! any two of them.
+//! A *write-out* is a checkpoint, an early write-back of settled pages, or a spill in the middle of a large entry. It runs in
+//! slices, one per turn, through the node's own disk, so the simulator can crash the node between any two slices.
 
 mod policy;
 mod schedule;
@@ -17,47 +16,47 @@ use reeve_engine::disk::{Completion, Disk, DiskError, FileHandle, Operation};
 use reeve_engine::pages::{CheckpointJob, Progress, SpaceRequest, WritePlan};
 use reeve_engine::wal::{Record, SnapshotPoint, Space, Statistics, Wal};
 
-/// The highest byte of the tokens of operations on the page file; the log has 1.
+/// The top byte of the I/O tokens for the page file. The WAL uses 1.
 const OWNER: u64 = 2;
-/// Writes and flushes of a checkpoint.
+/// Writes and fsyncs of a write-out.
 const TOKEN_JOB: u64 = OWNER << 56 | 1;
-/// Allocation of room.
+/// Allocation and truncation of the file.
 const TOKEN_RESIZE: u64 = OWNER << 56 | 2;
 
-/// Page images that the store takes back from a checkpoint in one turn.
+/// Written pages that the store releases from a finished job per turn.
 const IMAGES_PER_TURN: usize = 1024;
 
-/// Milliseconds after which a disk that was full is asked again.
+/// Delay before an operation is retried on a full disk.
 const RETRY_MS: u64 = 1000;
 
-/// Bytes by which the page file becomes shorter at once. While the kernel is at it, no flush of the log begins.
+/// Bytes by which the page file is truncated in one step. A WAL fsync cannot start during a truncation.
 pub(super) const SHRINK_STEP_BYTES: u64 = 8 << 20;
 
-/// Room in the page file for pages to come.
+/// The state of resizing the page file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileSpace {
     Sufficient,
-    /// The disk has been asked for more, and whether it had refused before.
+    /// An allocation is in flight. The flag is set if the previous one failed.
     Growing(SpaceRequest, bool),
-    /// It has been asked for so many pages more that a command waits for. A refusal of these does not make the disk full.
+    /// An allocation of this many pages for a waiting command is in flight. Its failure does not mark the disk as full.
     GrowingOnDemand(SpaceRequest, u64),
-    /// What a refused request may have taken all the same goes back. A disk that counts as full is asked again at this time.
+    /// Space that a failed allocation may have kept is being released. Holds the retry time if the disk counts as full.
     Releasing(Option<u64>),
-    /// The disk is full. It is asked again at this time, in milliseconds.
+    /// The disk is full. Holds the retry time in milliseconds.
     Refused(u64),
-    /// The file becomes shorter, piece by piece: to the first of these lengths now, to the second in the end.
+    /// A truncation step is in flight. Holds the length after this step and the final length.
     Shrinking(u64, u64),
-    /// It has the first of these lengths, and is to have the second.
+    /// The file waits for its next truncation step. Holds the current and the final length.
     ShrinkPending(u64, u64),
 }
 
-/// Room for what a write-out overwrites. It is there, unless the file system takes new room for that, too.
+/// Whether a write-out can overwrite allocated pages. That fails only on file systems where overwrites allocate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OverwriteSpace {
     Sufficient,
-    /// The disk was full. The write-out begins again at this time, in milliseconds.
+    /// The disk was full. Holds the time in milliseconds at which the write-out restarts.
     Refused(u64),
-    /// It has begun again, and has not ended.
+    /// The write-out has restarted and not finished yet.
     Retrying,
 }
 
@@ -65,28 +64,28 @@ enum OverwriteSpace {
 pub(crate) struct Checkpoints {
     file: FileHandle,
     job: Option<CheckpointJob>,
-    /// The job has to hear of what it has submitted before it can go on.
+    /// The job cannot continue until submitted I/O completes.
     waits_for_disk: bool,
     overwrite_space: OverwriteSpace,
     file_space: FileSpace,
-    /// So many pages that a command waited for were refused. Until this time, in milliseconds, no more are asked for.
+    /// After a failed on-demand growth: until when (in milliseconds) it is not retried, and how many pages were denied.
     denied_growth: Option<(u64, u64)>,
-    /// Who waits for room may ask again.
+    /// A resize has finished, so commands that wait for space may be retried.
     has_resize_finished: bool,
-    /// When the log is asked to try again to make its next segment.
+    /// When the WAL next retries allocating a segment.
     log_retry_ms: u64,
-    /// The last checkpoint to begin holds what the one before holds: no further one brings pages back.
+    /// The last checkpoint to start is identical to the one before it, so another would free no pages.
     is_repeated: bool,
-    /// What the log had written when the last checkpoint began.
+    /// The WAL's statistics when the last checkpoint started.
     wal_at_last: Statistics,
-    /// Bytes that the log had more than the page file at the start, until a checkpoint with all of them begins. Otherwise a member
-    /// that is killed again and again would have ever more to apply.
+    /// Bytes replayed at startup, until a checkpoint that contains them starts. If they did not count as WAL growth, a member that
+    /// is killed repeatedly would have a longer replay each time.
     replayed_bytes: u64,
-    /// Since when a checkpoint is due that cannot begin, as more is applied than this member's log has durable.
+    /// Since when a due checkpoint has been blocked because the applied index is ahead of this member's WAL.
     ahead_since_ms: Option<u64>,
-    /// The last entry of the log, and since when it is the last.
+    /// The last index of the WAL, and when it was appended.
     quiet_since: (u64, u64),
-    /// Whether that was long ago when it was last looked at.
+    /// Whether the member was idle at the last check.
     was_quiet: bool,
 }
 
@@ -110,7 +109,7 @@ impl Checkpoints {
         }
     }
 
-    /// Goes on with another file; nothing may be under way in the old one, which is given back.
+    /// Switches to another file and returns the old one, which must have no I/O in flight.
     pub(crate) fn replace_file(&mut self, file: FileHandle) -> FileHandle {
         assert!(self.is_idle(), "no I/O is in flight on the old file");
         let old = std::mem::replace(&mut self.file, file);
@@ -119,13 +118,13 @@ impl Checkpoints {
         old
     }
 
-    /// Bytes that the write-out under way has written, and that it has to write in all.
+    /// The written and the total bytes of the running write-out.
     pub(super) fn progress(&self) -> Option<(u64, u64)> {
         let job = self.job.as_ref()?;
         Some((job.written_bytes(), job.total_bytes()))
     }
 
-    /// Whether nothing is under way in the file.
+    /// Whether the file has no write-out or resize in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.job.is_none() && !self.is_changing_length()
     }
@@ -140,23 +139,23 @@ impl Checkpoints {
         )
     }
 
-    /// Whether no change of the file's length is under way.
+    /// Whether no resize is in flight or pending.
     pub(crate) fn is_length_settled(&self) -> bool {
         !self.is_changing_length() && !matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
-    /// Has the file, which is `present` bytes long, end at `length` bytes.
+    /// Schedules the truncation of the file from `present` to `length` bytes.
     pub(crate) fn cut(&mut self, present: u64, length: u64) {
         assert!(self.is_length_settled(), "one change at a time");
         self.file_space = FileSpace::ShrinkPending(present, length);
     }
 
-    /// Whether a completion with this token is of the page file.
+    /// Whether an I/O token belongs to the page file.
     pub(crate) fn owns(token: u64) -> bool {
         token >> 56 == OWNER
     }
 
-    /// Whether the disk has refused room that the page file wants.
+    /// Whether the disk is too full for the page file to grow or be written.
     pub(crate) fn is_out_of_space(&self) -> bool {
         matches!(
             self.file_space,
@@ -164,7 +163,7 @@ impl Checkpoints {
         ) || self.overwrite_space != OverwriteSpace::Sufficient
     }
 
-    /// Whether the disk may have room for so many pages more that a command waits for.
+    /// Whether growing the file by `pages` for a waiting command may succeed.
     pub(crate) fn may_grow_by(&self, pages: u64) -> bool {
         !self.is_out_of_space()
             && self
@@ -172,23 +171,23 @@ impl Checkpoints {
                 .is_none_or(|(_, refused)| pages < refused)
     }
 
-    /// Takes note that so many pages were refused, which a command waits for.
+    /// Records that growing the file by `pages` for a waiting command failed.
     fn deny_growth(&mut self, pages: u64, now_ms: u64) {
         self.denied_growth = Some((now_ms + RETRY_MS, pages));
     }
 
-    /// Whether the file is to become shorter, and nothing is under way for that.
+    /// Whether the next truncation step can be submitted.
     pub(crate) fn awaits_shrink(&self) -> bool {
         matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
-    /// Some file systems keep what a request took before it was refused. It goes back: the log needs room, too.
+    /// Truncates the file after a failed allocation. Some file systems keep the partial allocation, and the WAL needs that space.
     fn release_partial_allocation(&self, store: &Store, disk: &mut impl Disk) {
         let (file, length) = (self.file, store.file_bytes().max(store.occupied_bytes()));
         disk.submit(TOKEN_RESIZE, Operation::Truncate { file, length });
     }
 
-    /// Takes the end of an operation on the page file.
+    /// Handles the completion of an operation on the page file.
     pub(crate) fn on_completion(
         &mut self,
         completion: Completion,
@@ -210,7 +209,7 @@ impl Checkpoints {
                 FileSpace::Sufficient
             }
             (FileSpace::Growing(..), Err(DiskError::NoSpace { .. })) => {
-                // The first time it was asked for much at once: there may be room for less.
+                // The first request is large. A smaller one may still succeed.
                 let is_full = store.space_refused();
                 self.release_partial_allocation(store, disk);
                 FileSpace::Releasing(is_full.then_some(now_ms + RETRY_MS))
@@ -228,7 +227,7 @@ impl Checkpoints {
             (FileSpace::Shrinking(now, end), Ok(_)) if now > end => {
                 FileSpace::ShrinkPending(now, end)
             }
-            // Some file systems need room for that, too. A file that stays longer does no harm.
+            // On some file systems truncation needs space too. A longer file is harmless.
             (FileSpace::Shrinking(..), Ok(_) | Err(DiskError::NoSpace { .. })) => {
                 FileSpace::Sufficient
             }
@@ -239,7 +238,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Has the log ask a disk that was full again.
+    /// Makes the WAL retry its segment allocation on a full disk.
     fn retry_wal_allocation(&mut self, wal: &mut Wal, now_ms: u64) {
         if wal.space() == Space::Full && now_ms >= self.log_retry_ms {
             self.log_retry_ms = now_ms + RETRY_MS;
@@ -247,8 +246,8 @@ impl Checkpoints {
         }
     }
 
-    /// Asks for room if it runs low, and asks a disk that was full again. While it is not, commands may wait for `requested_pages` pages.
-    /// Otherwise the file becomes shorter, if it is to and may.
+    /// Grows the file if free pages run low, retrying on a full disk, or by `requested_pages` for waiting commands. If no growth is
+    /// needed, continues a pending truncation.
     fn resize_file(
         &mut self,
         store: &mut Store,
@@ -281,7 +280,7 @@ impl Checkpoints {
         if let (FileSpace::ShrinkPending(present, end), Some(request)) = (self.file_space, wanted)
             && request.offset + request.length <= present
         {
-            // What was to be given back next is still there.
+            // The requested range has not been truncated yet.
             store.space_granted(request);
             self.file_space =
                 FileSpace::ShrinkPending(present, end.max(request.offset + request.length));
@@ -289,7 +288,7 @@ impl Checkpoints {
             return;
         }
         let Some(request) = wanted else {
-            // Nothing is wanted either when the file is as long as it can become.
+            // There is also no request when the file has reached its maximum size.
             if requested_pages > 0 {
                 self.deny_growth(requested_pages, now_ms);
                 self.has_resize_finished = true;
@@ -317,26 +316,26 @@ impl Checkpoints {
 }
 
 impl<D: Disk> Node<D> {
-    /// Whether so many pages wait to be written that applying has to wait.
+    /// Whether so many pages are dirty that applying must pause.
     pub(crate) fn is_over_dirty_limit(&self) -> bool {
         self.store.dirty_bytes() >= self.options.checkpoints.dirty_limit
     }
 
-    /// Whether so many pages wait to be written that work which can wait has to: clients must never meet
-    /// [`Node::is_over_dirty_limit`] because of it.
+    /// Whether so many pages are dirty that background work must pause. This keeps it from pushing clients into
+    /// [`Node::is_over_dirty_limit`].
     pub(crate) fn is_over_background_dirty_limit(&self) -> bool {
         let options = &self.options.checkpoints;
         self.store.dirty_bytes() >= options.dirty_limit.midpoint(options.dirty_bytes)
     }
 
-    /// Whether the disk is full and the room is used that is kept for what frees space. That copies pages, too, and what
-    /// it leaves comes back when two further checkpoints are complete: these must not wait until much has changed.
+    /// Whether the disk is full and the store is using its reserve. Deletes and compactions copy pages too, and the old pages are
+    /// freed only two checkpoints later, so checkpoints must not wait for their usual triggers.
     pub(crate) fn is_short_of_pages(&self) -> bool {
         self.checkpoints.is_out_of_space() && self.store.is_short_of_space()
     }
 
-    /// Whether a checkpoint is under way whose end brings pages back that are short. One that waits for room may wait for
-    /// long: what frees space goes on meanwhile.
+    /// Whether pages are short and the running checkpoint will free some. A checkpoint that is itself out of space does not count:
+    /// it may wait for long, and work that frees space must continue meanwhile.
     pub(crate) fn is_regaining_pages(&self) -> bool {
         self.is_short_of_pages()
             && self.checkpoints.job.is_some()
@@ -344,26 +343,25 @@ impl<D: Disk> Node<D> {
             && !self.pipeline.is_inside_entry()
     }
 
-    /// Whether anything has changed since the last checkpoint began.
+    /// Whether anything has changed since the last checkpoint started.
     fn has_changed_since_checkpoint(&self) -> bool {
         self.store.dirty_bytes() > 0 || self.entries_since_checkpoint() > 0
     }
 
-    /// Whether a further checkpoint brings anything back: it holds what the last one lacks, or makes the one before the same
-    /// as the last.
+    /// Whether another checkpoint may free space, by recording new changes or by replacing the older checkpoint.
     fn would_checkpoint_help(&self) -> bool {
         self.has_changed_since_checkpoint() || !self.checkpoints.is_repeated
     }
 
-    /// Whether a checkpoint that can be written may bring pages back.
+    /// Whether a checkpoint can be written and may free pages.
     pub(crate) fn can_regain_pages(&self) -> bool {
         let is_held_up = matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_));
         !is_held_up && (self.checkpoints.job.is_some() || self.would_checkpoint_help())
     }
 
-    /// Goes on with what has to reach the page file.
+    /// Starts or continues a write-out, and resizes the file.
     pub(crate) fn write_out(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        // What the file in use holds is of no use any more once a snapshot is being installed.
+        // The current file is obsolete once a snapshot is being installed.
         let is_installing = self.incoming.is_installing();
         if is_installing && matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_)) {
             self.checkpoints.job = None;
@@ -374,7 +372,7 @@ impl<D: Disk> Node<D> {
         }
         let slice = self.slice(now_ms);
         self.continue_write_out(now_ms, slice, turn)?;
-        // The record of a snapshot may wait for it.
+        // Needed during an installation too: the snapshot's WAL record may be waiting for a segment.
         self.checkpoints.retry_wal_allocation(&mut self.wal, now_ms);
         if is_installing {
             return Ok(());
@@ -421,18 +419,18 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether nothing was appended to the log for a while.
+    /// Whether the member is idle: nothing was appended to the WAL for `quiet_ms`.
     pub(crate) fn is_quiet(&self) -> bool {
         self.checkpoints.was_quiet && self.checkpoints.quiet_since.0 == self.wal.last_index()
     }
 
-    /// The entries that the newest checkpoint lacks.
+    /// The number of entries applied since the newest checkpoint.
     fn entries_since_checkpoint(&self) -> u64 {
         let applied = self.pipeline.applier().state().applied_index;
         applied - self.store.newest_checkpoint().applied_index
     }
 
-    /// Whether something waits for what a checkpoint brings back.
+    /// Whether something waits for a checkpoint to free space.
     pub(super) fn awaits_written_pages(&self) -> bool {
         self.is_disk_full
             || self.wal.space() == Space::Full
@@ -448,7 +446,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// What one turn writes when it need not wait: the more is left, the less others are spared.
+    /// The slice of an unthrottled turn. It grows with the backlog of dirty pages.
     pub(super) fn largest_slice(&self) -> Slice {
         let options = &self.options.checkpoints;
         let is_urgent = self.is_checkpoint_urgent();
@@ -464,13 +462,13 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Begins a checkpoint; or, in the midst of an entry that changes more than memory should hold, writes its pages
-    /// without one.
+    /// Starts a checkpoint if the state is consistent. Otherwise spills dirty pages if they exceed the limit, as in the middle of a
+    /// very large entry. Returns whether a job started.
     fn begin_write_out(&mut self) -> bool {
         let options = &self.options.checkpoints;
         let plan = self.write_plan();
         let state = self.pipeline.applier().state();
-        // What the page file holds must be durable in this member's own log too: its end is where replaying begins.
+        // A checkpoint may hold only entries that this member's WAL has fsynced, because the replay continues from it.
         let is_whole = !self.pipeline.is_inside_entry()
             && !self.pipeline.is_dirty()
             && (state.applied_index <= self.wal.durable_index()
@@ -529,17 +527,17 @@ impl<D: Disk> Node<D> {
             Progress::Paced => turn.work_left = true,
             Progress::Finished if job.is_out_of_space() => {
                 checkpoints.overwrite_space = OverwriteSpace::Refused(now_ms + RETRY_MS);
-                // Applying may have waited for its end.
+                // Applying may have been waiting for the write-out to end.
                 turn.work_left = true;
             }
-            // Clients wait while the store takes the images back.
+            // Releasing the written pages blocks clients, so it is done in slices.
             Progress::Finished if !self.store.take_back(job, IMAGES_PER_TURN) => {
                 turn.work_left = true;
             }
             Progress::Finished => {
                 checkpoints.overwrite_space = OverwriteSpace::Sufficient;
                 self.end_write_out()?;
-                // Applying may have waited for this.
+                // Applying may have been waiting for the write-out to end.
                 turn.work_left = true;
             }
         }
@@ -555,7 +553,7 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         self.defragmentation.checkpoint_ended();
-        // The log goes on from the older checkpoint, should the newer one not be readable.
+        // Keep the WAL from the older checkpoint on, in case the newer one is unreadable.
         let kept = self.store.oldest_checkpoint();
         if kept.applied_index > self.wal.snapshot_point().index {
             self.wal.append(Record::SnapshotPoint(SnapshotPoint {
@@ -568,7 +566,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Up to where the log may end behind a checkpoint: other members may need a part of what this one does not.
+    /// The index up to which the Raft log may be truncated, given a checkpoint's index. Lagging members may need earlier entries.
     pub(crate) fn log_floor(&self, checkpoint: u64) -> u64 {
         let options = &self.options.checkpoints;
         let is_short = self.is_disk_full || self.wal.file_bytes() > options.keep_bytes;
@@ -580,7 +578,7 @@ impl<D: Disk> Node<D> {
         self.floor_for_snapshots(floor)
     }
 
-    /// Writes a last checkpoint, so that the next start has nothing to replay, unless the disk is too full. Blocks.
+    /// Writes a final checkpoint, unless the disk is too full, so that the next startup has nothing to replay. Blocks.
     pub(crate) fn checkpoint_and_wait(
         &mut self,
         now_ms: u64,

@@ -1,9 +1,8 @@
-//! Defragmentation: pages move towards the beginning of the page file, and its free end goes back to the file system.
+//! Online defragmentation: moves pages towards the start of the page file and truncates its free end.
 //!
-//! It goes on in slices between other work: a pass over all leaves, then two checkpoints, after which nothing needs the
-//! places that were left, then the file is cut. What was kept for the checkpoints before may have stood in the way, so there
-//! can be further passes. Compacted history goes first: it need not move. A crash at any point leaves the file as the newest
-//! checkpoint describes it.
+//! It runs in slices between other work. Compacted history is swept first, so that it need not be moved. A pass then moves pages,
+//! two checkpoints free their old locations, and the file is truncated. Pages held by earlier checkpoints may have blocked some
+//! moves, so further passes can follow. After a crash at any point, the file is as the newest checkpoint describes it.
 
 use crate::NodeError;
 use crate::node::housekeeping::AwaitedSweep;
@@ -12,27 +11,27 @@ use reeve_engine::btree::DefragmentTask;
 use reeve_engine::disk::Disk;
 use reeve_engine::pages::Stop;
 
-/// Pages that one turn looks at, about.
+/// Approximate number of pages visited per turn.
 const SLICE: u32 = 64;
-/// A file that is written to all the time never becomes dense.
+/// Maximum number of passes. Under constant writes, the file never becomes fully dense.
 const PASSES: u32 = 4;
-/// The file may be opened at either of its two checkpoints.
+/// Checkpoints needed before truncation, because the file may be opened at either of its two checkpoints.
 const CHECKPOINTS: u32 = 2;
 
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
     Idle,
-    /// A pass begins when compacted history has gone.
+    /// The pass waits for compacted history to be swept.
     Waiting(AwaitedSweep),
     Moving(DefragmentTask),
-    /// So many checkpoints of the new order have to follow.
+    /// The pass has ended and waits for `left` more checkpoints.
     Settling {
         left: u32,
         is_begun: bool,
         has_moved: bool,
     },
-    /// The file is being cut for the last time.
+    /// The final truncation is in progress.
     Cutting,
 }
 
@@ -40,19 +39,19 @@ enum Stage {
 pub(crate) struct Defragmentation {
     stage: Stage,
     passes_left: u32,
-    /// Pages in runs that the last pass has found.
+    /// Pages in multi-page runs that the last pass found.
     in_runs: u64,
-    /// Bytes of pages that have moved since a checkpoint began.
+    /// Bytes of pages moved since the last checkpoint started.
     unwritten: u64,
 }
 
 impl Defragmentation {
-    /// Whether a checkpoint is worth making that nothing else asks for.
+    /// Whether a finished pass is waiting for checkpoints.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         matches!(self.stage, Stage::Settling { left: 1.., .. })
     }
 
-    /// Bytes of pages that have moved and that no checkpoint has begun to write, as long as others are to follow.
+    /// Bytes that the running pass has moved since the last checkpoint started; 0 if no pass is running.
     pub(crate) fn unwritten(&self) -> u64 {
         match self.stage {
             Stage::Moving(_) => self.unwritten,
@@ -60,7 +59,7 @@ impl Defragmentation {
         }
     }
 
-    /// A checkpoint begins.
+    /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
         self.unwritten = 0;
         if let Stage::Settling { is_begun, .. } = &mut self.stage {
@@ -68,7 +67,7 @@ impl Defragmentation {
         }
     }
 
-    /// A checkpoint is complete; it counts if it has begun after the moves.
+    /// Records the end of a checkpoint. It counts only if it started after the pass ended.
     pub(crate) fn checkpoint_ended(&mut self) {
         if let Stage::Settling { left, is_begun, .. } = &mut self.stage
             && std::mem::take(is_begun)
@@ -79,7 +78,7 @@ impl Defragmentation {
 }
 
 impl<D: Disk> Node<D> {
-    /// Begins to give back the room of the page file that is not needed; without effect while that is under way.
+    /// Starts a defragmentation, which returns unused space in the page file to the file system. Does nothing if one is running.
     pub fn defragment(&mut self) {
         if !self.is_defragmenting() {
             self.defragmentation.passes_left = PASSES;
@@ -88,7 +87,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether a defragmentation is under way.
+    /// Whether a defragmentation is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
         !matches!(self.defragmentation.stage, Stage::Idle)
@@ -100,7 +99,7 @@ impl<D: Disk> Node<D> {
         self.defragmentation.stage = Stage::Waiting(self.housekeeping.await_all());
     }
 
-    /// Does the next slice, if one is due.
+    /// Runs the next slice of a defragmentation, if one is due.
     pub(crate) fn advance_defragmentation(
         &mut self,
         now_ms: u64,
@@ -139,7 +138,7 @@ impl<D: Disk> Node<D> {
                 if let Some(length) = self.store.cut_file() {
                     self.checkpoints.cut(present, length);
                 }
-                // What stood in the way of the first pass may be gone even if nothing had to move.
+                // Pages that blocked the first pass may be free now, even if that pass moved nothing.
                 let is_first = self.defragmentation.passes_left == PASSES - 1;
                 let is_worth_it = (has_moved || is_first) && self.store.is_scattered();
                 if is_worth_it && self.defragmentation.passes_left > 0 {
@@ -179,7 +178,7 @@ impl<D: Disk> Node<D> {
                 self.defragmentation.stage = settling(moved > 0);
             }
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
-            // What has moved so far counts.
+            // End the pass and keep what it has moved.
             Err(Stop::NoSpace(_)) => self.defragmentation.stage = settling(false),
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }

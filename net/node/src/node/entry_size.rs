@@ -1,37 +1,36 @@
-//! Entries that the log takes: nothing larger is proposed, and nothing larger is taken from others.
+//! The entry size limit, which applies to local proposals and to messages from peers.
 //!
-//! The log takes no entry that does not fit into a segment. One that came so far would stop this member, and whoever led after it
-//! when the same was asked again.
+//! An entry must fit in one WAL segment. An oversized entry that reached the WAL would stop this member, and then each later leader
+//! when the client retried.
 
 use crate::node::Node;
 use reeve_engine::disk::Disk;
 use reeve_raft::{Body, ProposeError};
 
-/// A proposal was not taken. Nothing of it is in the log.
+/// Why a proposal was rejected. Nothing was appended to the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalRefusal {
-    /// It is larger than an entry of the log may be; it never will be taken.
+    /// The proposal exceeds the maximum entry size. Retrying cannot succeed.
     #[error("entry of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
-        /// Its size.
+        /// The proposal's size in bytes.
         bytes: usize,
-        /// The largest size.
+        /// The maximum entry size in bytes.
         limit: usize,
     },
-    /// It may be taken shortly: the log is behind, the page file is being given more room, or it is being looked up how much the
-    /// command takes.
+    /// Retry shortly: the WAL is behind, the page file is growing, or pages are being loaded to estimate the command's size.
     #[error("waiting for space in the WAL or the page file: retry the proposal")]
     AwaitsRoom,
-    /// The disk is full, and the page file has no room for what the command takes.
+    /// The disk is full, and the command does not fit in the page file.
     #[error("not enough disk space for the proposal")]
     NoSpace,
-    /// The consensus core does not take it, now.
+    /// Raft cannot accept the proposal at the moment.
     #[error(transparent)]
     Consensus(#[from] ProposeError),
 }
 
 impl<D: Disk> Node<D> {
-    /// Refuses what the log would not take as an entry.
+    /// Rejects an entry that is too large for the WAL.
     pub(crate) fn check_entry_size(&self, bytes: usize) -> Result<(), ProposalRefusal> {
         let limit = self.wal.largest_entry();
         if bytes <= limit {
@@ -41,7 +40,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Refuses a message with what the log would not take as an entry.
+    /// Rejects a message that contains an entry too large for the WAL.
     pub(crate) fn check_entry_sizes(&self, body: &Body) -> Result<(), ProposalRefusal> {
         let largest = match body {
             Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).max(),

@@ -1,4 +1,4 @@
-//! Between the consensus core and the rest of the node: what the core wants written, sent, read back and applied.
+//! Executes Raft's output: WAL writes, messages, log reads and committed entries.
 
 use super::recovery::consensus_entry;
 use crate::NodeError;
@@ -10,7 +10,7 @@ use reeve_engine::wal::{
 use reeve_raft::{Body, Leadership, LogReadPurpose, Role};
 
 impl<D: Disk> Node<D> {
-    /// Carries out what the core wants, until it wants nothing more.
+    /// Drains Raft and executes its output until there is none left.
     pub(crate) fn exchange(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.forward_waiting(turn);
         loop {
@@ -20,8 +20,8 @@ impl<D: Disk> Node<D> {
                 self.wal_space.note_appended(&self.wal);
                 return Ok(());
             }
-            // What the core gives out may leave before this write is durable: it holds back what may not. What it says of
-            // snapshots travels with their data.
+            // Messages may be sent before this write is durable, because Raft holds back those that must wait. Snapshot messages
+            // are dropped, because the first snapshot part carries the same information.
             let messages = self.output.messages.drain(..);
             let messages =
                 messages.filter(|message| !matches!(message.body, Body::Snapshot { .. }));
@@ -58,7 +58,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Finds the entries that the core no longer has in memory.
+    /// Fetches entries that Raft no longer has in memory from the WAL.
     fn start_log_reads(&mut self) -> Result<(), NodeError> {
         for read in std::mem::take(&mut self.output.log_reads) {
             let (from, to) = (read.first, read.last + 1);
@@ -86,7 +86,7 @@ impl<D: Disk> Node<D> {
         };
         let (_, purpose) = self.log_reads.swap_remove(place);
         if let Err(ReadError::Truncated { .. }) = entries {
-            // The log was cut while it was read: whoever needs them gets a snapshot.
+            // The WAL was truncated during the read, so the peer gets a snapshot instead.
             self.raft.entries_unavailable(purpose);
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl<D: Disk> Node<D> {
         Ok(self.raft.entries_read(purpose, entries?)?)
     }
 
-    /// Gathers the core's writes in the log, and starts their flush if none is in flight.
+    /// Appends Raft's writes to the WAL, and starts a group commit if none is in flight.
     fn write(&mut self) -> Result<(), NodeError> {
         let Some(number) = self.output.write else {
             return Ok(());

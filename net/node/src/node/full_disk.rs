@@ -1,10 +1,9 @@
-//! A member whose disk is full: what it gives up, and what it does not take, so that it goes on as soon as it can.
+//! Keeps a member with a full disk able to recover by itself.
 //!
-//! A leader refuses what clients want to store, but a follower is not asked: the leader's entries come as they are
-//! committed by others. What the log gathered for a full disk would wait in memory, and before it the records of
-//! checkpoints, which alone make segments free. So a follower takes no entries that would use up the last room of its
-//! log's segment; to its leader they are lost, and are sent again. And the entries that stay behind a checkpoint for other
-//! members go: those get a snapshot.
+//! A leader can reject client writes, but a follower receives whatever the others commit. Entries that do not fit in its WAL would
+//! queue in memory and block the checkpoint records behind them, and only those records free segments. So a follower drops entries
+//! that would use the last space in its segment, and the leader resends them. The member also stops retaining entries for lagging
+//! peers, which get a snapshot instead.
 
 use crate::node::{Node, Turn};
 use crate::phrases::DISK_FULL;
@@ -12,22 +11,22 @@ use reeve_engine::disk::Disk;
 use reeve_engine::wal::Space;
 use reeve_raft::{Body, Entry, EntryKind};
 
-/// Bytes of the log's segment that are kept for what is not an entry, if the segment is not very small.
+/// Bytes of a WAL segment that are reserved for records other than entries.
 const RESERVED_LOG_BYTES: u64 = 1 << 20;
-/// The part of a small segment that is kept.
+/// A small segment reserves at most this fraction of its size.
 const RESERVE_DIVISOR: u64 = 8;
-/// A batch of up to this part of what is kept may use half of that: a member that only lags a little goes on, and with it
-/// what frees space.
+/// A batch of up to this fraction of the reserve may use half of the reserve. A slightly lagging member can then continue, and
+/// apply the entries that free space.
 const SMALL_BATCH_DIVISOR: u64 = 4;
-/// Bytes that an entry takes in the log beside its data, at most.
+/// Upper bound on the bytes that an entry needs in the WAL besides its data.
 pub(super) const ENTRY_OVERHEAD: u64 = 64;
 
-/// Bytes of a segment of this size that are kept.
+/// The reserve of a segment of this size.
 pub(super) fn reserved_log_bytes(segment: u64) -> u64 {
     RESERVED_LOG_BYTES.min(segment / RESERVE_DIVISOR)
 }
 
-/// Bytes that have to be left of a segment of this size before these entries are taken.
+/// The free bytes that a segment of this size must have to accept these entries.
 fn space_needed(entries: &[Entry], segment: u64) -> u64 {
     let bytes: u64 = entries
         .iter()
@@ -36,7 +35,7 @@ fn space_needed(entries: &[Entry], segment: u64) -> u64 {
     let reserved = reserved_log_bytes(segment);
     let has_commands = entries.iter().any(|entry| entry.kind == EntryKind::Command);
     let kept = match has_commands {
-        // A leader that begins, and changes of the members: rare, small, and without them nothing goes on.
+        // A new leader's empty entry and membership changes are rare, small and essential for progress.
         false => reserved / 4,
         true if bytes <= reserved / SMALL_BATCH_DIVISOR => reserved / 2,
         true => reserved,
@@ -45,12 +44,12 @@ fn space_needed(entries: &[Entry], segment: u64) -> u64 {
 }
 
 impl<D: Disk> Node<D> {
-    /// Whether there is room for what a message brings.
+    /// Whether the WAL has space for the entries in a message.
     pub(crate) fn has_space_for(&self, body: &Body) -> bool {
         let Body::Append { entries, .. } = body else {
             return true;
         };
-        // With a further segment at hand it is the page file that lacks room, and what frees that has to come through.
+        // If a spare segment is ready, only the page file is out of space, and the entries that free it must get through.
         let has_segment = self.wal.space() == Space::Ready;
         if entries.is_empty() || !self.is_disk_full || has_segment {
             return true;
@@ -59,9 +58,9 @@ impl<D: Disk> Node<D> {
         room.left >= space_needed(entries, room.segment)
     }
 
-    /// Notes, and says, when the disk becomes full and when it has room again; meanwhile the log gives up what it can.
+    /// Tracks and logs whether the disk is full. While it is, truncates the WAL as far as possible.
     pub(crate) fn update_disk_full(&mut self, turn: &mut Turn) {
-        // A disk that was full is asked again now and then, and counts as full until it has granted what was asked for.
+        // The disk counts as full until a retried allocation succeeds.
         let is_full = match self.wal.space() {
             _ if self.checkpoints.is_out_of_space() => true,
             Space::Full => true,
@@ -85,7 +84,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Gives up the entries of the log that neither this member nor, as far as it keeps them for those, others need.
+    /// Truncates the entries that this member does not need and does not retain for its peers.
     pub(crate) fn truncate_log(&mut self) {
         let floor = self.log_floor(self.wal.snapshot_point().index);
         if floor >= self.wal.first_index() {

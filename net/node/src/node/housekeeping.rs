@@ -1,4 +1,4 @@
-//! Work that can wait: giving back the space of compacted history.
+//! The background sweep that reclaims the space of compacted history.
 
 use super::{Node, Turn};
 use crate::NodeError;
@@ -8,35 +8,35 @@ use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, CompactTask, SeparateTask, Step, Thoroughness};
 use reeve_engine::pages::{PageFault, Stop};
 
-/// Rows that a compaction looks at in one turn.
+/// Rows that a sweep visits per turn.
 const COMPACTION_SLICE: u32 = 256;
 
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     compaction: Option<CompactTask>,
-    /// The space is given back that a compaction at this revision gives up, as far as that costs little.
+    /// The compacted revision up to which cheaply removable dead rows have been swept.
     compacted: i64,
-    /// What costs more is left for a better moment.
+    /// Dead rows that are expensive to remove were left for a thorough sweep.
     has_left_some: bool,
-    /// Somebody waits until nothing is left: a client, or a defragmentation.
+    /// A physical compaction or a defragmentation is waiting for a thorough sweep.
     is_awaited: bool,
-    /// The compacted revision that the work for them goes up to. With each later compaction it would begin anew.
+    /// The target revision of the awaited sweep. It is fixed, so that later compactions do not restart the sweep.
     awaited_revision: Option<i64>,
-    /// Somebody has begun to wait after that was settled.
+    /// Another waiter arrived after the target was fixed and needs a further sweep.
     is_awaited_again: bool,
-    /// Sweeps that somebody has waited for, and that are over.
+    /// The number of awaited sweeps that have finished.
     awaited_sweeps: u64,
-    /// There was no room for the last step.
+    /// The last step ran out of space.
     lacks_space: bool,
-    /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
+    /// Bytes of pages that a thorough sweep has copied since the last checkpoint started.
     pub(super) swept_bytes: u64,
-    /// Space is dearer than the work that it takes.
+    /// Space is short, so every sweep is thorough.
     pub(crate) saves_space: bool,
-    /// The keys are being given their places.
+    /// The running migration to the large-store layout.
     pub(crate) migration: Option<SeparateTask>,
-    /// When it is looked at next whether they should be, in milliseconds.
+    /// When to check next whether that migration is due, in milliseconds.
     pub(crate) next_migration_check_ms: u64,
-    /// Pages are being brought in for it, while all else goes on.
+    /// Background work is waiting for pages to be loaded. Other work continues.
     waits_for_pages: bool,
 }
 
@@ -68,19 +68,19 @@ impl Housekeeping {
     }
 }
 
-/// The sweep that somebody waits for, by its number. Those that others ask for later are not its concern.
+/// The number of the sweep that a waiter needs. Sweeps requested later do not delay the waiter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AwaitedSweep(u64);
 
 impl Housekeeping {
-    /// Somebody waits until all space is given back of the compactions that were applied.
+    /// Requests a thorough sweep of all compactions applied so far.
     pub(crate) fn await_all(&mut self) -> AwaitedSweep {
         self.is_awaited = true;
         self.is_awaited_again = self.awaited_revision.is_some();
         AwaitedSweep(self.awaited_sweeps + u64::from(self.is_awaited_again))
     }
 
-    /// Up to which revision space is given back now, when the store is compacted at `compacted`.
+    /// The target revision of the current sweep, given the store's compacted revision.
     fn target(&mut self, compacted: i64) -> i64 {
         if self.is_awaited {
             *self.awaited_revision.get_or_insert(compacted)
@@ -97,36 +97,36 @@ impl Housekeeping {
         self.awaited_revision = None;
     }
 
-    /// Whether it is not over, and can go on.
+    /// Whether `sweep` is unfinished and able to make progress.
     pub(crate) fn is_under_way(&self, sweep: AwaitedSweep) -> bool {
         self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_space
     }
 
-    /// Whether nothing is to be given back now.
+    /// Whether no sweep is running.
     pub(crate) fn is_idle(&self) -> bool {
         self.compaction.is_none()
     }
 
-    /// A checkpoint begins.
+    /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
         self.swept_bytes = 0;
     }
 
-    /// The pages that it needed are there.
+    /// Resumes background work after its pages were loaded.
     pub(crate) fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
 }
 
 impl<D: Disk> Node<D> {
-    /// The revision up to which the space of compacted history is given back. Where most of a stretch of history lives,
-    /// its dead rows may stay until nothing else is to be done.
+    /// The revision up to which compacted history has been swept. Dead rows among mostly live ones may remain until the member is
+    /// idle.
     #[must_use]
     pub fn compaction_finished(&self) -> i64 {
         self.housekeeping.compacted
     }
 
-    /// Whether the store may be changed by what no entry asks for.
+    /// Whether background work may modify the store now.
     pub(crate) fn can_run_background_work(&self) -> bool {
         !(self.incoming.is_installing()
             || self.waits_for_pages
@@ -138,18 +138,18 @@ impl<D: Disk> Node<D> {
             || self.has_reserved_runs())
     }
 
-    /// Has pages brought in that only work of this kind waits for.
+    /// Requests pages for background work, without blocking applying.
     pub(crate) fn wait_in_background(&mut self, faults: Vec<PageFault>, turn: &mut Turn) {
         self.housekeeping.waits_for_pages = true;
         turn.background_faults.extend(faults);
     }
 
-    /// Whether all space of compacted history is wanted back from now on, at any price.
+    /// Sets whether all space of compacted history is reclaimed, regardless of the cost.
     pub fn save_space(&mut self, saves_space: bool) {
         self.housekeeping.saves_space = saves_space;
     }
 
-    /// Does a slice of the work that can wait, unless an entry is under way.
+    /// Runs one slice of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
         let is_wanted = self.housekeeping.is_awaited || self.housekeeping.saves_space;
@@ -196,7 +196,7 @@ impl<D: Disk> Node<D> {
             }
             Ok(Step::Refused(_)) => unreachable!("a sweep is never rejected"),
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
-            // The next turn with room goes on.
+            // The sweep resumes once there is space.
             Err(Stop::NoSpace(_)) => self.housekeeping.lacks_space = true,
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }

@@ -1,4 +1,4 @@
-//! A store that has become large gives its keys their places: what puts change of them moves apart, slice by slice.
+//! Migrates a store to the large-store layout, in slices. That layout keeps the key metadata that puts modify apart from the keys.
 
 use crate::NodeError;
 use crate::node::{Node, Turn};
@@ -6,20 +6,20 @@ use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, SeparateTask, Step};
 use reeve_engine::pages::Stop;
 
-/// Keys that one turn deals with.
+/// Keys migrated per turn.
 const SLICE: u32 = 64;
 
-/// Milliseconds between two looks at the size of the store.
+/// Interval between checks of the number of keys.
 const CHECK_INTERVAL_MS: u64 = 1000;
 
 impl<D: Disk> Node<D> {
-    /// Does the next slice, if there is one and nothing is to be given back.
+    /// Runs the next slice of the migration, if it is due and no sweep is running.
     pub(crate) fn migrate_layout(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         let least = self.options.large_store_keys;
         let housekeeping = &self.housekeeping;
         let is_running = housekeeping.migration.is_some();
         let is_check_due = is_running || now_ms >= housekeeping.next_migration_check_ms;
-        // The room that is left on a full disk is for what frees space; and what remains of the quota is the users'.
+        // On a full disk the remaining space is for deletes and compaction, and near the quota it is for user data.
         let lacks_space =
             self.is_disk_full || self.store.is_short_of_space() || housekeeping.saves_space;
         if !is_check_due
@@ -48,7 +48,7 @@ impl<D: Disk> Node<D> {
             }
             Ok(_) => turn.work_left = true,
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
-            // The next turn with room goes on.
+            // The migration resumes once there is space.
             Err(Stop::NoSpace(_)) => {}
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }

@@ -1,4 +1,4 @@
-//! Changes of the members, from the log into the store.
+//! Applies membership changes to the store and to Raft.
 
 use super::{Node, Turn};
 use crate::apply::Pause;
@@ -12,27 +12,28 @@ use reeve_engine::pages;
 use reeve_raft::{ConfigurationChange, ConfigurationState};
 
 impl<D: Disk> Node<D> {
-    /// Voters and learners, as of the applied entries. Empty on a member that joins and has not heard of the others yet.
+    /// The voters and learners as of the applied index. Empty on a joining member until it has applied the first entries or a
+    /// snapshot.
     #[must_use]
     pub fn members(&self) -> &ConfigurationState {
         self.raft.configuration()
     }
 
-    /// The members with their names and addresses, the ids that were removed, and the cluster version, as of the applied
-    /// entries. Changes are told in [`Turn::members`], but for names, client URLs and version.
+    /// The member records, the removed IDs and the cluster version, as of the applied index. [`Turn::members`] reports all changes
+    /// except those to names, client URLs and the version.
     #[must_use]
     pub fn member_records(&self) -> &MemberTable {
         self.pipeline.members()
     }
 
-    /// Whether this member was removed from the cluster. It has no part in it any more, and its log is of no use.
+    /// Whether this member was removed from the cluster. If so, it can no longer take part and its data is obsolete.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         let removed = &self.member_records().removed;
         removed.contains(&self.options.member_id)
     }
 
-    /// Applies the next entry, which changes the members. Answers what that has to wait for, if anything.
+    /// Applies the next entry, which is a membership change. Returns what it has to wait for, if anything.
     pub(crate) fn change_members(&mut self, turn: &mut Turn) -> Result<Option<Pause>, NodeError> {
         let Some(entry) = self.pipeline.next_entry() else {
             unreachable!("the pipeline has paused before a configuration entry");
@@ -51,7 +52,7 @@ impl<D: Disk> Node<D> {
         if let Ok(validated) = &validated
             && let Err(stop) = write(&mut self.store, requested.member, validated)
         {
-            // Nothing was noted yet: the same is written again when the pages are there.
+            // No in-memory state has changed yet, so the write is simply repeated after the pause.
             return Pause::from_stop(stop).map(Some);
         }
         let outcome = match validated {
@@ -81,7 +82,7 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Writes what a change comes to. May be repeated.
+/// Writes the effect of a change to the store. Idempotent.
 fn write(store: &mut Store, member: u64, validated: &ChangeOutcome) -> pages::Outcome<()> {
     match &validated.record {
         Some(record) => save_member(store, record)?,

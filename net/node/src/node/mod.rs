@@ -1,4 +1,4 @@
-//! The node: one turn of it takes what has arrived and gives out what has become of it.
+//! The [`Node`] and its main loop. Each turn consumes the pending input and produces responses and messages.
 
 mod admission;
 mod auth_state;
@@ -65,18 +65,16 @@ use snapshots::{Incoming, Outgoing};
 use version::VersionProposals;
 use wal_space::{Origin, WalSpace};
 
-/// Records that one turn applies before others have their turn.
+/// Records that one turn applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
-/// Pages that a record copies at most, nearly always: while a start applies what is left of the log, so much memory has to be there for
-/// each.
+/// Pages that one record copies, in nearly all cases. The replay at startup budgets this much memory per record.
 const PAGES_PER_RECORD: u64 = 3;
 
-/// Entries that one turn applies while pages are short: between two checkpoints they must not use up the room that is
-/// kept for what frees space.
+/// Entries applied per turn while pages are short, so that they do not exhaust the reserve between two checkpoints.
 const ENTRIES_WHEN_SHORT: usize = 64;
 
-/// One member. See the crate.
+/// One member of a cluster. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Node<D> {
     options: NodeOptions,
@@ -98,15 +96,15 @@ pub struct Node<D> {
     completions: Vec<Completion>,
     events: Events,
     published_revision: i64,
-    /// The last entry of the log when the node was started.
+    /// The last index of the WAL at startup.
     recovered_index: u64,
     waits_for_pages: bool,
-    /// The disk has refused room, for the log or for the page file, and has not granted any since.
+    /// An allocation for the WAL or the page file has failed, and none has succeeded since.
     is_disk_full: bool,
     encoder: Encoder,
     version_proposals: VersionProposals,
     expiry: Expiry,
-    /// Entries that are being read back, and for whom.
+    /// WAL reads in flight, and their purposes.
     log_reads: Vec<(Ticket, LogReadPurpose)>,
     reads: WaitingReads,
     auth_confirmations: AuthConfirmations,
@@ -115,7 +113,7 @@ pub struct Node<D> {
     lease_requests: LeaseRequests,
     slow_disk: SlowDisk,
     page_files: Box<dyn PageFiles>,
-    /// Snapshots on their way to other members, and to this one.
+    /// Snapshots being sent to other members.
     outgoing: Outgoing,
     incoming: Incoming,
     corruption_checks: CorruptionChecks,
@@ -187,28 +185,28 @@ impl<D: Disk> Node<D> {
         &self.disk
     }
 
-    /// A read side for one more reactor.
+    /// Creates a reader of the store, one per reactor.
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.store.reader()
     }
 
-    /// Where the common history stands, unpublished entries included.
+    /// The replicated state, including entries that are applied but not yet published.
     #[must_use]
     pub fn state(&self) -> State {
         self.pipeline.applier().state()
     }
 
-    /// Whether somebody wants the events of the roots to come, as is assumed at first.
+    /// Sets whether future roots come with their watch events. The default is `true`.
     pub fn keep_events(&mut self, keep: bool) {
         self.events.want(keep);
     }
 
-    /// Proposes an encoded command. Its answer comes out of a later turn, under its request id, once this member has
-    /// applied it; or its refusal. If another member leads, the command goes there with the next turn.
+    /// Proposes an encoded command. A later turn returns its result under its request ID, once this member has applied it, or
+    /// reports its rejection. A follower forwards the command to the leader in the next turn.
     ///
     /// # Errors
-    /// [`ProposalRefusal`]; nothing of it is in the log.
+    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
         self.check_entry_size(command.len())?;
         if self.raft.is_leader() {
@@ -223,7 +221,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// One heartbeat interval has passed.
+    /// Advances the node's timers by one heartbeat interval.
     pub fn tick(&mut self) {
         self.raft.tick();
         self.forwarding.tick();
@@ -235,27 +233,27 @@ impl<D: Disk> Node<D> {
         self.tick_admission();
     }
 
-    /// The pages of [`Turn::background_faults`] are there.
+    /// Reports that the pages in [`Turn::background_faults`] were loaded.
     pub fn background_pages_arrived(&mut self) {
         self.outgoing.pages_arrived();
         self.housekeeping.pages_arrived();
     }
 
-    /// The pages that the last turn asked for are there.
+    /// Reports that the pages in [`Turn::faults`] were loaded.
     pub fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
 
-    /// The leases, as this member knows them.
+    /// This member's view of the leases.
     #[must_use]
     pub fn lessor(&self) -> &Lessor {
         &self.lessor
     }
 
-    /// Does what can be done now. `now_ms` is a clock that never goes back.
+    /// Does all work that is possible now. `now_ms` comes from a monotonic clock.
     ///
     /// # Errors
-    /// [`NodeError`]: the node must not be used any more.
+    /// [`NodeError`]; the node must not be used afterwards.
     pub fn turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         (turn.work_left, turn.work_later) = (false, false);
         self.check_fence()?;
@@ -267,7 +265,7 @@ impl<D: Disk> Node<D> {
         self.start_lease_requests(now_ms, turn);
         self.exchange(now_ms, turn)?;
         self.apply(now_ms, turn)?;
-        // What has been applied may let the core go on, and what it then wants written should not wait.
+        // Applying may have unblocked Raft, and its new writes should not wait for the next turn.
         let waiting = self.pipeline.waiting();
         self.exchange(now_ms, turn)?;
         turn.work_left |= self.pipeline.waiting() > waiting;
@@ -292,12 +290,12 @@ impl<D: Disk> Node<D> {
         turn.room_settled |= self.wal_space.take_wakeup();
         turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
-        // Whatever comes next may take long: what readers have left behind must not wait for it.
+        // The next turn may be far off. Unpin, so that retired pages can be reclaimed meanwhile.
         self.store.rest();
         Ok(())
     }
 
-    /// Takes what the disk has finished.
+    /// Dispatches completed disk operations.
     fn collect_completions(&mut self, now_ms: u64) -> Result<(), NodeError> {
         let mut completions = std::mem::take(&mut self.completions);
         self.disk.reap(&mut completions);
@@ -326,7 +324,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Applies what is committed, publishes it, and gives out the answers.
+    /// Applies committed entries, publishes the root and returns the results.
     fn apply(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         if self.incoming.is_installing() {
             return Ok(());
@@ -337,7 +335,7 @@ impl<D: Disk> Node<D> {
                 || self.awaits_wal(now_ms)
                 || self.awaits_free_pages())
         {
-            // What is finished is answered; the rest follows when pages have been written.
+            // Respond to the finished entries. The rest waits until pages have been written.
             self.publish(turn)?;
         } else if !self.waits_for_pages {
             match self.run_pipeline(now_ms, turn)? {
@@ -353,7 +351,7 @@ impl<D: Disk> Node<D> {
         for answered in self.pipeline.take_answers() {
             if let Ok(Applied::LeaseRevoked { .. }) = answered.outcome {
                 turn.leases_revoked += 1;
-                // Nobody waits for the end of a lease that has run out.
+                // The revoke of an expired lease has no request ID.
                 let has_expired = answered.request == RequestId::default();
                 turn.leases_expired += u64::from(has_expired && self.lessor.is_primary());
             }
@@ -398,7 +396,7 @@ impl<D: Disk> Node<D> {
                 usize::MAX
             },
             ample_pages: self.ample_pages(),
-            // Whoever has waited for free pages has got them, or all that there are.
+            // An entry that waited for free pages now has them, or all that are available.
             force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,
         };
@@ -411,10 +409,10 @@ impl<D: Disk> Node<D> {
                     if let Some(pause) = self.change_members(turn)? {
                         return Ok(pause);
                     }
-                    // There may be others now.
+                    // The budget depends on whether the member is alone, which may have changed.
                     self.records_at_once()
                 }
-                // It was reckoned with pages that were not copied after all.
+                // The replay budget assumes that pages are copied. If fewer were, there is more budget.
                 Pause::Budget if limits.budget.left() == 0 => match self.records_at_once() {
                     APPLY_BUDGET => return Ok(pause),
                     more => more,
@@ -425,8 +423,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Records that this turn may apply. Between two turns the store is published, and from then on each page is copied before it
-    /// is changed. So what the log has more than the page file is applied in few turns, unless other members wait for this one.
+    /// The record budget of this turn. Each turn publishes the store, after which every page is copied again before it is modified.
+    /// So the replay at startup uses few large turns, unless other members are waiting for this one.
     fn records_at_once(&self) -> u32 {
         let applied = self.pipeline.applier().state().applied_index;
         if applied >= self.recovered_index || !self.is_alone() {
@@ -438,7 +436,7 @@ impl<D: Disk> Node<D> {
         records.unwrap_or(u32::MAX).max(APPLY_BUDGET)
     }
 
-    /// Whether there is no other member.
+    /// Whether this is the only member.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         let own = self.options.member_id;
@@ -476,7 +474,7 @@ impl<D: Disk> Node<D> {
                 self.waits_for_pages = true;
                 turn.faults = faults;
             }
-            // It is asked for at the end of the turn, and its arrival begins another.
+            // The file is grown at the end of the turn, and the completion triggers another turn.
             Pause::Room => self.admission.lacks_space = true,
             Pause::FreePages(pages) => {
                 self.admission.next_entry_pages = pages;
@@ -487,38 +485,37 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Where a node stands.
+/// The status of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Current term.
     pub term: u64,
-    /// The leader's id; 0 if none is known.
+    /// The leader's ID; 0 if none is known.
     pub leader: u64,
     /// The last entry known to be committed.
     pub committed: u64,
     /// The last entry whose effect is published.
     pub applied: u64,
-    /// Whether reads from the published root are linearizable without asking anybody.
+    /// Whether reads of the published root are linearizable without a ReadIndex round.
     pub local_reads_valid: bool,
-    /// Bytes of the page file that hold pages, or have held some and are free again; room that was never used is not
-    /// counted.
+    /// Bytes of the page file that are in use or were freed. Preallocated space that was never used is not counted.
     pub file_bytes: u64,
-    /// Bytes of it that are in use.
+    /// Bytes of the page file that are in use.
     pub used_bytes: u64,
-    /// Whether requests that grow the store have to be refused.
+    /// Whether the disk is full, so that requests that grow the store must be rejected.
     pub no_space: bool,
-    /// Whether nothing has been applied for a while because the disk has no room for it.
+    /// Whether applying has been stalled for a while by lack of disk space.
     pub waits_for_room: bool,
-    /// Whether this member has no vote.
+    /// Whether this member is a learner.
     pub learner: bool,
     /// Whether the cluster version is committed.
     pub version_settled: bool,
-    /// Whether authorization is on, and of which revision users and roles are.
+    /// Whether auth is enabled, and the auth revision.
     pub auth: AuthState,
 }
 
 impl<D: Disk> Node<D> {
-    /// Where the node stands now.
+    /// The node's current status.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -526,7 +523,7 @@ impl<D: Disk> Node<D> {
             leader: self.raft.leader().unwrap_or(0),
             committed: self.raft.commit_index(),
             applied: self.raft.applied_index(),
-            // Whatever was answered was published before.
+            // Every acknowledged write was published before its response.
             local_reads_valid: self.raft.local_reads_valid(),
             file_bytes: self.store.occupied_bytes(),
             used_bytes: self.store.used_bytes(),
@@ -538,10 +535,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Finishes what is under way on the disk, writes a last checkpoint, and seals the log. Blocks: it is for a clean stop.
+    /// Shuts down cleanly: completes pending I/O, writes a final checkpoint and seals the WAL. Blocks.
     ///
     /// # Errors
-    /// [`NodeError`]; what was acknowledged is safe all the same.
+    /// [`NodeError`]; acknowledged writes are safe regardless.
     pub fn seal(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         while self.wal.is_pending() && self.disk.outstanding() > 0 {
             self.wait_for_disk(now_ms)?;
@@ -557,7 +554,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Waits until the disk has finished something, and takes note of it.
+    /// Blocks until a disk operation completes, and dispatches it.
     fn wait_for_disk(&mut self, now_ms: u64) -> Result<(), NodeError> {
         let mut completions = std::mem::take(&mut self.completions);
         self.disk.wait(&mut completions);

@@ -1,11 +1,11 @@
-//! How fast pages go to the disk while clients write.
+//! Throttles page file writes while clients are writing.
 //!
-//! A flush of the log waits for all that the disk was given before, and pages are given to it by the hundred megabytes. So as long as
-//! clients write, they go at a steady pace, in small pieces, and what makes many of them waits. Nothing of that holds where
-//! memory, the log or the disk runs full, or when nobody writes.
+//! A WAL fsync waits for everything already queued on the device, and a checkpoint can queue hundreds of megabytes. So while
+//! clients write, pages are written at a steady rate in small slices, and background work that dirties many pages waits. There is
+//! no throttling when no client writes, or when memory, the WAL or the disk is running out.
 //!
-//! One client's put takes a flush and little more, so it notices pieces that a thousand clients do not. It meets far smaller
-//! ones, at a slower pace, as long as the pages are written in time all the same.
+//! A single client's put takes little more than one fsync, so it notices slices that a thousand clients would not. With few
+//! clients, slices are much smaller and the rate is lower, as long as the write-out still meets its deadlines.
 
 use super::checkpoints::SHRINK_STEP_BYTES;
 use crate::node::{Node, Turn};
@@ -13,53 +13,53 @@ use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::pages::PAGE_BYTES;
 use std::iter::zip;
 
-/// Milliseconds after an append for which clients are taken to go on writing.
+/// Clients count as active for this long after an append.
 const ACTIVE_WINDOW_MS: u64 = 200;
 
-/// What may be written at once after a while without a turn.
+/// Maximum burst credit in bytes, which accumulates between turns.
 const CREDIT_LIMIT: i64 = 1 << 20;
 
-/// Bytes after which the page file is flushed.
+/// Bytes between fsyncs of the page file while writes are throttled.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// Groups of the log up to this length are of few clients.
+/// WAL groups up to this size indicate few clients.
 const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
-/// Beside few clients the page file is flushed after so many bytes, which take about as long as a flush of the log,
+/// Bytes between fsyncs of the page file with few clients. Such an fsync takes about as long as one of the WAL.
 const GENTLE_SYNC_BYTES: u64 = 64 << 10;
 
-/// and is written at this part of the pace.
+/// With few clients, the rate is divided by this.
 const GENTLE_PACE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct WritePace {
-    /// Bytes that may be written; less than none after a large piece.
+    /// Bytes that may be written now. Negative after a large write.
     credit: i64,
-    /// Up to when it was reckoned.
+    /// When `credit` was last updated.
     updated_ms: u64,
-    /// The last entry of the log, and since when it is the last.
+    /// The last index of the WAL, and when it was appended.
     last_append: (u64, u64),
-    /// When the file may become shorter again.
+    /// The earliest time of the next truncation step.
     next_shrink_ms: u64,
-    /// When pages were moved the last time.
+    /// When defragmentation last moved pages.
     moved_ms: u64,
-    /// The amounts of the deadlines when the last write-out began.
+    /// The counters of `deadlines` when the last write-out started.
     begun_at: [u64; 3],
 }
 
-/// What may be written in a turn.
+/// How much a turn may write to the page file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slice {
-    /// Bytes, about.
+    /// Approximate number of bytes.
     pub(super) bytes: u64,
-    /// Bytes after which they are flushed.
+    /// Bytes between fsyncs.
     pub(super) sync_bytes: u64,
-    /// Whether a start would take too long if the checkpoint did not end soon.
+    /// Whether the checkpoint must finish soon to keep the replay after a crash short.
     pub(super) is_urgent: bool,
 }
 
 impl WritePace {
-    /// Takes note of the last entry of the log.
+    /// Records the last index of the WAL.
     fn look(&mut self, last_index: u64, now_ms: u64) {
         if self.last_append.0 != last_index {
             self.last_append = (last_index, now_ms);
@@ -70,7 +70,7 @@ impl WritePace {
         now_ms.saturating_sub(self.last_append.1) < ACTIVE_WINDOW_MS
     }
 
-    /// What may be written by now, at so many bytes a millisecond.
+    /// Adds the credit earned since the last call, and returns the bytes that may be written.
     fn credit(&mut self, bytes_per_ms: u64, now_ms: u64) -> u64 {
         let passed = now_ms.saturating_sub(self.updated_ms);
         self.updated_ms = now_ms;
@@ -79,7 +79,7 @@ impl WritePace {
         u64::try_from(self.credit).unwrap_or(0)
     }
 
-    /// Takes note of what was written.
+    /// Deducts written bytes from the credit.
     pub(super) fn spend(&mut self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.credit = self.credit.saturating_sub(bytes).max(-CREDIT_LIMIT);
@@ -87,14 +87,14 @@ impl WritePace {
 }
 
 impl<D: Disk> Node<D> {
-    /// Whether clients write, and nothing makes it urgent that pages are written.
+    /// Whether clients are writing and nothing waits for a checkpoint to free space.
     pub(super) fn should_throttle(&self, now_ms: u64) -> bool {
         self.options.checkpoints.pace > 0
             && self.pace.is_written_to(now_ms)
             && !self.awaits_written_pages()
     }
 
-    /// What may be written to the page file in this turn.
+    /// The slice for this turn.
     pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
         self.pace.look(self.wal.last_index(), now_ms);
         let options = self.options.checkpoints;
@@ -120,8 +120,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// What brings the time nearer at which a write-out gives up the pace, each with the amount at which it does: the log that counts,
-    /// all of the log, whose padding begins to count at some point, and changed pages.
+    /// The counters that end throttling, each with its limit: counted WAL bytes, all WAL bytes (padding counts once it exceeds its
+    /// allowance), and dirty bytes.
     fn deadlines(&self) -> [(u64, u64); 3] {
         let (counted, late) = self.wal_deadline();
         let padded = late.saturating_add(self.options.checkpoints.padding_bytes);
@@ -132,18 +132,19 @@ impl<D: Disk> Node<D> {
         ]
     }
 
-    /// What is being written counts until all of it is, and clients change others meanwhile.
+    /// The dirty bytes at which throttling ends. This is above the checkpoint trigger, because pages count as dirty until the whole
+    /// write-out ends and clients dirty more meanwhile.
     fn max_throttled_dirty_bytes(&self) -> u64 {
         let dirty_bytes = self.options.checkpoints.dirty_bytes;
         dirty_bytes + dirty_bytes / 2
     }
 
-    /// Takes note that a write-out has begun.
+    /// Records the start of a write-out.
     pub(super) fn begin_pace(&mut self) {
         self.pace.begun_at = self.deadlines().map(|(amount, _)| amount);
     }
 
-    /// Whether few clients write, nothing waits for the pages, and these are ahead of all their deadlines.
+    /// Whether the lowest rate applies: few clients write, nothing waits for the write-out, and it is ahead of all its deadlines.
     fn may_write_gently(&self) -> bool {
         let Some(progress) = self.checkpoints.progress() else {
             return false;
@@ -159,8 +160,8 @@ impl<D: Disk> Node<D> {
             && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
     }
 
-    /// How many pages a defragmentation may look at now, `most` if nobody else writes: what it moves has to be written, and while it
-    /// is at it, puts wait.
+    /// The pages that defragmentation may visit now; `most` if no client is writing. Moved pages have to be written, and puts wait
+    /// during a slice.
     pub(super) fn pages_to_move(&mut self, most: u32, now_ms: u64) -> Option<u32> {
         if !self.should_throttle(now_ms) {
             return Some(most);
@@ -169,12 +170,12 @@ impl<D: Disk> Node<D> {
             return None;
         }
         self.pace.moved_ms = now_ms;
-        // Not all that it looks at moves.
+        // Doubled, because not every visited page is moved.
         let pages = 2 * self.options.checkpoints.pace / PAGE_BYTES as u64;
         Some(u32::try_from(pages).map_or(most, |pages| pages.clamp(1, most)))
     }
 
-    /// Whether the file may become shorter by a further piece: the disk is busy with what is let go of, too.
+    /// Whether the next truncation step may run. Truncation keeps the disk busy too, so it is throttled.
     pub(super) fn may_shrink(&mut self, now_ms: u64, turn: &mut Turn) -> bool {
         if !self.checkpoints.awaits_shrink() {
             return false;
@@ -184,14 +185,14 @@ impl<D: Disk> Node<D> {
             return false;
         }
         let pace = self.options.checkpoints.pace.max(1);
-        // It costs a disk less than to write as much.
+        // Truncating is cheaper than writing the same number of bytes.
         self.pace.next_shrink_ms = now_ms + SHRINK_STEP_BYTES / pace / 4;
         true
     }
 }
 
-/// Whether so much of some work is done that it ends before half of its time is used; each is a part and the whole. It is given
-/// the first sixteenth to get going.
+/// Whether `done` of `work` is on track to finish in half of `time`, of which `used` has passed. The first sixteenth of the time is
+/// a grace period.
 fn is_ahead((done, work): (u64, u64), (used, time): (u64, u64)) -> bool {
     let [done, work, used, time] = [done, work, used, time].map(u128::from);
     16 * used * work < time * (work + 7 * done)
@@ -209,7 +210,7 @@ mod tests {
         assert_eq!(pace.credit(1000, 5), 0);
         assert_eq!(pace.credit(1000, 7), 0);
         assert_eq!(pace.credit(1000, 8), 500);
-        // Neither a long wait nor a long piece is made up for.
+        // Both the credit after a long pause and the debt after a large write are capped.
         assert_eq!(pace.credit(1000, 1_000_000), CREDIT_LIMIT as u64);
         pace.spend(u64::MAX);
         assert_eq!(

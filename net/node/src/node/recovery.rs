@@ -1,4 +1,4 @@
-//! From what the disk holds to a running node.
+//! Starts a node from its WAL and page file.
 
 use super::Node;
 use super::checkpoints::Checkpoints;
@@ -23,21 +23,21 @@ use reeve_raft::{
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// What a start has found.
+/// The result of [`Node::start`].
 #[derive(Debug)]
 pub struct Started<D> {
-    /// The node; it has not taken a turn yet.
+    /// The node, before its first turn.
     pub node: Node<D>,
-    /// Entries that are to be applied again.
+    /// The number of entries to replay.
     pub entries_to_apply: u64,
-    /// The commands among them, without the first ones if they are many. The host may have the pages brought in that they will
-    /// need ([`missing_pages`](reeve_engine::mvcc::missing_pages)), but need not.
+    /// The commands to replay; only the last ones if there are many. The host may prefetch their pages with
+    /// [`missing_pages`](reeve_engine::mvcc::missing_pages).
     pub commands_to_apply: Vec<Bytes>,
 }
 
 impl<D: Disk> Node<D> {
-    /// Starts a node from its log and its store, opened at a checkpoint from which the log goes on. Blocks while
-    /// pages are brought in. `page_files` is asked when a snapshot from another member arrives.
+    /// Starts a node from its WAL and its store, which must be opened at a checkpoint from which the WAL continues. Blocks while
+    /// pages are loaded. `page_files` is used to receive snapshots.
     ///
     /// # Errors
     /// [`NodeError`]; nothing has been changed.
@@ -65,7 +65,7 @@ impl<D: Disk> Node<D> {
         let kept_bytes = options.recovered_bytes;
         let mut recovered = recover_log(&mut wal, &mut disk, &state, configuration, kept_bytes)?;
         if log.created {
-            // They are durable before anything else of this log: it is written in order.
+            // The WAL is written in order, so these entries become durable before any others.
             recovered.entries = membership::found(&options, &mut wal)?;
             recovered.hard_state.commit = recovered.entries.len() as u64;
         } else if options.force_new_cluster {
@@ -86,7 +86,7 @@ impl<D: Disk> Node<D> {
         let pipeline = Pipeline::new(applier, members, &options)?;
         let housekeeping = Housekeeping::new(&store)?;
         allocate_initial_space(&mut store, file, &mut disk)?;
-        // Requests that grow the store are refused before they get here; what is committed has to be applied.
+        // Admission rejects requests that would not fit. Committed entries must be applied, so they may use the reserve.
         store.use_reserve(true);
         let node = Node::assemble(
             options,
@@ -108,7 +108,7 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Has the room allocated with which the store begins. A full disk is not an error: reads do without.
+/// Allocates the store's initial free space. A full disk is not an error, because reads need no space.
 fn allocate_initial_space(
     store: &mut Store,
     file: FileHandle,
@@ -139,7 +139,7 @@ fn load_leases(options: &NodeOptions, store: &Store) -> Result<Lessor, NodeError
         retry_ms: options.lease_retry_ms,
     });
     let mut load = LessorLoad::default();
-    // Time begins at 0 for a lessor that is not primary: it sets deadlines only when it becomes that.
+    // The time is irrelevant: a lessor sets deadlines only when it becomes primary.
     let loaded = run_to_end(store.space(), || {
         load.step(store, &mut lessor, 0, &mut Budget::unlimited())
     });
@@ -165,8 +165,8 @@ fn consensus_config(options: &NodeOptions) -> Config {
     config
 }
 
-/// The members before the first entry: none, unless an early release has founded the cluster, which noted them beside
-/// the entries.
+/// The configuration before the first entry. It is empty, unless an early release founded the cluster and stored it in a WAL
+/// record.
 fn first_configuration(wal: &Wal) -> Result<ConfigurationState, NodeError> {
     Ok(match wal.configuration() {
         bytes if bytes.is_empty() => ConfigurationState::default(),
@@ -174,7 +174,7 @@ fn first_configuration(wal: &Wal) -> Result<ConfigurationState, NodeError> {
     })
 }
 
-/// Where the log begins, for this member and for those that it may have to supply.
+/// The start point of the Raft log, including the entries retained for lagging peers.
 fn log_start(wal: &Wal, state: &State) -> LogPoint {
     let applied = LogPoint {
         index: state.applied_index,
@@ -186,7 +186,7 @@ fn log_start(wal: &Wal, state: &State) -> LogPoint {
     if before >= applied.index {
         return applied;
     }
-    // Segments that are gone may have taken the term before the first entry with them.
+    // The term before the first entry may have been deleted with its segment.
     point(before).or_else(|| point(first)).unwrap_or(applied)
 }
 
@@ -207,12 +207,12 @@ fn recover_log(
         });
     }
     let start = log_start(wal, state);
-    // The core wants one entry at least if it is to know terms.
+    // Raft accepts term runs only together with at least one entry.
     let end = read_end(wal, disk, start.index, needed.min(last), kept_bytes)?;
     let hard_state = wal.hard_state();
     Ok(Recovered {
         hard_state: HardState {
-            // A cluster begins in term 1, in which etcd's members agree on their first configuration.
+            // As in etcd, a cluster starts in term 1, the term of its initial configuration.
             term: hard_state.term.max(1),
             vote: (hard_state.vote != 0).then_some(hard_state.vote),
             commit: hard_state
@@ -228,14 +228,14 @@ fn recover_log(
     })
 }
 
-/// The end of the log.
+/// The tail of the Raft log, as loaded at startup.
 #[derive(Debug, Default)]
 struct LogEnd {
-    /// Where terms begin, in what lies before `entries`.
+    /// The first index of each term before `entries`.
     terms: Vec<LogPoint>,
     entries: Vec<Entry>,
-    /// Up to here the log is committed, to judge by the changes of the members in it: one is proposed only when the one
-    /// before is applied. The core sees this for itself, but not in what it is not given.
+    /// An index known to be committed, because a membership change is proposed only after the previous one is applied. Raft infers
+    /// this too, but only from the entries that it is given.
     proven_commit: u64,
 }
 
@@ -285,7 +285,7 @@ fn read_end(
     }
 }
 
-/// Leaves out what lies at or before `start`.
+/// Removes the term runs at or before `start`.
 fn begin_after(terms: &mut Vec<LogPoint>, start: u64) {
     let before = terms.partition_point(|run| run.index <= start + 1);
     let Some(last) = before.checked_sub(1) else {
@@ -295,7 +295,7 @@ fn begin_after(terms: &mut Vec<LogPoint>, start: u64) {
     terms.drain(..last);
 }
 
-/// An entry of the log as the core wants it.
+/// Converts a WAL entry into a Raft entry.
 pub(crate) fn consensus_entry(entry: reeve_engine::wal::Entry) -> Result<Entry, NodeError> {
     let Some(kind) = EntryKind::from_byte(entry.kind) else {
         return Err(NodeError::UnknownEntry {

@@ -1,9 +1,9 @@
-//! A leader whose disk has become slow, or is full, hands leadership over.
+//! Transfers leadership away from a leader whose disk is slow or full.
 //!
-//! The cluster commits without the leader's own disk, so a slow one is not noticed by clients at once; but a leader that
-//! cannot write cannot take a new term, and its checkpoints fall behind. Only a voter whose disk has proved to be
-//! faster takes over: with disks that are all slow nothing would be won. A full disk counts when it has no room for what another
-//! member has forwarded: then that one takes over.
+//! The cluster can commit without the leader's disk, so clients do not notice a slow one immediately. But a leader that cannot
+//! write cannot persist a new term, and its checkpoints fall behind. Leadership goes only to a voter whose disk has proved faster,
+//! because nothing is gained if all disks are slow. A full disk triggers a transfer when a forwarded command does not fit; its
+//! sender then takes over.
 
 use crate::NodeError;
 use crate::node::{Node, Turn};
@@ -12,35 +12,35 @@ use reeve_engine::disk::Disk;
 use reeve_raft::MemberId;
 use std::collections::BTreeSet;
 
-/// A flush is slow that takes longer than so many milliseconds.
+/// An fsync that takes longer than this is slow.
 const SLOW_FSYNC_MS: u64 = 500;
 
-/// So many milliseconds of slow flushes are enough.
+/// Leadership is transferred after fsyncs have been slow for this long.
 const TRANSFER_AFTER_MS: u64 = 3000;
 
-/// After so many milliseconds without a flush what was seen before counts no more.
+/// Earlier observations are discarded after this long without an fsync.
 const IDLE_RESET_MS: u64 = 3000;
 
-/// So many milliseconds lie between two attempts: while one is under way, nothing can be proposed.
+/// Minimum interval between transfer attempts. Proposals are rejected during a transfer.
 const TRANSFER_INTERVAL_MS: u64 = 5000;
 
-/// What the flushes of the log were like lately.
+/// Tracks the recent latency of WAL fsyncs.
 #[derive(Debug, Default)]
 pub(crate) struct SlowDisk {
-    /// When the flush began that is under way, as far as this was seen; and how many were done then.
+    /// When the running fsync was first observed, and the number of completed fsyncs at that time.
     begun: Option<(u64, u64)>,
-    /// When the first of an unbroken row of slow flushes began.
+    /// When the current series of slow fsyncs began.
     slow_since: Option<u64>,
-    /// When the last flush ended.
+    /// When the last fsync ended.
     ended: u64,
     peers: FastPeers,
-    /// Not before this moment leadership is handed over again.
+    /// The earliest time of the next transfer attempt.
     next_attempt: u64,
 }
 
 impl SlowDisk {
-    /// Looks at the log: how many flushes it has done, and whether one is under way or waits. Answers for how many
-    /// milliseconds all flushes have been slow.
+    /// Takes the WAL's fsync count and whether an fsync is running or pending. Returns for how many milliseconds all fsyncs have
+    /// been slow.
     fn observe(&mut self, now_ms: u64, flushes: u64, is_flushing: bool) -> u64 {
         if let Some((since, done)) = self.begun {
             if flushes > done || !is_flushing {
@@ -66,20 +66,20 @@ impl SlowDisk {
     }
 }
 
-/// Which peers make new entries durable in good time. One entry is followed at a time, from the turn in which it came.
+/// Tracks which peers persist new entries promptly. It times one entry at a time, from the turn in which it was appended.
 #[derive(Debug, Default)]
 struct FastPeers {
-    /// The last index in the turn before.
+    /// The last index in the previous turn.
     last: u64,
-    /// The entry that is followed, and since when.
+    /// The index of the timed entry, which was appended at `since`.
     target: u64,
     since: u64,
-    /// Peers that had it in good time, and those that had the one before.
+    /// The peers that acknowledged the timed entry promptly, and the same for the previous one.
     fast: [BTreeSet<MemberId>; 2],
 }
 
 impl FastPeers {
-    /// Looks at the end of the log, each turn.
+    /// Starts timing a new entry if the previous measurement has ended. Call once per turn.
     fn observe(&mut self, now_ms: u64, last: u64) {
         let is_done = self.target == 0 || now_ms.saturating_sub(self.since) > SLOW_FSYNC_MS;
         if last > self.last && is_done {
@@ -90,7 +90,7 @@ impl FastPeers {
         self.last = last;
     }
 
-    /// A peer has everything up to an index on its disk. It is quick if it takes half the time that makes a flush slow.
+    /// Records a peer's match index. The peer is fast if it acknowledged within half of the slow-fsync threshold.
     fn has(&mut self, peer: MemberId, matched: u64, now_ms: u64) {
         let is_prompt = now_ms.saturating_sub(self.since) <= SLOW_FSYNC_MS / 2;
         if self.target > 0 && matched >= self.target && is_prompt {
@@ -104,7 +104,7 @@ impl FastPeers {
 }
 
 impl<D: Disk> Node<D> {
-    /// A voter whose disk is not slow.
+    /// The most up-to-date active voter with a fast disk.
     fn fast_voter(&self) -> Option<MemberId> {
         self.raft
             .peers()
@@ -115,14 +115,15 @@ impl<D: Disk> Node<D> {
             .map(|peer| peer.member)
     }
 
-    /// Hands leadership over if the disk has been slow for long enough and another voter's is not, or to who has more room.
+    /// Transfers leadership if this member's disk has been slow for long enough and another voter's is fast, or if a peer has more
+    /// space.
     pub(crate) fn transfer_leadership_if_needed(
         &mut self,
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
         let flushes = self.wal.statistics().flushes;
-        // A log that has no room for its next group is no better than one whose flush does not end.
+        // A WAL that has no space for its next group counts as an fsync that does not end.
         let is_flushing = self.wal.is_pending();
         let last = self.raft.last_point().index;
         let slow_ms = self.slow_disk.observe(now_ms, flushes, is_flushing);
@@ -152,7 +153,7 @@ impl<D: Disk> Node<D> {
                      leadership to member {next:x}"
                 ),
             });
-            // What it has asked the other for leaves at once.
+            // Send the transfer's messages immediately.
             self.exchange(now_ms, turn)?;
         }
         Ok(())
@@ -169,7 +170,7 @@ mod tests {
         assert_eq!(disk.observe(1000, 0, true), 0);
         assert_eq!(disk.observe(1400, 0, true), 0);
         assert_eq!(disk.observe(1600, 0, true), 600);
-        // It ends, and the next one begins at once.
+        // The fsync ends, and the next one starts immediately.
         assert_eq!(disk.observe(1700, 1, true), 700);
         assert_eq!(disk.observe(2500, 1, true), 1500);
         assert_eq!(disk.observe(4100, 1, true), 3100);
@@ -195,7 +196,7 @@ mod tests {
         peers.has(2, 8, 1100);
         peers.has(2, 9, 1300);
         assert!(peers.is_fast(1) && !peers.is_fast(2));
-        // The next one to be followed is one that comes in the very turn.
+        // Only an entry appended in the current turn starts a new measurement.
         peers.observe(1400, 12);
         peers.observe(1600, 12);
         peers.has(2, 12, 1600);

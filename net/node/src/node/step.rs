@@ -1,4 +1,4 @@
-//! What comes from other members and from operators.
+//! Entry points for messages from peers, reads and membership requests.
 
 use super::auth_state::{KIND_AUTH_STATE_REQUEST, KIND_AUTH_STATE_RESPONSE};
 use super::corruption_check::{
@@ -20,66 +20,66 @@ use reeve_raft::{
     StepError, TransferError,
 };
 
-/// A message that was dropped without any effect: the peer or the link is at fault, never this member.
+/// Why a peer's message was dropped without effect. The peer or the connection is at fault, never this member.
 #[derive(Debug, thiserror::Error)]
 pub enum StepRefusal {
-    /// The message names another sender than the link it came by.
+    /// The message's sender field does not match its connection.
     #[error("message from member {from:x} claims to be from member {named:x}")]
     Sender {
-        /// Who sent it.
+        /// The member that the connection belongs to.
         from: MemberId,
-        /// Whom it names.
+        /// The sender named in the message.
         named: MemberId,
     },
-    /// No honest peer sends this.
+    /// Raft rejected the message as one that no correct peer sends.
     #[error(transparent)]
     Consensus(#[from] StepError),
-    /// A forwarded command cannot be read, so no member could apply it.
+    /// A forwarded command cannot be decoded, so no member could apply it.
     #[error("member {from:x} forwarded an invalid command: {source}")]
     Command {
-        /// Who sent it.
+        /// The sender.
         from: MemberId,
-        /// What is wrong with it.
+        /// The decoding error.
         source: CommandError,
     },
-    /// A parcel cannot be read.
+    /// A parcel cannot be decoded.
     #[error("member {from:x} sent an invalid parcel: {source}")]
     Parcel {
-        /// Who sent it.
+        /// The sender.
         from: MemberId,
-        /// What is wrong with it.
+        /// The decoding error.
         source: ParcelError,
     },
-    /// A forwarded change of the members cannot be read, so no member could apply it.
+    /// A forwarded membership change cannot be decoded, so no member could apply it.
     #[error("member {from:x} forwarded an invalid membership change")]
     Change {
-        /// Who sent it.
+        /// The sender.
         from: MemberId,
     },
-    /// An entry, or what is to become one, is larger than this member's log takes.
+    /// An entry or a forwarded proposal is too large for this member's WAL.
     #[error("member {from:x} sent an entry that does not fit in the WAL: {source}")]
     Size {
-        /// Who sent it.
+        /// The sender.
         from: MemberId,
-        /// How large it is.
+        /// The size and the limit.
         source: ProposalRefusal,
     },
-    /// The core's own message for a snapshot, which travels in parcels instead.
+    /// A Raft snapshot message arrived. Snapshots must be sent as parcels.
     #[error("member {from:x} sent a snapshot as a Raft message instead of as parcels")]
     Snapshot {
-        /// Who sent it.
+        /// The sender.
         from: MemberId,
     },
 }
 
 impl<D: Disk> Node<D> {
-    /// Takes a message that has come from the member `from`. It may be lost, repeated, delayed or overtaken, but what was
-    /// sent to an earlier process of this member must not reach this one: links end with the process.
+    /// Handles a Raft message from the member `from`. Messages may be lost, duplicated, delayed or reordered, but one sent to an
+    /// earlier process of this member must never reach this process.
     ///
-    /// Entries for which the disk has no room are dropped as if they had been lost on their way.
+    /// Entries for which the disk has no space are dropped as if the network had lost them.
     ///
     /// # Errors
-    /// [`StepRefusal`]; it had no effect.
+    /// [`StepRefusal`]; the message had no effect.
     pub fn step(&mut self, from: MemberId, message: Message) -> Result<(), StepRefusal> {
         if message.from != from {
             let named = message.from;
@@ -120,10 +120,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes a parcel that has come from the member `from`.
+    /// Handles a parcel from the member `from`.
     ///
     /// # Errors
-    /// [`StepRefusal`]; it had no effect.
+    /// [`StepRefusal`]; the parcel had no effect.
     pub fn take_parcel(&mut self, from: MemberId, bytes: &Bytes) -> Result<(), StepRefusal> {
         let refuse = |source| StepRefusal::Parcel { from, source };
         let (kind, body) = open(bytes).map_err(refuse)?;
@@ -155,11 +155,10 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Whether a group of forwarded proposals was taken or refused before, as far as is known: then it is neither taken
-    /// nor refused now.
+    /// Whether a forwarded group may have been accepted or rejected before. If so, it must be dropped silently.
     fn is_duplicate(&mut self, term: u64, from: MemberId, id: ProposalId) -> bool {
         let leads = self.raft.is_leader() && term == self.raft.term();
-        // Of others nothing is taken. (One that was removed never comes back.)
+        // Groups from non-members are never accepted, so they need no tracking. A removed member never rejoins.
         let is_member = self.raft.configuration().contains(from);
         let is_duplicate = if leads && is_member {
             !self.dedup.is_new(term, from, id)
@@ -169,7 +168,7 @@ impl<D: Disk> Node<D> {
         is_duplicate && !self.options.planted.accepts_duplicates()
     }
 
-    /// Sends to the leader what was proposed here since the last time.
+    /// Forwards the queued proposals to the leader.
     pub(crate) fn forward_waiting(&mut self, turn: &mut Turn) {
         for Group { id, commands } in self.forwarding.take_groups(self.raft.term()) {
             let forwarded = self.raft.forward(id, EntryKind::Command, commands);
@@ -188,21 +187,21 @@ impl<D: Disk> Node<D> {
         turn.refused.extend(lost);
     }
 
-    /// Asks for a linearizable read. The id comes back in [`Turn::reads`] once the root that is then published may
-    /// answer; it never comes if no leader can be reached, so the host gives up after some time. Ids are below 2^63.
+    /// Requests a linearizable read. The ID appears in [`Turn::reads`] once the published root may serve it. It never appears if no
+    /// leader is reachable, so the host must time the read out. IDs must be below 2^63.
     ///
     /// # Errors
-    /// Too many wait already.
+    /// Too many reads are pending.
     pub fn read(&mut self, id: ReadId) -> Result<(), ReadError> {
         self.raft.read_index(id)
     }
 
-    /// Proposes a change of the members, on whichever member. Its answer comes out of a later turn, under its request id,
-    /// once this member has applied it; or its refusal by the leader, which may come of an earlier change that is not
-    /// applied yet: ask again shortly. See also [`Turn::members`].
+    /// Proposes a membership change, on any member. A later turn returns its result under its request ID, once this member has
+    /// applied it, or reports that the leader rejected it. The leader rejects a change while an earlier one is unapplied, so retry
+    /// shortly. See also [`Turn::members`].
     ///
     /// # Errors
-    /// [`ProposalRefusal`]; nothing of it is in the log.
+    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn change_member(&mut self, change: &MemberChange) -> Result<(), ProposalRefusal> {
         let entry = change.to_configuration_change();
         let bytes = entry.to_bytes();
@@ -217,11 +216,10 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// As [`change_member`](Self::change_member), for a member of which nothing but the id is known, and for nobody who
-    /// waits.
+    /// Like [`change_member`](Self::change_member), but for a bare member ID and without a request that awaits the result.
     ///
     /// # Errors
-    /// [`ProposalRefusal`]; nothing of it is in the log.
+    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn propose_members(&mut self, change: &ConfigurationChange) -> Result<(), ProposalRefusal> {
         let bytes = change.to_bytes();
         self.check_entry_size(bytes.len())?;
@@ -235,7 +233,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Hands leadership to another voter.
+    /// Transfers leadership to another voter.
     ///
     /// # Errors
     /// [`TransferError`].
@@ -243,7 +241,7 @@ impl<D: Disk> Node<D> {
         self.raft.transfer_leadership(to)
     }
 
-    /// The link to a member is down: what was on its way may be lost.
+    /// Reports that the connection to a member is down, so messages in flight may be lost.
     pub fn peer_unreachable(&mut self, peer: MemberId) {
         self.raft.peer_unreachable(peer);
         self.outgoing.link_lost(peer, &self.options.snapshots);
@@ -255,7 +253,7 @@ impl<D: Disk> Node<D> {
         self.raft.peer_down(peer);
     }
 
-    /// The consensus core, to look at.
+    /// The Raft state machine, for inspection.
     #[must_use]
     pub fn consensus(&self) -> &reeve_raft::Raft {
         &self.raft

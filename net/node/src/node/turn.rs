@@ -1,4 +1,4 @@
-//! What one turn of a node gives out.
+//! The output of a node's turn.
 
 use super::leases::LeaseResponse;
 use crate::apply::{CommandResult, LongEntry};
@@ -11,69 +11,68 @@ use reeve_engine::mvcc::Events;
 use reeve_engine::pages::PageFault;
 use reeve_raft::{Leadership, Message, ReadId};
 
-/// What happened in the history between two published roots.
+/// The revisions and events between two published roots.
 #[derive(Debug)]
 pub struct PublishedRoot {
-    /// The revision before.
+    /// The revision of the previous root.
     pub after_revision: i64,
-    /// The revision now.
+    /// The revision of the new root.
     pub revision: i64,
-    /// The events in between. `None` if they are not given out: nobody wanted events when they happened, or a snapshot was
-    /// installed. As far as they are not compacted, the store has them.
+    /// The events in between. `None` if events were disabled at the time or a snapshot was installed. They can then be read from
+    /// the store, unless they are compacted.
     pub events: Option<Events>,
 }
 
-/// What a turn gives out. The host keeps one and passes it each time; what it has not taken stays.
+/// The output of a turn. The host passes the same value to every turn, and anything that it has not drained stays in it.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Answers that may leave now: what they speak of is durable on a quorum, applied and published.
+    /// Results that may be sent to clients. Their entries are durable on a quorum, applied and published.
     pub answers: Vec<CommandResult>,
-    /// Roots that were published, oldest first; only those that changed the history.
+    /// The published roots that advanced the revision, oldest first.
     pub published: Vec<PublishedRoot>,
-    /// Pages that must be brought in before applying goes on. Call [`Node::pages_arrived`](super::Node::pages_arrived) then.
+    /// Pages that must be loaded before applying can continue. Call [`Node::pages_arrived`](super::Node::pages_arrived) afterwards.
     pub faults: Vec<PageFault>,
-    /// Pages that compaction, or a snapshot for another member, needs while all else goes on. Call
-    /// [`Node::background_pages_arrived`](super::Node::background_pages_arrived) then.
+    /// Pages that background work or an outgoing snapshot needs. Call
+    /// [`Node::background_pages_arrived`](super::Node::background_pages_arrived) after loading them.
     pub background_faults: Vec<PageFault>,
-    /// Pages that will be needed soon, found in this turn. Bring them in if there is time; nobody waits for them.
+    /// Pages to prefetch, found in this turn. Loading them is optional.
     pub early_faults: Vec<PageFault>,
-    /// A snapshot was installed: the store is another one, and its readers must be got anew from
-    /// [`Node::reader`](super::Node::reader). Those of the old store go on with what it was; pages that it was to bring in need
-    /// not come. Set until the host takes it.
+    /// A snapshot has replaced the store, so get new readers from [`Node::reader`](super::Node::reader). Old readers keep seeing
+    /// the old store, and its pending page loads may be dropped. Stays set until the host clears it.
     pub store_replaced: bool,
-    /// Something is left to do that waits for nothing: take another turn soon.
+    /// More work is ready: run another turn soon.
     pub work_left: bool,
-    /// Something is left to do that should not be done at once: take another turn in a millisecond or two.
+    /// Throttled work is pending: run another turn in a millisecond or two.
     pub work_later: bool,
-    /// Lines for the operator, about what should not be.
+    /// Warnings to log.
     pub notices: Vec<String>,
-    /// Lines for the operator, about what is well but not usual.
+    /// Informational messages to log.
     pub reports: Vec<String>,
     /// Entries that took more than one turn to be applied.
     pub long_entries: Vec<LongEntry>,
-    /// Messages to other members. They may leave at once; a message that is lost does no harm.
+    /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
-    /// What else goes to other members, for [`Node::take_parcel`](super::Node::take_parcel) there.
+    /// Other messages to members, for their [`Node::take_parcel`](super::Node::take_parcel).
     pub parcels: Vec<Parcel>,
-    /// Reads that may be served from the root published now.
+    /// Reads that may be served from the currently published root.
     pub reads: Vec<ReadId>,
-    /// Requests that the leader has refused, or that were lost with it: they will never be applied, and no answer will come.
+    /// Requests that the leader rejected, or that were lost in a leader change. They will never be applied and get no result.
     pub refused: Vec<RequestId>,
-    /// Set when term, leader or role has changed: the fate of requests proposed before is open.
+    /// Set when the term, leader or role has changed. The outcome of earlier proposals is then unknown.
     pub leadership: Option<Leadership>,
-    /// Changes of the members that have taken effect here, or turned out not to fit.
+    /// Membership changes that were applied or rejected.
     pub members: Vec<MembersChanged>,
-    /// Answers to questions about leases, by the host's names for them.
+    /// Responses to lease requests, with the host's IDs.
     pub lease_answers: Vec<(u64, LeaseResponse)>,
-    /// Commands that were refused as [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost with their
-    /// leader, may be proposed again now. Set until the host takes it.
+    /// Commands that were rejected with [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost in a leader
+    /// change, may be proposed again now. Stays set until the host clears it.
     pub room_settled: bool,
-    /// What has become of tokens: the host keeps them, and takes note before it gives the answers of this turn.
+    /// Changes to auth tokens. The host stores the tokens, and must apply these before it sends this turn's responses.
     pub token_changes: Vec<TokenChange>,
-    /// Leases that have ended, until the host takes the number.
+    /// Leases revoked since the host last reset this counter.
     pub leases_revoked: u64,
-    /// Those of them that have run out under this member as leader; taken likewise.
+    /// How many of those expired while this member was the leader. The host resets it too.
     pub leases_expired: u64,
-    /// What else there is to count and to time; taken likewise.
+    /// Further counters and timings, which the host drains.
     pub measured: Measured,
 }

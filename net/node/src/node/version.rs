@@ -1,25 +1,26 @@
-//! The cluster version: what all members understand. Its leader raises it when every member reads more than was agreed.
+//! The cluster version, which includes the command format that all members support. The leader raises it once every member supports
+//! a higher format.
 
 use super::Node;
 use reeve_engine::command::{Body, ClusterVersion, Header};
 use reeve_engine::disk::Disk;
 use reeve_engine::members::MemberTable;
 
-/// etcd's version of the cluster that this release stands for.
+/// The etcd cluster version that this release reports.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// The format that every release reads.
+/// The format that every release supports.
 const FIRST_FORMAT: u64 = 1;
 
-/// What a leader has proposed: the same is not proposed twice in a term.
+/// The leader's last version proposal, so that it is not repeated within a term.
 #[derive(Debug, Default)]
 pub(crate) struct VersionProposals {
     term: u64,
     format: u64,
 }
 
-/// The format that a leader which reads up to `own` should propose, if any: the highest that all members read. Of a
-/// member that has not started nothing is known, so it might be of the oldest release.
+/// The format that a leader supporting up to `own` should propose, if any: the highest that all members support. A member that has
+/// never started is assumed to run the oldest release.
 fn wanted(table: &MemberTable, own: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let all = formats.min().unwrap_or(FIRST_FORMAT);
@@ -29,7 +30,7 @@ fn wanted(table: &MemberTable, own: u64) -> Option<u64> {
 }
 
 impl<D: Disk> Node<D> {
-    /// The highest format of commands that may be proposed, as of the applied entries; 0 until it is settled.
+    /// The highest command format that may be proposed, as of the applied index; 0 until the cluster version is set.
     #[must_use]
     pub fn agreed_format(&self) -> u64 {
         let version = &self.member_records().version;
@@ -56,7 +57,7 @@ impl<D: Disk> Node<D> {
         let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
             unreachable!("a cluster version is not nested");
         };
-        // If it is refused now, the next turn tries again.
+        // A rejected proposal is retried in the next turn.
         if self.raft.propose(command).is_ok() {
             self.version_proposals = VersionProposals { term, format };
         }

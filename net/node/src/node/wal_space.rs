@@ -1,7 +1,7 @@
-//! What a leader proposes, it takes only as fast as its log can be known to have room.
+//! Back-pressure for the WAL: a leader admits proposals only as fast as it can be sure that they fit.
 //!
-//! That the disk has no further segment shows when the log begins the last one. What was taken before has to fit into that one:
-//! otherwise it waits for room, its clients with it, and behind it the records of checkpoints, which alone make segments free.
+//! A full disk is detected only when the WAL starts its last segment, so everything admitted before then must fit in that segment.
+//! Otherwise those entries and their clients would wait for space, and block the checkpoint records that alone free segments.
 
 use super::full_disk::{ENTRY_OVERHEAD, reserved_log_bytes};
 use super::{Node, ProposalRefusal};
@@ -11,46 +11,46 @@ use reeve_engine::mvcc::{Room, RoomFor};
 use reeve_engine::wal::{Space, Wal};
 use std::collections::VecDeque;
 
-/// While so many bytes of one origin are not durable, its further commands wait before the log. That is work for six flushes; all
-/// origins together take little more than half a segment.
+/// Bytes of one origin that may await their fsync before further commands are held back. This is about six group commits; all
+/// origins together fill little more than half a segment.
 const BURST_BYTES: u64 = 6 << 20;
 
-/// Whose commands they are. Each waits only for its own, so that none can keep the others out.
+/// The source of a command. Each source has its own limit, so that none can starve the others.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     /// Clients of this member.
     Clients,
-    /// Those of other members.
+    /// Clients of other members.
     Forwarded,
-    /// Leases that have run out.
+    /// Revokes of expired leases.
     Expiry,
 }
 
-/// Bytes by [`Origin`].
+/// Byte counts indexed by [`Origin`].
 type BytesByOrigin = [u64; 3];
 
-/// See the module.
+/// Tracks the admitted bytes that are not durable yet.
 #[derive(Debug, Default)]
 pub(super) struct WalSpace {
-    /// What was proposed, and the log has not been given yet.
+    /// Bytes proposed but not yet appended to the WAL.
     proposed: BytesByOrigin,
-    /// What it has been given and is not durable, each with its last index.
+    /// Batches appended but not yet durable, each with its last index.
     appended: VecDeque<(u64, BytesByOrigin)>,
-    /// The sum of both.
+    /// The sum of `proposed` and `appended`.
     open: BytesByOrigin,
-    /// Somebody waits, and whether the log has got on since.
+    /// `Some` if a command is waiting; `true` once the WAL has made progress.
     awaited: Option<bool>,
 }
 
 impl WalSpace {
-    /// These commands are proposed.
+    /// Counts commands that are being proposed.
     pub(super) fn take(&mut self, commands: &[Bytes], origin: Origin) {
         let bytes = log_bytes(commands);
         self.proposed[origin as usize] += bytes;
         self.open[origin as usize] += bytes;
     }
 
-    /// The log has been given all that was proposed.
+    /// Records that all proposals were appended to the WAL.
     pub(super) fn note_appended(&mut self, wal: &Wal) {
         let proposed = std::mem::take(&mut self.proposed);
         if proposed != BytesByOrigin::default() {
@@ -59,14 +59,14 @@ impl WalSpace {
         self.release(wal);
     }
 
-    /// The log has flushed something, or knows more of its next segment.
+    /// Records that the WAL completed an fsync or a segment allocation.
     pub(super) fn note_progress(&mut self, wal: &Wal) {
         self.awaited = self.awaited.map(|_| true);
         self.release(wal);
     }
 
     fn release(&mut self, wal: &Wal) {
-        // What another leader has cut off never becomes durable.
+        // Entries that another leader has overwritten never become durable.
         while let Some(&(index, shares)) = self.appended.front()
             && (index <= wal.durable_index() || !wal.is_pending())
         {
@@ -77,12 +77,12 @@ impl WalSpace {
         }
     }
 
-    /// Whether commands are not durable that may need all of the next segment. Smaller ones never add up to so much.
+    /// Whether a pending command may need the whole next segment. Small commands never add up to this threshold.
     fn awaits_large(&self) -> bool {
         self.open.iter().any(|open| *open > 2 * BURST_BYTES)
     }
 
-    /// Whether those who wait should ask again.
+    /// Whether waiting commands should be retried now.
     pub(super) fn take_wakeup(&mut self) -> bool {
         self.awaited
             .take_if(|has_progressed| *has_progressed)
@@ -93,12 +93,12 @@ impl WalSpace {
 fn log_bytes(commands: &[Bytes]) -> u64 {
     let lengths = commands.iter().map(|command| command.len() as u64);
     let bytes: u64 = lengths.map(|length| length + ENTRY_OVERHEAD).sum();
-    // Blocks have headers, too.
+    // Allow for the block headers.
     bytes + bytes / 64
 }
 
 impl<D: Disk> Node<D> {
-    /// Whether the log can take these commands now.
+    /// Checks that the WAL can accept these commands now.
     pub(super) fn check_wal_space(
         &mut self,
         commands: &[Bytes],
@@ -110,7 +110,7 @@ impl<D: Disk> Node<D> {
         );
         let room = self.wal.segment_room();
         let space = match self.wal.space() {
-            // A disk that was full is being asked again.
+            // An allocation is being retried on a full disk.
             Space::Preparing if self.is_disk_full => Space::Full,
             space => space,
         };
@@ -118,10 +118,10 @@ impl<D: Disk> Node<D> {
             _ if self.wal_space.open[origin as usize] > BURST_BYTES => false,
             _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
-            // The disk may yet refuse it.
+            // The allocation of the next segment may still fail.
             Space::Preparing => false,
             _ if bytes <= BURST_BYTES => !self.wal_space.awaits_large(),
-            // It may need all of the next segment.
+            // A large command may need the whole next segment.
             Space::Ready => before < room.left || self.wal_space.open == BytesByOrigin::default(),
             Space::Full => false,
         };

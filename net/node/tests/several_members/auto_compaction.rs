@@ -1,11 +1,11 @@
-//! The leader compacts what is old; whoever leads next goes on.
+//! Automatic compaction in a cluster, including across leader changes.
 
 use super::Cluster;
 use reeve_node::AutoCompaction;
 use reeve_raft::MemberId;
 use std::time::Duration;
 
-/// Three members that keep ten seconds, each of which has started anew.
+/// Three members, restarted with a retention of ten seconds.
 fn cluster() -> (Cluster, MemberId) {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.auto_compaction = Some(AutoCompaction::Periodic(Duration::from_secs(10)));
@@ -15,7 +15,7 @@ fn cluster() -> (Cluster, MemberId) {
     (cluster, leader)
 }
 
-/// Puts once a second, for so long.
+/// Puts once per second for this many seconds.
 fn write(cluster: &mut Cluster, seconds: u64) {
     for _ in 0..seconds {
         let leader = cluster.leader().unwrap();
@@ -42,7 +42,7 @@ fn revisions_older_than_the_period_are_compacted_on_all_members() {
     write(&mut cluster, 30);
     let all = compacted(&cluster);
     let revision = cluster.node(1).state().revision;
-    // Ten seconds old at the time, and at most ten seconds more since.
+    // The compacted revision was ten seconds old, and at most ten more have passed since.
     assert!(
         revision - 22 <= all[0] && all[0] <= revision - 10,
         "{all:?} of {revision}"

@@ -1,4 +1,4 @@
-//! Members compare their states: those that agree go on, one that differs is named and stops.
+//! The corruption check: members that agree keep running, and a diverged member is reported and fenced.
 
 use super::{Cluster, cut_log};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ fn members_that_agree_raise_no_alarm() {
         }),
     );
     cluster.settle();
-    // One goes on from a snapshot, one from its disk, and all from a checkpoint and a piece of the log.
+    // One member resumes from a snapshot, one from its disk, and then all from a checkpoint and a replay.
     cluster.cut.insert(follower);
     cut_log(&mut cluster, leader);
     cluster.cut.clear();
@@ -62,7 +62,7 @@ fn members_that_agree_raise_no_alarm() {
     }
 }
 
-/// Has every member told what it reads, and waits until all know that all read it.
+/// Publishes every member's command format, and waits until the cluster version is raised.
 fn agree_on_format(cluster: &mut Cluster) {
     for id in cluster.voters.clone() {
         cluster.publish(id, COMMAND_FORMAT);
@@ -73,7 +73,7 @@ fn agree_on_format(cluster: &mut Cluster) {
     });
 }
 
-/// A parcel as a member makes it: `kind`, and numbers.
+/// Encodes a parcel of `kind` whose body consists of `numbers`.
 fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
@@ -81,9 +81,9 @@ fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
     bytes.into()
 }
 
-/// The answer to a question for a digest.
+/// The parcel kind of a digest response.
 const REPLY: u8 = 33;
-/// What the release before this one says of members that differ, and what this one says.
+/// The parcel kinds of the legacy report and the current report.
 const VERDICT: u8 = 34;
 const FINDING: u8 = 35;
 
@@ -97,7 +97,7 @@ fn a_false_report_fences_no_member() {
         let voters = cluster.voters.clone();
         for &accused in voters.iter().filter(|id| **id != leader) {
             let others: Vec<u64> = voters.iter().copied().filter(|id| *id != accused).collect();
-            // The entry, and where the digest begins, are right; its value is not.
+            // The index and the digest's start are correct, but its value is not.
             let mut numbers = vec![index, 0, 0xbad];
             if kind == FINDING {
                 numbers.push(others.len() as u64);
@@ -134,7 +134,8 @@ fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
         numbers.push(follower);
         enclosed(FINDING, &numbers)
     };
-    // Two of five, some of them named twice; strangers; those who also differ; and a finding that is fine, from elsewhere.
+    // Invalid reports: two of five members with duplicates, non-members, members listed on both sides, and a valid report from a
+    // follower.
     let too_few = told(&[others[0], others[1], others[1], others[0]]);
     let strangers = told(&[others[0], 77, 78, 79]);
     let contradiction = told(&[others[0], others[1], follower]);
@@ -171,7 +172,7 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     for id in &heard {
         cluster.node(*id).take_parcel(leader, &finding).unwrap();
     }
-    // Neither the one that has found it nor the one that it is about can say so any more.
+    // Partition both the leader that found the divergence and the diverged member.
     cluster.cut.extend([leader, named]);
     cluster.wait_until(|cluster| {
         heard.iter().all(|id| {
@@ -183,7 +184,7 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     cluster.put(next, b"after", b"v");
 }
 
-/// Members that differ, because one of them has a defect.
+/// Tests in which a planted bug makes a member diverge.
 mod planted {
     use super::*;
     use reeve_engine::alarms::{Alarm, AlarmCause, CORRUPT, NOSPACE};
@@ -191,12 +192,12 @@ mod planted {
     use reeve_engine::command::{AlarmChange, Put, Refusal};
     use reeve_node::Planted;
 
-    /// A cluster of which one member does not carry out every entry. Its members know nothing of each other's release.
+    /// A cluster in which one member skips some entries. The members have not published their command formats.
     fn cluster(voters: u64, defective: impl Fn(&Cluster) -> MemberId) -> (Cluster, MemberId) {
         plant(Cluster::new(voters, 0, 1 << 20), defective)
     }
 
-    /// The same, and its members have agreed on this release.
+    /// The same, after the cluster version was raised to this release's.
     fn agreed_cluster(voters: u64) -> (Cluster, MemberId) {
         let mut cluster = Cluster::new(voters, 0, 1 << 20);
         agree_on_format(&mut cluster);
@@ -241,7 +242,7 @@ mod planted {
                 assert_eq!(differing(&member.node), [defective], "{id}");
             }
         }
-        // Once it has left the cluster, all is well.
+        // Removing the member clears the report.
         cluster.change(ChangeKind::Remove, defective);
         cluster.tick();
         assert_eq!(differing(cluster.node(leader)), []);
@@ -250,7 +251,7 @@ mod planted {
     #[test]
     fn a_diverged_leader_stops_and_another_takes_over() {
         let (mut cluster, defective) = cluster(3, |cluster| cluster.leader().unwrap());
-        // The restart has cost it its leadership.
+        // It lost leadership in the restart.
         for _ in 0..100 {
             match cluster.leader() {
                 Some(leader) if leader == defective => break,
@@ -268,7 +269,7 @@ mod planted {
             .copied()
             .filter(|id| *id != defective)
             .collect();
-        // Answers of a leader that loses entries may not come: the commands are there all the same.
+        // A leader that skips entries may not respond, but the commands are still committed.
         for number in 0..20_u8 {
             let key = [b'k', number];
             let put = Body::Put(Put {
@@ -291,7 +292,7 @@ mod planted {
         }
     }
 
-    /// What a member answers to a command, if it answers at once.
+    /// A member's result for a command, if it responds immediately.
     fn answer(
         cluster: &mut Cluster,
         id: MemberId,
@@ -343,7 +344,7 @@ mod planted {
         let leader = cluster.leader().unwrap();
         cluster.mortal = Some(defective);
         write(&mut cluster);
-        // The leader has just found it, and now the third member is gone: one voice is not enough.
+        // The leader has just reported it, and now the third member is unreachable. One digest is not a quorum.
         let differing_from = |cluster: &Cluster| {
             let mut members = cluster.members[&leader].node.differing_members();
             members.any(|id| id == defective)
@@ -413,7 +414,7 @@ mod planted {
         cluster.wait_until(|cluster| raised(cluster, leader) == [unknown]);
         let refused = answer(&mut cluster, leader, &write_to(b"no"));
         assert_eq!(refused, Some(Err(Refusal::Corrupt)));
-        // The third member knows who is right: the alarm is taken back, and the other one is named.
+        // The third member breaks the tie: the alarm with ID 0 is disarmed, and the diverged member is reported.
         cluster.mortal = Some(defective);
         cluster.cut.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
@@ -425,7 +426,8 @@ mod planted {
         cluster.put(leader, b"after", b"v");
     }
 
-    /// Two of three that differ, the third cut off, and the alarm that names nobody raised; the third.
+    /// A cluster in which two members differ, the third is partitioned, and the alarm with ID 0 is raised. Also returns the members
+    /// involved.
     fn undecided(comparison_ticks: u64) -> (Cluster, MemberId, MemberId) {
         let (mut cluster, defective) = agreed_cluster(3);
         cluster.comparison_ticks = comparison_ticks;
@@ -444,7 +446,7 @@ mod planted {
         }
         cluster.cut.insert(third);
         write(&mut cluster);
-        // Whoever leads now begins with a comparison.
+        // A new leader starts with a check.
         let leader = cluster.leader().unwrap();
         cluster.restart(leader);
         cluster.wait_until(|cluster| cluster.leader().is_some());
@@ -485,7 +487,7 @@ mod planted {
         assert_eq!(raised(&cluster, leader), []);
         for _ in 0..10 {
             let written = answer(&mut cluster, leader, &write_to(b"after"));
-            // One that loses entries may not answer.
+            // A member that skips entries may not respond.
             assert!(!matches!(written, Some(Err(_))), "{written:?}");
         }
     }
@@ -535,7 +537,7 @@ mod planted {
             let alarm = Alarm { kind, member: 77 };
             let done = answer(&mut cluster, follower, &change(kind, 77, false));
             assert_eq!(done, Some(Ok(Applied::AlarmRaised(alarm))));
-            // A comparison that finds nothing takes nothing back.
+            // A successful check does not disarm an alarm that a client raised.
             for _ in 0..30 {
                 cluster.tick();
             }

@@ -1,4 +1,4 @@
-//! Commands that members hand to their leader: each is taken or refused once, however often and late it arrives.
+//! Forwarded commands are accepted or rejected exactly once, however often and however late they arrive.
 
 use super::*;
 use reeve_raft::Body as Said;
@@ -7,7 +7,7 @@ use reeve_raft::Body as Said;
 fn a_rejection_by_the_leader_is_reported() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    // A leader that hands over to a member out of reach takes nothing for an election timeout.
+    // During a transfer to an unreachable member, the leader rejects proposals for an election timeout.
     let mut voters = cluster.voters.iter().copied();
     let other = voters.find(|id| ![leader, follower].contains(id)).unwrap();
     cluster.cut.insert(other);
@@ -24,11 +24,11 @@ fn a_rejection_by_the_leader_is_reported() {
     assert_eq!(cluster.value(follower, b"a"), Some(b"1".to_vec()));
 }
 
-/// More than a leader remembers one by one.
+/// More groups than a leader could track individually.
 const MANY: u64 = 5000;
 
 impl Cluster {
-    /// A group with one command, as `from` would send it to the leader of this term; and its number.
+    /// A group with one command and the given number, as `from` would forward it to the leader.
     fn group(&mut self, number: u64, from: MemberId, key: &[u8], value: &[u8]) -> Said {
         let put = Body::Put(Put {
             key,
@@ -53,7 +53,7 @@ impl Cluster {
         self.node(to).step(from, message).unwrap();
     }
 
-    /// Which groups a member refuses in its next turn.
+    /// The groups that a member rejects in its next turn.
     fn refusals(&mut self, id: MemberId) -> Vec<u64> {
         let member = self.members.get_mut(&id).unwrap();
         member.node.turn(self.now_ms, &mut member.turn).unwrap();
@@ -95,7 +95,7 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     cluster.hand_over(follower, leader, term, taken.clone());
     cluster.settle();
     assert_eq!(cluster.value(leader, b"a"), Some(b"1".to_vec()));
-    // It steps down in its own term, because it hears of nobody.
+    // The partitioned leader steps down without changing its term.
     cluster.cut.insert(leader);
     cluster.wait_until(|cluster| !cluster.members[&leader].node.consensus().is_leader());
     for term in [term, term] {
@@ -103,7 +103,7 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
         cluster.hand_over(follower, leader, term, late.clone());
     }
     assert_eq!(cluster.refusals(leader), [2, 2]);
-    // And it follows another.
+    // It then follows the new leader.
     cluster.cut.clear();
     cluster.wait_until(|cluster| cluster.leader().is_some_and(|next| next != leader));
     cluster.wait_until(|cluster| cluster.members[&leader].node.consensus().term() > term);
@@ -112,7 +112,7 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     assert_eq!(cluster.refusals(leader), [2]);
 }
 
-/// With so little room nearly all that is applied has been read back.
+/// With so little memory, nearly every applied entry is read back from the WAL.
 #[test]
 fn members_with_a_tiny_entry_cache_apply_all_entries() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);

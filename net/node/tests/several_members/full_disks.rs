@@ -1,4 +1,4 @@
-//! Members whose disk is full while the others have room.
+//! Clusters in which one member's disk is full.
 
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
@@ -6,7 +6,7 @@ use reeve_engine::disk::Action;
 use reeve_engine::disk::simulated::{Fault, Request, Verdict};
 use std::path::Path;
 
-/// Well above what arrives at once, as with real segments.
+/// Much larger than one batch of entries, like a real segment.
 const SEGMENT: u64 = 1 << 20;
 
 /// Overwrites one key through the leader: the log grows, the store does not.
@@ -21,8 +21,7 @@ fn overwrite(cluster: &mut Cluster, times: u64) {
     }
 }
 
-/// What the log keeps for members that lag is given up for the room, so that the member needs no more than the others
-/// for what they hold: it has everything in the end without one more byte.
+/// The member stops retaining entries for lagging peers, so it catches up without any additional disk space.
 #[test]
 fn a_follower_with_a_full_disk_reuses_its_wal_segments() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
@@ -40,8 +39,7 @@ fn a_follower_with_a_full_disk_reuses_its_wal_segments() {
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
-/// A member whose disk cannot even hold what the others have does not keep in memory what it cannot write, and has it soon
-/// after it has got room.
+/// A member whose disk cannot hold the data does not buffer it in memory, and catches up soon after space is freed.
 #[test]
 fn a_follower_with_a_full_disk_catches_up_when_space_is_freed() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
@@ -64,7 +62,7 @@ fn a_follower_with_a_full_disk_catches_up_when_space_is_freed() {
     assert_eq!(cluster.value(follower, b"grows 1499"), Some(vec![7; 900]));
 }
 
-/// On a full disk every quiet moment makes the log as short as it can be, not only the first.
+/// On a full disk, the WAL is truncated in every idle period, not only in the first.
 #[test]
 fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
@@ -72,7 +70,7 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     cluster.checkpoint_entries = 1 << 40;
     cluster.restart(follower);
     cluster.wait_until(|cluster| cluster.leader().is_some());
-    // What the log gives up makes no room: somebody else takes it at once.
+    // Another process immediately takes the space that the WAL frees.
     let tick = |cluster: &mut Cluster| {
         let medium = &cluster.media[&follower];
         medium.set_capacity(medium.used());
@@ -100,7 +98,7 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     }
 }
 
-/// What the page file of the leader has no room for is not committed, whoever has proposed it. It goes on through its sender.
+/// A write that does not fit in the leader's page file is not committed, even if it was forwarded. Its sender takes over as leader.
 #[test]
 fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
@@ -130,7 +128,7 @@ fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership()
     assert_eq!(cluster.value(follower, b"large 1"), Some(value));
     cluster.wait_until(|cluster| cluster.leader() == Some(follower));
     cluster.put(follower, b"after", b"1");
-    // What was committed before left it room for this, too.
+    // The earlier commits left enough space for this too.
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert_eq!(cluster.value(leader, b"after"), Some(b"1".to_vec()));
 }

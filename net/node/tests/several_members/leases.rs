@@ -1,4 +1,4 @@
-//! Questions about leases, asked on every member.
+//! Lease requests on leaders and followers.
 
 use super::Cluster;
 use reeve_engine::command::{Body, LeaseGrant, Put};
@@ -64,7 +64,7 @@ fn a_request_without_a_leader_goes_to_the_next_one() {
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 50 }));
     cluster.settle();
     cluster.cut.insert(leader);
-    // The old leader does not know yet that it leads no more, and must not say that the lease lives.
+    // The old leader does not know yet that it was deposed, and must not report the lease as alive.
     for id in [leader, follower] {
         assert_eq!(
             cluster.submit_lease_request(id, LeaseRequest::KeepAlive(9)),
@@ -86,7 +86,7 @@ fn a_keepalive_for_an_expired_lease_waits_for_the_revoke() {
     let leader = cluster.leader().unwrap();
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
     cluster.settle();
-    // The lease runs out between two looks of the leader at its leases.
+    // The lease expires between two of the leader's expiry checks.
     cluster.now_ms += 5_000;
     let follower = cluster.follower();
     for id in [leader, follower] {

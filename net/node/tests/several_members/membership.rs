@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: the same on every member, whatever was asked for and wherever.
+//! Membership changes have the same result on every member, wherever they are proposed.
 
 use super::{Cluster, MemberRecord};
 use reeve_engine::apply::Applied;
@@ -7,7 +7,7 @@ use reeve_node::{CLUSTER_VERSION, MemberAction, MemberChange, MemberTable, NodeE
 use reeve_raft::MemberId;
 
 impl Cluster {
-    /// Has a change carried out by way of a member, and gives the answer it gets there.
+    /// Proposes a change on one member and returns that member's result.
     fn ask(
         &mut self,
         by: MemberId,
@@ -44,7 +44,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// What the members know, which has to be the same on these.
+    /// The member table, after asserting that it is the same on these members.
     fn table(&self, ids: &[MemberId]) -> &MemberTable {
         let table = |id| self.members[id].node.member_records();
         for id in ids {
@@ -127,7 +127,7 @@ fn changes_are_validated_identically_and_answered_by_the_proposer() {
     for _ in 0..5 {
         cluster.tick();
     }
-    // The one that joined has it all from the log.
+    // The new member has learned all of it from the log.
     let table = cluster.table(&[1, 2, 3, 4]);
     assert_eq!(table.members[&4].peer_urls, peer_urls);
     assert!(!table.members[&4].learner);
@@ -149,7 +149,7 @@ fn a_removed_member_cannot_return_even_after_restarts() {
         for _ in 0..quiet_ticks {
             cluster.tick();
         }
-        // Its host ends a member that was removed.
+        // The host stops a member that was removed.
         cluster.members.remove(&4);
         for id in 1..=3 {
             cluster.restart(id);
@@ -207,7 +207,7 @@ fn a_member_that_is_too_old_stops_before_an_unreadable_entry() {
         cluster.publish(id, 2);
     }
     cluster.wait_until(|cluster| cluster.members[&3].node.agreed_format() == 2);
-    // Checkpoints are made at quiet moments.
+    // Checkpoints are written while the cluster is idle.
     for _ in 0..20 {
         cluster.tick();
     }
@@ -236,7 +236,7 @@ fn force_new_cluster_keeps_all_entries() {
             cluster.members.remove(&id);
         }
         cluster.forced = Some(4);
-        // The second start finds it alone, and changes nothing.
+        // At the second start the member is already alone, so nothing changes.
         for _ in 0..2 {
             cluster.restart(4);
             cluster.wait_until(|cluster| cluster.leader() == Some(4));

@@ -1,4 +1,4 @@
-//! Several nodes on simulated disks, with a network that delivers everything at once unless a link is cut.
+//! Clusters of nodes on simulated disks. The network delivers messages immediately unless a member is partitioned.
 
 #![allow(clippy::unwrap_used)]
 
@@ -40,7 +40,7 @@ struct Member {
     node: Node<SimulatedDisk>,
     space: Arc<PageSpace>,
     turn: Turn,
-    /// The member part of the ids of its requests.
+    /// The member part of its request IDs.
     nonce: u64,
 }
 
@@ -51,36 +51,36 @@ struct Cluster {
     cut: BTreeSet<MemberId>,
     dead: BTreeSet<MemberId>,
     keep_entries: u64,
-    /// Entries after which a checkpoint begins at a quiet moment.
+    /// Entries after which an idle member starts a checkpoint.
     checkpoint_entries: u64,
-    /// Bytes of the log after which there is one at any moment.
+    /// Bytes of WAL growth after which a checkpoint starts.
     checkpoint_log_bytes: u64,
     segment_bytes: u64,
     now_ms: u64,
     sequence: u64,
     notices: Vec<String>,
     reports: Vec<String>,
-    /// One parcel in so many is lost, and another one repeated; 0 for none.
+    /// One in this many parcels is lost, and another is duplicated; 0 for none.
     lose_one_in: u64,
     /// Parcels of this kind from this member are lost.
     losing: BTreeSet<(MemberId, u8)>,
     parcels: u64,
-    /// Parcels arrive damaged.
+    /// Whether parcels are corrupted in transit.
     damaging: bool,
     damaged: u64,
-    /// A member whose turns may fail: it is dead then.
+    /// A member whose turns are allowed to fail, which stops it.
     mortal: Option<MemberId>,
     refused: Vec<RequestId>,
     encoder: Encoder,
-    /// Members that read other commands than this release.
+    /// Members with a different command format from this release's.
     formats: BTreeMap<MemberId, u64>,
-    /// Who shall go on alone.
+    /// The member to start with `force_new_cluster`.
     forced: Option<MemberId>,
     comparison_ticks: u64,
     auto_compaction: Option<AutoCompaction>,
     apply_bytes: u64,
     recovered_bytes: u64,
-    /// Members with a defect.
+    /// Members with a planted bug.
     planted: BTreeMap<MemberId, Planted>,
 }
 
@@ -223,7 +223,7 @@ impl Cluster {
         cluster
     }
 
-    /// With whom a member begins: all founders with the same, one that joins with nobody.
+    /// A member's initial cluster: all founders for a founder, and empty for a joining member.
     fn founders(&self, id: MemberId) -> Vec<MemberRecord> {
         if !self.voters.contains(&id) {
             return Vec::new();
@@ -253,7 +253,7 @@ impl Cluster {
         &mut self.members.get_mut(&id).unwrap().node
     }
 
-    /// Turns and messages until nothing more happens by itself.
+    /// Runs turns and delivers messages until the cluster is idle.
     fn settle(&mut self) {
         loop {
             let mut messages: Vec<Message> = Vec::new();
@@ -288,7 +288,7 @@ impl Cluster {
                 }
                 parcels.extend(member.turn.parcels.drain(..).map(|parcel| (*id, parcel)));
                 busy |= member.turn.work_left;
-                // What the disk does later is not waited for.
+                // Do not wait for delayed disk operations.
                 let is_later = medium.next_due().is_some_and(|due| due > medium.now());
                 busy |= member.node.disk().outstanding() > 0 && !is_later;
                 messages.append(&mut member.turn.messages);
@@ -319,7 +319,7 @@ impl Cluster {
 
     fn carry(&mut self, from: MemberId, parcel: &Parcel) {
         self.parcels += 1;
-        // Numbers without a pattern (Steele et al., "Fast splittable pseudorandom number generators", 2014).
+        // A cheap pseudorandom sequence (Steele et al., "Fast splittable pseudorandom number generators", 2014).
         let mixed = self.parcels.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let is_chosen = |what| self.lose_one_in > 0 && mixed % self.lose_one_in == what;
         let is_filtered = self.losing.contains(&(from, parcel.bytes[1]));
@@ -496,7 +496,7 @@ fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
     }
 }
 
-/// Writes and lets checkpoints be made, so that the log is cut behind them.
+/// Writes entries and waits for checkpoints, so that the log is truncated.
 fn cut_log(cluster: &mut Cluster, leader: MemberId) {
     for number in 0..200_u32 {
         cluster.put(leader, format!("key {number}").as_bytes(), &[7; 1000]);

@@ -1,11 +1,11 @@
-//! Entries that the log does not take: refused wherever they come from, and nobody stops.
+//! Oversized entries are rejected wherever they come from, and no member stops.
 
 use super::*;
 use reeve_engine::wal::largest_entry;
 use reeve_node::ProposalRefusal;
 use reeve_raft::{Body as Said, Entry};
 
-/// A command with a value of so many bytes.
+/// A command with a value of `length` bytes.
 fn command(cluster: &mut Cluster, id: MemberId, length: usize) -> Bytes {
     let value = vec![7; length];
     let put = Body::Put(Put {
@@ -34,7 +34,7 @@ fn an_oversized_command_is_rejected_by_every_member() {
         let refusal = cluster.node(id).propose_members(&change).unwrap_err();
         assert!(matches!(refusal, ProposalRefusal::TooLarge { .. }));
         cluster.settle();
-        // The largest that fits, or a few bytes less.
+        // The largest value that fits, give or take a few bytes.
         let value = vec![id as u8; 2 * limit - bytes - 8];
         cluster.put(id, b"large", &value);
         assert_eq!(cluster.value(id, b"large"), Some(value));

@@ -6,7 +6,7 @@ use reeve_engine::disk::simulated::{Request, Verdict};
 use reeve_engine::disk::{Action, SimulatedMedium};
 use reeve_raft::MemberId;
 
-/// Has every write and flush of the log take so many milliseconds.
+/// Makes every WAL write and fsync take this many milliseconds.
 fn slow_down(medium: &SimulatedMedium, milliseconds: u64) {
     medium.set_host(move |request: &Request<'_>| {
         let is_log = request.path.starts_with("/wal");
@@ -17,7 +17,7 @@ fn slow_down(medium: &SimulatedMedium, milliseconds: u64) {
     });
 }
 
-/// Writes with each tick until another member leads; the milliseconds that it took.
+/// Writes on every tick until another member is the leader. Returns the elapsed milliseconds.
 fn until_another_leads(cluster: &mut Cluster, old: MemberId, longest_ms: u64) -> Option<u64> {
     let begun = cluster.now_ms;
     while cluster.now_ms < begun + longest_ms {

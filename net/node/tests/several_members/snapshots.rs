@@ -1,4 +1,4 @@
-//! Members that need what the log no longer holds.
+//! Snapshot transfer to members that need entries which the log no longer holds.
 
 use super::*;
 use reeve_engine::disk::Action;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 impl Cluster {
-    /// Hashes over all that members have in common, and etcd's.
+    /// A hash of all replicated state, and etcd's key-value hash.
     fn hashes(&self, id: MemberId) -> (u32, u32) {
         let (mut all, mut history) = (HashTask::new(), HashKvTask::new(0));
         let budget = &mut Budget::unlimited();
@@ -56,7 +56,7 @@ impl Cluster {
     }
 }
 
-/// A cluster in which one follower lacks what the log no longer holds.
+/// A cluster in which one follower needs entries that were truncated.
 fn with_a_follower_left_behind(puts: u32) -> (Cluster, MemberId, MemberId) {
     let mut cluster = Cluster::new(3, 0, 0);
     #[expect(
@@ -113,7 +113,7 @@ fn a_follower_behind_the_retained_log_gets_a_snapshot() {
     let (begun, done) = (TransferStep::Begun, TransferStep::Done);
     assert_eq!(steps(follower), [begun, TransferStep::Installing, done]);
     assert_eq!(steps(leader).last(), Some(&done), "{:?}", steps(leader));
-    // It is a member like any other.
+    // The follower works normally afterwards.
     cluster.put(follower, b"more", b"3");
     cluster.restart(follower);
     cluster.wait_until(|cluster| cluster.leader().is_some());
@@ -163,7 +163,7 @@ fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
-/// Each attempt fills the disk to its end, so they become rarer; and a link that was lost may mean that there is room.
+/// Each attempt fills the disk, so the leader backs off. A lost connection resets the backoff, because space may have been freed.
 #[test]
 fn retries_back_off_while_the_disk_stays_full() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
@@ -188,7 +188,7 @@ fn retries_back_off_while_the_disk_stays_full() {
 fn an_unreadable_part_aborts_the_snapshot() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    // Version, kind, flags; incarnation, number, term, place; the last part, with more trees.
+    // Version, kind, flags; incarnation, number, term, sequence number; a last part with too many trees.
     let mut parcel = vec![1, 1, 0, 0];
     parcel.extend([7, 8, 1, 1].into_iter().flat_map(u64::to_le_bytes));
     parcel.extend([2, 99]);
@@ -211,7 +211,7 @@ fn an_unreadable_part_aborts_the_snapshot() {
     let receipt = receipts.next().unwrap();
     assert_eq!(receipt.to, leader);
     let mut expected = [7, 8, 0].map(u64::to_le_bytes).concat();
-    // It could not be stored.
+    // The status `Failed`.
     expected.push(4);
     assert_eq!(receipt.bytes[4..receipt.bytes.len() - 8], expected);
 }
@@ -255,8 +255,7 @@ fn a_new_leader_restarts_the_transfer() {
     assert_eq!(cluster.value(follower, b"after"), Some(b"2".to_vec()));
 }
 
-/// Whatever the disk was doing when the power failed, the member starts with what it had or with the snapshot, and
-/// catches up.
+/// After a power loss at any disk operation, the member starts with its old state or the snapshot, and catches up.
 #[test]
 fn power_may_fail_at_every_disk_operation() {
     let mut installed = 0;
@@ -279,7 +278,7 @@ fn power_may_fail_at_every_disk_operation() {
             cluster.tick();
         }
         if !has_failed.get() {
-            // The member has got through all of it.
+            // The installation finished before the chosen operation, so all operations have been covered.
             assert!(fatal > 20, "only {fatal} operations");
             break;
         }
@@ -304,7 +303,7 @@ fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
     for number in 0..40 {
         cluster.put(leader, format!("early {number}").as_bytes(), &[7; 1000]);
     }
-    // What the follower needs is still in the log, but it is read so slowly that it is gone before it has been read.
+    // The follower's entries are still in the WAL, but reads are so slow that they are truncated before a read completes.
     cluster.media[&leader].set_host(|request: &Request<'_>| {
         let is_slow = request.action == Action::Read && request.path.starts_with("/wal");
         if is_slow {

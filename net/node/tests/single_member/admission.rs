@@ -1,5 +1,5 @@
-//! A disk that stays full: what is taken is carried out, what there is no room for is refused, and whoever deletes step by step
-//! gets the room back.
+//! Admission on a disk that stays full: admitted commands are applied, those that do not fit are rejected, and deleting in batches
+//! frees the space.
 
 use super::full_disk::{copying_medium, eager, pass};
 use super::{Member, PAGES, fresh};
@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// So many keys of a kilobyte take more pages to delete at once than a full disk has left in these tests.
+/// Deleting this many 1 KB keys at once needs more pages than a full disk has left in these tests.
 pub(super) const KEYS: u32 = 1500;
 
 pub(super) fn key(number: u32) -> Vec<u8> {
@@ -30,7 +30,7 @@ pub(super) fn deletion<'a>(from: &'a [u8], to: &'a [u8]) -> Body<'a> {
     })
 }
 
-/// A member whose memory holds the inner pages of its trees: on a full disk they are counted.
+/// A member whose cache holds the trees' inner pages, which admission reads on a full disk.
 pub(super) fn start(medium: &SimulatedMedium) -> Member {
     let mut member = Member::start_with(medium, eager());
     member.space.set_cache_bytes(16 << 20);
@@ -39,7 +39,7 @@ pub(super) fn start(medium: &SimulatedMedium) -> Member {
     member
 }
 
-/// Puts keys, many at a time.
+/// Puts keys in batches.
 pub(super) fn put_keys(member: &mut Member, keys: std::ops::Range<u32>, lease: i64) {
     for number in keys {
         let key = key(number);
@@ -57,7 +57,7 @@ pub(super) fn put_keys(member: &mut Member, keys: std::ops::Range<u32>, lease: i
     member.turn.answers.clear();
 }
 
-/// Has a command carried out, however long that takes; or its refusal.
+/// Proposes a command and waits for its result, or returns its rejection.
 pub(super) fn carry_out(member: &mut Member, body: &Body<'_>) -> Result<Applied, ProposalRefusal> {
     let sequence = member.try_propose(body)?;
     for _ in 0..300 {
@@ -71,7 +71,7 @@ pub(super) fn carry_out(member: &mut Member, body: &Body<'_>) -> Result<Applied,
     panic!("admitted but not applied: {status:?} {notices:?}");
 }
 
-/// Puts so many values of a page each, or until that is refused.
+/// Puts this many one-page values, stopping at the first rejection.
 pub(super) fn fill(member: &mut Member, values: u32) -> Result<(), ProposalRefusal> {
     for _ in 0..values {
         let revision = member.node.state().revision;
@@ -96,7 +96,7 @@ pub(super) fn compact(member: &mut Member) {
     pass(member, 3);
 }
 
-/// A medium on which the page file grows until `is_full`.
+/// A medium on which the page file can grow until `is_full` is set.
 pub(super) fn limited(is_full: &Rc<Cell<bool>>) -> SimulatedMedium {
     copying_medium(is_full, Action::Allocate)
 }
@@ -115,7 +115,7 @@ fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
     pass(&mut member, 1);
     let notices = member.turn.notices.join("\n");
     assert!(notices.contains("delete fewer keys at once"), "{notices}");
-    // In parts it goes, though nobody makes the disk larger.
+    // Deleting in batches succeeds without any more disk space.
     for first in (0..KEYS).step_by(100) {
         let (from, to) = (key(first), key(first + 100));
         let applied = carry_out(&mut member, &deletion(&from, &to)).unwrap();
@@ -147,7 +147,7 @@ fn the_keys_of_a_lease_stay_until_there_is_space_to_delete_them() {
     assert_eq!(member.all().len(), before - KEYS as usize);
 }
 
-/// As long as there is room for them, a full disk keeps nobody from ending many leases at a time.
+/// A full disk does not delay the expiry of many leases, as long as their revokes fit.
 #[test]
 fn many_small_leases_expire_on_time_on_a_full_disk() {
     let is_full = Rc::new(Cell::new(false));
@@ -169,7 +169,7 @@ fn many_small_leases_expire_on_time_on_a_full_disk() {
     assert_eq!(member.all().len(), before - 40);
 }
 
-/// Free pages that lie apart are room, but not for a large value.
+/// Scattered free pages cannot hold a large value.
 #[test]
 fn a_large_value_is_rejected_without_contiguous_free_pages() {
     let is_full = Rc::new(Cell::new(false));
@@ -197,13 +197,13 @@ fn a_large_value_is_rejected_without_contiguous_free_pages() {
         taken += 1;
     };
     assert_eq!(refused, ProposalRefusal::NoSpace);
-    // That is no reason to refuse others.
+    // Other writes are still admitted.
     pass(&mut member, 2);
     assert!(!member.node.status().no_space);
     member.put(b"small", b"2");
 }
 
-/// Whoever is taken has room, however many come at once: large values, and transactions with many that each take a page.
+/// Every admitted write fits, however many arrive at once. This covers large values, and transactions with many one-page values.
 #[test]
 fn a_full_disk_admits_only_the_large_values_that_fit() {
     for (values, length) in [(1, 200_000), (40, 4200)] {
@@ -236,7 +236,7 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
     }
 }
 
-/// On a disk with room nobody waits for anything but the disk's answer; and what waits for that begins no checkpoint.
+/// While the disk has space, writes wait only for the file to grow, and trigger no checkpoint.
 #[test]
 fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     let medium = fresh();
@@ -282,7 +282,7 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     assert!(again.replayed > 200, "a checkpoint was made");
 }
 
-/// Some file systems keep what a request took before it was refused. And less may be there than was asked for at first.
+/// Some file systems keep the partial allocation of a failed request. A smaller request may still succeed.
 #[test]
 fn a_failed_allocation_is_released_and_retried_smaller() {
     let medium = fresh();
@@ -310,7 +310,7 @@ fn a_failed_allocation_is_released_and_retried_smaller() {
     assert_eq!(member.turn.notices, [""; 0], "the disk was never full");
 }
 
-/// Cuts the page file so many pages behind its last one, and fills the disk.
+/// Truncates the page file to leave this many free pages at its end, and fills the disk.
 pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
     let bytes = medium.read_file(Path::new(PAGES)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -330,7 +330,7 @@ pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
     medium.set_capacity(medium.used());
 }
 
-/// An entry that there is no room for, as members without the lead may get: all but applying goes on, after a restart, too.
+/// A follower can receive an entry that it has no space for. Everything except applying continues, even after a restart.
 #[test]
 fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     let medium = fresh();
@@ -363,7 +363,7 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     again.put(b"after", b"1");
 }
 
-/// A disk that nobody has asked for room since a start, and pages that nobody has looked at.
+/// The member has not tried to allocate since startup, and the pages are not in memory.
 #[test]
 fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
     let medium = fresh();
@@ -381,7 +381,7 @@ fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
     carry_out(&mut member, &deletion(&from, &to)).unwrap();
 }
 
-/// Users and roles are changed on a full disk, too, but not without end.
+/// Users and roles can be changed on a full disk, but only within a limit.
 #[test]
 fn roles_do_not_exhaust_the_reserve() {
     let is_full = Rc::new(Cell::new(false));

@@ -1,4 +1,4 @@
-//! A store that is much larger than its memory: pages are asked for together, and nobody waits for those of others.
+//! A store much larger than memory: page faults are batched, and background faults do not block applying.
 
 use super::{Member, fresh};
 use reeve_engine::apply::Applied;
@@ -8,7 +8,7 @@ use reeve_engine::pages::Stop;
 
 const KEYS: u64 = 2000;
 
-/// Keys so long that a page holds some twenty of them.
+/// Keys long enough that a page holds about twenty.
 fn key(number: u64) -> Vec<u8> {
     let mut key = format!("{:08}", number.wrapping_mul(2_654_435_761) % 100_000_000).into_bytes();
     key.resize(400, b'.');
@@ -36,7 +36,7 @@ fn filled() -> Member {
     member
 }
 
-/// Has everything written out.
+/// Idles until all pages are written.
 fn rest(member: &mut Member) {
     for _ in 0..20 {
         member.now_ms += 100;
@@ -60,7 +60,7 @@ fn page_faults_of_a_batch_are_served_together() {
 #[test]
 fn pages_are_prefetched_during_the_wal_fsync() {
     let mut member = filled();
-    // It has met cold pages just now.
+    // A recent page fault turns the prefetcher on.
     propose(&mut member, 7..8);
     member.settle();
     propose(&mut member, (0..KEYS).step_by(100));
@@ -89,7 +89,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
     let mut member = Member::start(&medium);
     assert_eq!(member.commands.len(), 10);
     let (reader, mut pages) = (member.node.reader(), 0);
-    // What a page leads to is known only when it is there.
+    // A page's children are known only after it is loaded.
     for _ in 0..10 {
         let mut faults = Vec::new();
         for command in &member.commands {
@@ -116,7 +116,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
         physical: false,
     });
     member.propose(&compact);
-    // Turns without a page for the compaction.
+    // Run turns without loading the pages that compaction waits for.
     for _ in 0..1000 {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
         let faults = std::mem::take(&mut member.turn.faults);
@@ -149,7 +149,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
 fn reads_batch_their_page_faults() {
     let mut member = Member::start(&fresh());
     member.settle();
-    // In another order than that of the keys.
+    // Write the values out of key order.
     for first in (0..KEYS).step_by(50) {
         for number in first..first + 50 {
             member.propose(&Body::Put(Put {

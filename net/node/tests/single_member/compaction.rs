@@ -1,4 +1,4 @@
-//! What a compaction leaves behind for a better moment, and when that has come.
+//! When a compaction leaves dead rows behind, and when a thorough sweep removes them.
 
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, Compact, Put};
@@ -33,14 +33,14 @@ fn compact(member: &mut Member, physical: bool) {
     assert_eq!(member.node.compaction_finished(), revision);
 }
 
-/// Whether rows of compacted history are still there.
+/// Whether dead rows remain.
 fn has_left_some(member: &Member) -> bool {
     let reader = member.node.reader();
     let look = || CompactTask::has_left_some(&reader.view());
     member.space.with_pages(look).unwrap()
 }
 
-/// A member that has kept some of them.
+/// A member with remaining dead rows.
 fn with_some_left() -> Member {
     leave_some(Member::start(&fresh()))
 }
@@ -112,7 +112,7 @@ fn a_sweep_does_not_grow_the_file_by_the_whole_history() {
 #[test]
 fn later_compactions_do_not_delay_a_physical_compaction() {
     let options = NodeOptions {
-        // With room for changed pages, or the puts would leave the sweep none.
+        // Allow enough dirty pages, or the puts would starve the sweep.
         checkpoints: CheckpointOptions::default(),
         ..options()
     };
@@ -124,7 +124,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
         let revision = member.node.state().revision;
         member.propose(&Body::Compact(Compact { revision, physical }));
         physical = false;
-        // More than a turn looks at.
+        // More rows than one turn sweeps.
         for number in 0..400 {
             propose_put(&mut member, number);
         }
@@ -161,7 +161,7 @@ fn later_physical_compactions_do_not_delay_defragmentation() {
     let mut member = leave_some(Member::start_with(&fresh(), options));
     let physical = true;
     for round in 0..400 {
-        // So many that no sweep is over in a turn. To wait for room would be a pause in which one is.
+        // Enough rows that no sweep finishes in one turn. Waiting for space would give a sweep time to finish.
         for number in 0..200 {
             let key = format!("key {number:06}");
             let _ = member.propose_once(&Body::Put(Put {

@@ -1,4 +1,4 @@
-//! Giving the free end of the page file back, while the member serves and whatever interrupts it.
+//! Defragmentation shrinks the page file while the member serves, and survives interruptions.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Compact, DeleteRange, Put};
@@ -9,10 +9,10 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// How much is put in the beginning; one of eight stays.
+/// The number of initial puts. One key in eight is kept.
 const PUTS: u32 = 4000;
 
-/// Values of some kinds: in the leaf, in a page of their own, in a run of pages.
+/// Values of several sizes: inline in the leaf, one page, and a run of pages.
 fn value(number: u32) -> Vec<u8> {
     let length = match number % 50 {
         0 => 200_000,
@@ -25,7 +25,7 @@ fn value(number: u32) -> Vec<u8> {
 fn key(number: u32) -> Vec<u8> {
     let mut key = format!("key {:06}", number.wrapping_mul(2_654_435_761) % 1_000_000).into_bytes();
     if number % 40 == 7 {
-        // Longer than what a leaf holds of a key.
+        // Too long to be stored inline in a leaf.
         key.resize(3000, b'k');
     }
     key
@@ -33,7 +33,7 @@ fn key(number: u32) -> Vec<u8> {
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A member most of whose file is free, and what it still has.
+/// A member whose file is mostly free, and its remaining key-values.
 fn mostly_free(medium: &SimulatedMedium) -> (Member, Pairs) {
     let mut member = Member::start(medium);
     member.settle();
@@ -88,7 +88,7 @@ fn the_file_shrinks_to_its_contents() {
     assert!(before.file_bytes > 3 * before.used_bytes, "{before:?}");
     defragment(&mut member);
     let after = member.node.status();
-    // Some room among the pages is not worth a further pass.
+    // A few free pages are not worth another pass.
     let worth = after.used_bytes / 4 + (1 << 20);
     assert!(after.file_bytes < after.used_bytes + worth, "{after:?}");
     assert!(
@@ -102,7 +102,7 @@ fn the_file_shrinks_to_its_contents() {
         file_bytes(&medium)
     );
     assert_eq!(member.all(), pairs);
-    // It goes on as before, in the shorter file and beyond it.
+    // Writes continue normally, and can grow the file again.
     for number in 20_000..21_000 {
         member.put(&key(number), &value(number));
     }
@@ -114,7 +114,7 @@ fn the_file_shrinks_to_its_contents() {
     assert_eq!(again.all(), all);
 }
 
-/// As operators do it: delete, compact and defragment, without a pause. The file's checkpoints still hold all that was deleted.
+/// Operators delete, compact and defragment without a pause, while both checkpoints still hold the deleted data.
 #[test]
 fn space_deleted_just_before_is_released_too() {
     let mut rare = options();
@@ -138,7 +138,7 @@ fn space_deleted_just_before_is_released_too() {
     assert_eq!(member.all().len(), 250);
 }
 
-/// Free pages that lie apart are no place for a large value, however many they are.
+/// Scattered free pages cannot hold a large value, however many there are.
 #[test]
 fn large_values_are_moved_behind_single_pages() {
     let mut member = Member::start(&fresh());
@@ -168,7 +168,7 @@ fn large_values_are_moved_behind_single_pages() {
     assert_eq!(member.all().len(), 1300);
 }
 
-/// Some turns of a member whose disk may hold operations back.
+/// Runs some turns of a member whose disk may delay operations.
 fn turns(member: &mut Member, number: u32) {
     for _ in 0..number {
         member.now_ms += 10;
@@ -186,7 +186,7 @@ fn turns(member: &mut Member, number: u32) {
     }
 }
 
-/// Whatever moves has to be written. As long as that takes, nothing that clients want waits for it.
+/// Moved pages have to be written, but clients must not wait for that.
 #[test]
 fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     let medium = fresh();
@@ -217,7 +217,7 @@ fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     medium.release();
 }
 
-/// A flush of the log waits for what the disk was given before.
+/// A WAL fsync waits for the writes already queued on the disk.
 #[test]
 fn defragmentation_is_throttled_while_clients_write() {
     const PACE: u64 = 16 << 10;
@@ -257,7 +257,7 @@ fn defragmentation_is_throttled_while_clients_write() {
     assert_shortened(&member, &medium);
 }
 
-/// The file has kept no more than some room for what comes.
+/// Asserts that the file has only a little preallocated space left.
 fn assert_shortened(member: &Member, medium: &SimulatedMedium) {
     let (file, after) = (file_bytes(medium), member.node.status());
     let most = after.file_bytes as usize + (18 << 20);
@@ -300,7 +300,7 @@ fn shrinking_continues_after_the_file_needs_to_grow() {
     assert_shortened(&member, &medium);
 }
 
-/// Some file systems need room to make a file shorter.
+/// Some file systems need space to truncate a file.
 #[test]
 fn a_failed_truncation_leaves_the_file_unchanged() {
     let medium = fresh();
@@ -331,7 +331,7 @@ fn writes_continue_and_survive_a_power_loss() {
         let mut member = Member::start(&medium);
         member.settle();
         member.node.defragment();
-        // Another number of turns each time, so that it is met at every step.
+        // Vary the number of turns, so that the power loss hits every stage.
         for turn in 0..seed * seed * 2 {
             turns(&mut member, 1);
             if turn % 5 == 0 {

@@ -1,4 +1,4 @@
-//! A disk without a free byte: the member goes on, and has everything once there is room.
+//! A completely full disk: the member keeps running, and loses nothing once space is freed.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Compact, DeleteRange};
@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Lets so many quiet seconds go by: checkpoints are made.
+/// Idles for this many seconds, so that checkpoints are written.
 pub(super) fn pass(member: &mut Member, seconds: u64) {
     for _ in 0..seconds * 10 {
         member.now_ms += 100;
@@ -17,7 +17,7 @@ pub(super) fn pass(member: &mut Member, seconds: u64) {
     }
 }
 
-/// Checkpoints are made for whatever has changed.
+/// Options that start a checkpoint after any change.
 pub(super) fn eager() -> reeve_node::NodeOptions {
     let mut eager = options();
     eager.checkpoints = CheckpointOptions {
@@ -27,7 +27,7 @@ pub(super) fn eager() -> reeve_node::NodeOptions {
     eager
 }
 
-/// A new page file has parts that nothing was written to yet. The first checkpoints do that, and find their room.
+/// A new page file has regions that were never written. The first checkpoints must find them already allocated.
 #[test]
 fn a_member_works_on_a_disk_that_is_full_from_the_start() {
     for entries in 0..6 {
@@ -51,8 +51,8 @@ fn a_member_works_on_a_disk_that_is_full_from_the_start() {
     }
 }
 
-/// A medium on which overwriting the page file takes new room, as where blocks are never changed in place; while `is_full`
-/// there is none.
+/// A medium on which overwriting the page file allocates space, as on a copy-on-write file system. That fails while `is_full` is
+/// set.
 pub(super) fn copying_medium(is_full: &Rc<Cell<bool>>, refused: Action) -> SimulatedMedium {
     let medium = fresh();
     let is_full = Rc::clone(is_full);
@@ -84,7 +84,7 @@ fn a_checkpoint_is_retried_after_enospc() {
             "the full disk was not reported"
         );
         assert_eq!(member.all().len(), 100);
-        // What is committed is still applied.
+        // Committed entries are still applied.
         member.put(b"meanwhile", b"1");
         is_full.set(false);
         pass(&mut member, 5);
@@ -117,7 +117,7 @@ fn a_member_stops_while_no_checkpoint_can_be_written() {
     assert_eq!(again.all().len(), 100);
 }
 
-/// Puts until the member says that it has no space.
+/// Puts until the member reports that it is out of space.
 fn fill(member: &mut Member) -> usize {
     let mut number = 0_u32;
     while !member.node.status().no_space {
@@ -129,7 +129,7 @@ fn fill(member: &mut Member) -> usize {
     number as usize
 }
 
-/// Reads wait for what is committed before them: a delete that waits for a checkpoint, which waits for room, would stop them.
+/// Reads wait for earlier commits. If a delete waited for a checkpoint that waits for space, reads would stall too.
 #[test]
 fn deletes_continue_while_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
@@ -138,7 +138,7 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
     member.settle();
     let mut pairs = fill(&mut member) as u32;
     pass(&mut member, 2);
-    // Checkpoints have brought back what was copied meanwhile. Until they do not help any more.
+    // Checkpoints have freed the copied pages. Continue until they no longer help.
     while !member.node.status().no_space {
         for _ in 0..50 {
             if !member.node.status().no_space {
@@ -165,14 +165,14 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
     }));
 }
 
-/// The file cannot outgrow the addresses that it is mapped to: that is no other state than a full disk, and is told.
+/// The file cannot outgrow its mapped address range. Reaching that limit is reported and handled like a full disk.
 #[test]
 fn a_page_file_at_its_maximum_size_is_reported_and_recovers() {
     let mut member = Member::start_in(&fresh(), eager(), 24 << 20);
     member.settle();
     let pairs = fill(&mut member);
     assert_eq!(member.all().len(), pairs);
-    // In parts: the room that is left here does not suffice for all at once.
+    // Delete in batches, because the remaining space is too small to delete everything at once.
     for first in (0..pairs as u32).step_by(2000) {
         member.answer(&Body::DeleteRange(DeleteRange {
             key: &first.to_be_bytes(),

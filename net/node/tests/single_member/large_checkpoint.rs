@@ -1,4 +1,4 @@
-//! A checkpoint of many pages goes on in slices: clients have their turn in between.
+//! A large checkpoint runs in slices, so that clients are served in between.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Put};
@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Turns that a checkpoint of so many values, each in a page of its own, takes before its first write and after its last one.
+/// The turns that a checkpoint of this many one-page values takes before its first write and after its last.
 fn turns_around_writing(values: u32) -> (usize, usize) {
     let medium = fresh();
     let writes = Rc::new(Cell::new(0));

@@ -1,9 +1,9 @@
-//! When a store that has become large gives its keys their places.
+//! When a store migrates to the large-store layout.
 
 use super::{Member, fresh};
 use reeve_engine::mvcc::SeparateTask;
 
-/// As many as make a store large in these tests, and some.
+/// More than the large-store threshold of these tests.
 const KEYS: u32 = 100;
 
 fn is_due(member: &Member) -> bool {

@@ -1,4 +1,4 @@
-//! A node alone, on a simulated disk: it elects itself, answers only what is durable, and finds everything again.
+//! A single node on a simulated disk: it elects itself, acknowledges only durable writes, and recovers all of them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -76,10 +76,10 @@ fn options() -> NodeOptions {
 
 const PAGES: &str = "/pages";
 
-/// The greatest length of the page file.
+/// The maximum size of the page file.
 const RANGE_BYTES: u64 = 256 << 20;
 
-/// Few enough for page faults to be frequent.
+/// Small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -87,17 +87,17 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 struct Member {
     node: Node<SimulatedDisk>,
     space: Arc<PageSpace>,
-    /// Entries that the start applied again.
+    /// The number of entries replayed at startup.
     replayed: u64,
-    /// The commands among them.
+    /// The replayed commands.
     commands: Vec<Bytes>,
     /// How often applying has waited for pages.
     faults: u64,
-    /// What they were for: pages, and values of several pages.
+    /// The number of pages and multi-page values that it waited for.
     missing: u64,
-    /// How often compaction has.
+    /// How often compaction has waited for pages.
     background_faults: u64,
-    /// Pages that will be needed soon are brought in, as in the server.
+    /// Whether prefetch requests are served, as in the server.
     looks_ahead: bool,
     turn: Turn,
     now_ms: u64,
@@ -114,7 +114,7 @@ impl Member {
         Member::start_in(medium, options, RANGE_BYTES)
     }
 
-    /// With a page file that can become so long.
+    /// Starts a member whose page file can grow to `range_bytes`.
     fn start_in(medium: &SimulatedMedium, options: NodeOptions, range_bytes: u64) -> Member {
         let mut disk = medium.attach();
         let identity = Identity {
@@ -152,12 +152,12 @@ impl Member {
         }
     }
 
-    /// Turns until nothing more happens by itself.
+    /// Runs turns until the member is idle.
     fn settle(&mut self) {
         while self.take_turn() {}
     }
 
-    /// One turn, and the pages that it asks for. Whether more will happen by itself.
+    /// Runs one turn and loads the pages that it requests. Returns whether more work is pending.
     fn take_turn(&mut self) -> bool {
         self.node.turn(self.now_ms, &mut self.turn).unwrap();
         if self.looks_ahead {
@@ -186,7 +186,7 @@ impl Member {
         self.try_propose(body).unwrap()
     }
 
-    /// As often as it takes, as the server does.
+    /// Retries while the proposal waits for space, as the server does.
     fn try_propose(&mut self, body: &Body<'_>) -> Result<u64, ProposalRefusal> {
         for _ in 0..100 {
             let outcome = self.propose_once(body);
@@ -223,7 +223,7 @@ impl Member {
         self.answer_to(sequence).unwrap()
     }
 
-    /// Deletes the keys from `key` up to `range_end`, and gives up their history.
+    /// Deletes the keys from `key` up to `range_end`, and compacts their history.
     fn delete_for_good(&mut self, key: &[u8], range_end: &[u8]) {
         self.answer(&Body::DeleteRange(DeleteRange {
             key,
@@ -237,7 +237,7 @@ impl Member {
         }));
     }
 
-    /// What has come of a command; `None` if it is not applied.
+    /// The result of a command; `None` if it is not applied.
     fn answer_to(&mut self, sequence: u64) -> Option<Applied> {
         let answered = self
             .turn
@@ -262,7 +262,7 @@ impl Member {
         self.all_and_waits().0
     }
 
-    /// All pairs, and how often pages had to be brought in for them.
+    /// All key-values, and how often reading them had to wait for pages.
     fn all_and_waits(&self) -> (Pairs, u64) {
         let request = RangeRequest {
             key: b"\0",
@@ -351,7 +351,7 @@ fn replay_publishes_few_roots() {
     assert!(member.replayed > 8192, "{}", member.replayed);
     member.settle();
     assert_eq!(member.all(), all);
-    // What was known to be committed, and the rest once it has elected itself.
+    // One root for the entries known to be committed, and one for the rest after the election.
     assert!((1..=2).contains(&member.turn.published.len()));
 }
 
@@ -417,7 +417,7 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
             expected.push((key, value));
         }
         expected.sort();
-        // Work that nobody has been answered may be lost or there, but must not disturb.
+        // An unacknowledged write may or may not survive, but must not affect the others.
         member.propose(&Body::DeleteRange(DeleteRange {
             key: b"none",
             ..DeleteRange::default()
@@ -427,7 +427,7 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         medium.lose_power_by_chance(seed);
         let mut again = Member::start(&medium);
         again.settle();
-        // The replayed commands bear the ids of this very test: a real start draws another nonce.
+        // The replayed commands have this test's request IDs. A real startup draws a new nonce.
         again.turn.answers.clear();
         assert_eq!(again.all(), expected, "seed {seed}");
         assert_eq!(again.put(b"next", b""), seed as i64 + 3);

@@ -1,4 +1,4 @@
-//! A disk that is nearly full, and much that comes at once: what there is room for when it is proposed has room when it is applied.
+//! Bursts of writes on a nearly full disk: every admitted command has space when it is applied.
 
 use super::admission::{
     KEYS, carry_out, compact, deletion, fill, fill_up, key, leave_room, limited, put_keys, start,
@@ -10,7 +10,7 @@ use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// A member whose disk is full, with little more room than is always kept, and keys in many pages.
+/// A member with a full disk, little free space beyond the reserve, and keys in many pages.
 fn crowded() -> Member {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
@@ -26,7 +26,7 @@ fn crowded() -> Member {
     member
 }
 
-/// Puts a little into each of these keys.
+/// Puts a small value into each of these keys.
 fn touch(keys: &[Vec<u8>]) -> Body<'_> {
     let put = |key| {
         command::Operation::Put(Put {
@@ -50,7 +50,7 @@ fn assert_goes_on(member: &mut Member) {
     );
 }
 
-/// Puts a little into keys that lie apart, each by itself, and all at once. Answers how many the member takes.
+/// Proposes a burst of separate small puts to scattered keys. Returns how many were admitted.
 fn touch_each(member: &mut Member) -> usize {
     let keys = (0..2 * KEYS).step_by(8).map(key);
     let taken = keys.filter(|key| {
@@ -64,7 +64,7 @@ fn touch_each(member: &mut Member) -> usize {
     taken.count()
 }
 
-/// Each copies a page, which comes back with checkpoints, but not within a turn.
+/// Each put copies a page, which is freed by later checkpoints but not within the turn.
 #[test]
 fn a_burst_of_puts_does_not_exhaust_the_reserve() {
     let mut member = crowded();
@@ -73,7 +73,7 @@ fn a_burst_of_puts_does_not_exhaust_the_reserve() {
     assert_goes_on(&mut member);
 }
 
-/// The disk is asked for more only after a turn, and may refuse: what is needed then has to be there still.
+/// The file grows only after a turn, and that may fail. The reserve must still be there then.
 #[test]
 fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     const COUNT: u32 = 9000;
@@ -90,7 +90,7 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     }
     pass(&mut member, 3);
     drop(member);
-    // Just enough for the disk not to be asked at the start.
+    // Just enough that the file does not grow at startup.
     leave_room(&medium, 1160);
     let mut member = Member::start_with(&medium, eager());
     member.space.set_cache_bytes(64 << 20);
@@ -98,7 +98,7 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     assert_eq!(member.all().len(), COUNT as usize);
     assert!(!member.node.status().no_space);
     for number in (0..COUNT).step_by(8) {
-        // Short commands, all of which come in one turn.
+        // Small commands that all arrive in one turn.
         let (from, to) = (format!("{number:04}"), format!("{:04}", number + 1));
         let only = command::Operation::DeleteRange(DeleteRange {
             key: from.as_bytes(),
@@ -115,7 +115,7 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     assert_eq!(member.all().len() as u32, COUNT * 7 / 8);
 }
 
-/// Nor do they come back within a command.
+/// Copied pages are not freed within a command either.
 #[test]
 fn a_transaction_reserves_space_for_the_pages_it_copies() {
     let mut member = crowded();
@@ -126,7 +126,7 @@ fn a_transaction_reserves_space_for_the_pages_it_copies() {
     assert_goes_on(&mut member);
 }
 
-/// What is committed and not applied when a member begins to lead takes room as well.
+/// Entries that are committed but unapplied when a member becomes leader need space too.
 #[test]
 fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     const COMMITTED: u32 = 12_000;
@@ -145,7 +145,7 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     member.settle();
     fill(&mut member, COMMITTED).unwrap();
     drop(member);
-    // One turn does not apply all.
+    // One turn does not apply all of them.
     slow.checkpoints.dirty_limit = 64 << 20;
     slow.checkpoints.dirty_bytes = 48 << 20;
     let mut member = Member::start_with(&medium, slow);

@@ -1,4 +1,4 @@
-//! How a checkpoint shares the disk with one client, each of whose puts waits for what the disk was given before.
+//! How a checkpoint shares the disk with a single client, whose puts wait for the writes already queued.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Put};
@@ -11,20 +11,20 @@ use std::rc::Rc;
 
 const PACE: u64 = 64 << 10;
 
-/// Pages that the checkpoint has to write, about.
+/// Approximate bytes that the checkpoint has to write.
 const CHANGED: u64 = 8 << 20;
 
-/// A checkpoint, as the disk has seen it.
+/// The disk operations of one checkpoint.
 #[derive(Debug, Default)]
 struct Seen {
     unflushed: u64,
-    /// Bytes of each flush of the page file.
+    /// Bytes covered by each fsync of the page file.
     flushes: Vec<u64>,
     is_complete: bool,
     milliseconds: u64,
 }
 
-/// Checkpoints after so many bytes of log and of padding, and nothing in advance.
+/// Options with this WAL interval and padding allowance, and without early write-back.
 fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
     CheckpointOptions {
         log_bytes,
@@ -35,7 +35,7 @@ fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
     }
 }
 
-/// What is written until the first checkpoint is complete, beside a put of this length each millisecond.
+/// Observes the first checkpoint while a client puts one value of this size per millisecond.
 fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
     let medium = fresh();
     let paced = NodeOptions {
@@ -95,7 +95,7 @@ fn a_single_client_sees_small_spaced_writes() {
 #[test]
 fn early_write_back_uses_small_writes_too() {
     let in_advance = CheckpointOptions {
-        // That is reached when a quarter of the log is there.
+        // This is reached after a quarter of the WAL interval.
         settled_bytes: CHANGED + (256 << 10),
         ..after_log(32 << 20, 0)
     };
@@ -108,7 +108,7 @@ fn early_write_back_uses_small_writes_too() {
 
 #[test]
 fn a_throttled_checkpoint_speeds_up_to_meet_its_deadline() {
-    // Small pieces alone would take more than 500 ms.
+    // At the lowest rate alone, it would take more than 500 ms.
     for padding_bytes in [0, 1 << 20] {
         let log_bytes = 5 << 20;
         let seen = checkpoint_beside(300, after_log(log_bytes, padding_bytes));
@@ -128,7 +128,7 @@ fn a_checkpoint_ends_before_the_dirty_page_limit() {
         dirty_bytes,
         ..after_log(32 << 20, 0)
     };
-    // Each of these puts takes a page, and half as many again may be changed.
+    // Each of these puts dirties a page, and throttling ends at 1.5 times the threshold.
     let seen = checkpoint_beside(5000, by_pages);
     let puts_until_short = dirty_bytes / 2 / 8192;
     assert!(seen.milliseconds < puts_until_short / 2 + 10, "{seen:?}");

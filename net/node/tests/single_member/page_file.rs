@@ -1,4 +1,4 @@
-//! The page file under a node: checkpoints, the log that is cut behind them, page faults, room.
+//! The node and its page file: checkpoints, WAL truncation, page faults and disk space.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::apply::Applied;
@@ -10,14 +10,14 @@ use reeve_node::CheckpointOptions;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What a client was told, key by key.
+/// The acknowledged value of each key.
 type Told = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn key(number: u64) -> Vec<u8> {
     format!("key {:05}", number.wrapping_mul(2_654_435_761) % 3000).into_bytes()
 }
 
-/// Puts and deletes in batches, as concurrent clients would; all of it answered.
+/// Puts and deletes in batches, as concurrent clients would, and waits for all responses.
 fn write(member: &mut Member, told: &mut Told, from: u64, count: u64) {
     for number in from..from + count {
         let (key, value) = (key(number), vec![number as u8; 50 + number as usize % 300]);
@@ -98,7 +98,7 @@ fn an_idle_member_writes_a_checkpoint() {
     assert_eq!(Member::start(&medium).replayed, 0);
 }
 
-/// The power is cut in the midst of writing, again and again, between any two operations of log and page file.
+/// Cuts the power repeatedly during writes, between any two operations on the WAL and the page file.
 #[test]
 fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
     for seed in 0..40 {
@@ -113,7 +113,7 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
                 (seed * 4 + life) * 1000,
                 400 + seed * 13,
             );
-            // Some turns more, so that the cut comes at another step of a checkpoint each time.
+            // Vary the number of turns, so that the power loss hits a different stage of a checkpoint each time.
             for _ in 0..seed % 11 {
                 member.now_ms += 100;
                 member.node.turn(member.now_ms, &mut member.turn).unwrap();
@@ -128,7 +128,7 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
     }
 }
 
-/// One revision that changes more pages than memory may hold goes to the page file while it grows.
+/// A revision that dirties more pages than the limit spills to the page file while it is applied.
 #[test]
 fn a_delete_larger_than_memory_spills_to_the_page_file() {
     let medium = fresh();
@@ -193,23 +193,23 @@ fn a_full_disk_is_reported_and_deletes_free_space() {
     assert_eq!(member.put(b"after", b"1"), revision + 1);
 }
 
-/// Rows with what puts change of the keys of a large store.
+/// The number of key metadata rows, which only a large store has.
 fn facts(member: &Member) -> u64 {
     let reader = member.node.reader();
     let count = || reader.view().count_live(TreeId::Facts, &[], None);
     member.space.with_pages(count).unwrap()
 }
 
-/// Giving the keys of a large store their places takes room. What is kept on a full disk is for deletes and compaction.
+/// The layout migration needs space, and the reserve of a full disk is for deletes and compaction.
 #[test]
 fn the_layout_migration_waits_while_the_disk_is_full() {
     let mut member = Member::start_in(&fresh(), options(), 4 << 20);
     member.settle();
-    // All before the member looks again whether its store has become large.
+    // Write all keys before the next check of the store's size.
     for number in 0..40 {
         member.put(format!("small {number}").as_bytes(), b"x");
     }
-    // Checkpoints bring some pages back: it goes on until these are not enough.
+    // Checkpoints free some pages. Continue until those are not enough.
     let (mut number, mut refused) = (0, 0);
     while refused < 60 {
         number += 1;
@@ -236,8 +236,8 @@ fn the_layout_migration_waits_while_the_disk_is_full() {
     assert!(facts(&member) > 0, "space was freed");
 }
 
-/// What frees space copies pages first, and the pages that it leaves come back only with checkpoints. On a full disk these
-/// must not wait until as much has changed as a checkpoint is usually made for: the room is used up before.
+/// Deletes copy pages first, and the old pages are freed only by checkpoints. On a full disk, checkpoints must not wait for their
+/// usual triggers, or the reserve would run out first.
 #[test]
 fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
     let medium = fresh();
@@ -250,7 +250,7 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
     };
     let mut member = Member::start_with(&medium, large);
     member.settle();
-    // Some eight keys fill a page.
+    // About eight keys fill a page.
     let key = |number: u64| format!("{number:05} {}", "long".repeat(200)).into_bytes();
     for number in 0..10_400 {
         member.propose(&Body::Put(Put {
@@ -278,7 +278,7 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
     }
 }
 
-/// The log needs room too: on a full disk it goes on in the segments that checkpoints make superfluous.
+/// The WAL needs space too. On a full disk it reuses the segments that checkpoints free.
 #[test]
 fn the_wal_reuses_its_segments_on_a_full_disk() {
     let medium = fresh();
@@ -302,7 +302,7 @@ fn the_wal_reuses_its_segments_on_a_full_disk() {
     }
 }
 
-/// What was acknowledged is in the published root: reads from it need not wait while applying waits for pages.
+/// The published root has every acknowledged write, so reads need not wait while applying waits for pages.
 #[test]
 fn reads_stay_valid_while_an_entry_waits_for_pages() {
     let mut member = Member::start(&fresh());
@@ -335,7 +335,7 @@ fn reads_stay_valid_while_an_entry_waits_for_pages() {
     assert!(waits > 0, "all pages were in memory");
 }
 
-/// Entries that a start applies again after a thousand puts of values of this size, before a checkpoint is due.
+/// The number of entries replayed after 1,000 puts of this size, which is too few to reach a regular checkpoint trigger.
 fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
     let medium = fresh();
     let mut options = options();

@@ -1,4 +1,4 @@
-//! What a member reads for the sake of an answer.
+//! Only the member that responds to a client reads the pages needed for the response.
 
 use super::{Member, NONCE, fresh};
 use reeve_engine::apply::Applied;
@@ -8,7 +8,7 @@ use reeve_engine::command::{
 
 const EVERYTHING: (&[u8], &[u8]) = (b"\0", b"\0");
 
-/// Applies a command of a client of this member or of another one. Gives the answer, and how much was missing for it.
+/// Applies a local or remote client's command. Returns the result and the number of missing pages.
 fn apply(member: &mut Member, nonce: u64, body: &Body<'_>) -> (Option<Applied>, u64) {
     member.sequence += 1;
     let request = RequestId {

@@ -1,4 +1,4 @@
-//! How much the log is given at once, and how much of it a start has to apply.
+//! WAL back-pressure, and the length of the replay at startup.
 
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
@@ -14,7 +14,7 @@ fn put(value: &[u8]) -> Body<'_> {
     })
 }
 
-/// A member whose page file has room for much, and that makes no checkpoint by itself.
+/// Options with a high dirty-page threshold, so that dirty pages trigger no checkpoint.
 fn roomy() -> NodeOptions {
     let mut roomy = options();
     roomy.checkpoints.dirty_bytes = 64 << 20;
@@ -28,7 +28,7 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
     let mut member = Member::start_with(&fresh(), roomy());
     member.settle();
     let value = vec![7; 400 << 10];
-    // The page file is to have room for all of it.
+    // Let the page file grow enough for the whole burst.
     for _ in 0..100 {
         member.put(b"room", &value);
     }
@@ -45,7 +45,7 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
         }
     };
     assert_eq!((taken, refusal), (16, ProposalRefusal::AwaitsRoom));
-    // Leases end all the same.
+    // Leases still expire.
     member.now_ms += 10_000;
     member.turn.room_settled = false;
     member.node.turn(member.now_ms, &mut member.turn).unwrap();
@@ -121,7 +121,7 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
             Ok(sequence) => sequence,
             Err(refusal) => break refusal,
         };
-        // It does not settle while the disk keeps silent.
+        // The member does not become idle while the allocation is pending.
         (0..200).for_each(|_| _ = member.take_turn());
         assert!(
             member.answer_to(sequence).is_some(),
@@ -153,10 +153,10 @@ fn exempt_padding_reduces_checkpoints_for_a_single_client() {
         drop(member);
         Member::start_with(&medium, roomy()).replayed
     };
-    // Each takes a block, and 256 blocks are a checkpoint's worth.
+    // Each put takes one block, and 256 blocks trigger a checkpoint.
     assert!(replayed(0, 700, b"small") < 256);
     assert!(replayed(2 << 20, 700, b"small") >= 700);
     assert!(replayed(2 << 20, 1000, b"small") < 256);
-    // What a start has to apply counts in full.
+    // Bytes that have to be replayed count in full.
     assert!(replayed(2 << 20, 15, &[7; 100 << 10]) < 10);
 }

@@ -1,8 +1,8 @@
-//! What a comparison has found, as an alarm of the cluster: on all members, durable, and there until an operator ends it.
+//! Turns the results of corruption checks into CORRUPT alarms, which are replicated and stay until an operator disarms them.
 //!
-//! Members that differ are named by an alarm each. That stops nobody: the one that is named has stopped itself, and the others
-//! agree. Where no majority agrees, an alarm that names nobody stops all writing; the leader takes it back when a majority
-//! has been found after all. The rules are the engine's ([`AlarmTable`](reeve_engine::alarms::AlarmTable)).
+//! Each diverged member gets an alarm with its ID. That alarm does not block writes, because the member has fenced itself and the
+//! others agree. If no digest has a majority, an alarm with member ID 0 blocks all writes; the leader disarms it when a later check
+//! finds a majority. [`AlarmTable`](reeve_engine::alarms::AlarmTable) enforces these rules.
 
 use super::{CHECK_TIMEOUT_TICKS, CheckResult, UNKNOWN_MEMBER};
 use crate::node::{Node, Turn};
@@ -17,14 +17,14 @@ fn corrupt(member: MemberId) -> Alarm {
 }
 
 impl<D: Disk> Node<D> {
-    /// The alarms that are raised, as of the applied entries.
+    /// The active alarms, as of the applied index.
     #[must_use]
     pub fn alarms(&self) -> &AlarmTable {
         self.pipeline.applier().alarms()
     }
 
-    /// An alarm that an operator has ended is not raised again for what was found before. One that names nobody is not raised
-    /// again for the same members either, as long as this leader leads: the operator knows, and wants the cluster to go on.
+    /// Keeps disarmed alarms from being raised again for earlier results. This leader also does not raise the alarm with ID 0 again
+    /// for the same members, because the operator has chosen to continue with them.
     pub(super) fn note_ended_alarms(&mut self) {
         for alarm in self.pipeline.take_ended_alarms() {
             if alarm.kind != CORRUPT {
@@ -40,8 +40,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Has the leader's findings made alarms. A proposal may be lost with leadership: who leads next knows whom the old leader
-    /// has named, and proposes what is missing.
+    /// Proposes alarms for the leader's results. If a proposal is lost in a leader change, the next leader knows the reported
+    /// members and proposes the missing alarms.
     pub(super) fn propose_alarms(&mut self, turn: &mut Turn) {
         let corruption_checks = &self.corruption_checks;
         let may_have_news = !corruption_checks.differing.is_empty()
@@ -62,14 +62,14 @@ impl<D: Disk> Node<D> {
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
                 unreachable!("an alarm is not nested");
             };
-            // If it is refused now, it is missing at a later look, too.
+            // If the proposal is rejected, the alarm is still missing later and is proposed again.
             if self.raft.propose(command).is_ok() {
                 turn.work_left = true;
             }
         }
     }
 
-    /// What has to be changed in the alarms so that they say what was found.
+    /// The alarm changes needed to match the results of the checks.
     fn missing_alarms(&self) -> Vec<AlarmChange> {
         let alarms = self.alarms();
         let cause = AlarmCause::Comparison;

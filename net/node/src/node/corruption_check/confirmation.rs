@@ -1,8 +1,8 @@
-//! A member that is said to differ looks whether that is so.
+//! A member that is reported as diverged confirms the report before it fences itself.
 //!
-//! It does not take a leader's word: it asks the voters for their digests at that entry, and fences itself once more than half
-//! of them have one and the same, and it another. If they have the one that it has, nothing was wrong with it. What is
-//! lost is asked for again; and if an answer is not to be had any more, the next comparison raises the suspicion anew.
+//! It requests the voters' digests at the reported index, and fences itself once a majority agrees on a digest other than its own.
+//! If the majority has its digest, the report was wrong. Lost requests are resent. If the digests are no longer available, the next
+//! check reports the member again.
 
 use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
 use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, parcel};
@@ -14,20 +14,20 @@ use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub(super) struct Confirmation {
-    /// Who has raised it.
+    /// The member that sent the report.
     from: MemberId,
     index: u64,
-    /// The own digest at that entry.
+    /// This member's digest at `index`.
     own: Digest,
     begun: u64,
-    /// The tick from which on questions leave.
+    /// The tick at which requests are sent or resent.
     due: u64,
-    /// This, and what the others have told this member themselves.
+    /// This member's digest, and those received directly from the others.
     digests: BTreeMap<MemberId, Digest>,
 }
 
 impl Confirmation {
-    /// Takes what a member has answered.
+    /// Records a member's digest.
     pub(super) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
         if reply.index == self.index {
             self.digests.insert(from, reply.digest);
@@ -36,10 +36,10 @@ impl Confirmation {
 }
 
 impl<D: Disk> Node<D> {
-    /// Begins to ask, unless this member knows already that the finding is wrong, or cannot tell.
+    /// Starts confirming a report, unless this member's digest matches it or is no longer available.
     pub(super) fn begin_confirmation(&mut self, from: MemberId, report: &Report) {
         let tick = self.corruption_checks.tick;
-        // One that is being looked into is not given up for a new one: with frequent comparisons none would come to an end.
+        // A new report does not replace a running confirmation. With frequent checks, none would ever finish.
         if self.corruption_checks.confirmation.is_some() {
             return;
         }
@@ -56,7 +56,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Looks what the others have answered, and asks those who have not.
+    /// Evaluates the responses received so far, and resends unanswered requests.
     pub(super) fn advance_confirmation(&mut self, turn: &mut Turn) {
         let Some(mut confirmation) = self.corruption_checks.confirmation.take() else {
             return;

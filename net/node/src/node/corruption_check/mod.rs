@@ -1,15 +1,14 @@
-//! Whether the members have come to the same state, and what becomes of one that has not.
+//! The periodic corruption check: detects members whose state has diverged, and fences them.
 //!
-//! Every applied entry goes into a running digest ([`Digest`]). At intervals the leader asks all members for theirs at an
-//! entry that it has just applied; whoever has not come so far answers when it gets there. A digest that more than half of the
-//! voters have is right. Whoever has another one is named to all members, and fences itself ([`confirmation`]): not because
-//! it was told to, but once more than half of the voters have told it themselves that theirs is another one. So no single
-//! member, and no fewer members than it takes to commit an entry, can stop one that agrees with the others.
+//! Every applied entry updates a running [`Digest`]. The leader periodically requests all members' digests at its applied index; a
+//! lagging member responds when it reaches that index. The digest of a majority of voters is correct. The leader reports members
+//! with another digest to everyone. A reported member does not trust the report: it fences itself only after a majority of voters
+//! has sent it a different digest directly ([`confirmation`]). So only a quorum can fence a member.
 //!
-//! An alarm of the cluster remembers who was named ([`alarm`]). If no digest has such a majority, nobody can be named and nobody
-//! is stopped; but as nobody can say which members are right, none of them writes until that is clear.
+//! An alarm records each reported member ([`alarm`]). If no digest has a majority, no member is fenced, but an alarm blocks writes
+//! until it is clear which members are correct.
 //!
-//! Questions, replies and findings may be lost, repeated and late: what a digest at an entry is never changes.
+//! Messages may be lost, duplicated or delayed. That is safe, because a member's digest at an index never changes.
 
 mod alarm;
 mod confirmation;
@@ -32,62 +31,62 @@ use reeve_raft::MemberId;
 use replies::RecentReplies;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ticks after which a member that has not answered is left out of a check.
+/// Ticks after which a check ends without the members that have not responded.
 const CHECK_TIMEOUT_TICKS: u64 = 20;
 
-/// Ticks after which those are asked again who have not answered.
+/// Ticks after which unanswered requests are resent.
 const RETRY_TICKS: u64 = 2;
 
-/// Stands for members that differ where no majority says which of them is right (etcd's sign).
+/// The member ID that etcd uses when members differ and there is no majority.
 const UNKNOWN_MEMBER: MemberId = 0;
 
-/// What this member, as the leader, has found last.
+/// The result of this leader's last check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CheckResult {
-    /// It has not compared, or too few have answered.
+    /// No check has finished, or too few members responded.
     #[default]
     Unknown,
-    /// More than half of the voters have the same digest.
+    /// A majority of voters has the same digest.
     Majority,
     /// Members differ, and no digest has a majority.
     Undecided,
 }
 
-/// What is known of the states of the members.
+/// This member's state in the corruption checks.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptionChecks {
     tick: u64,
     /// The tick of the next check.
     due: u64,
-    /// The comparison that this leader makes.
+    /// The check that this leader is running.
     check: Option<Check>,
-    /// What it has found last.
+    /// The result of the last check.
     result: CheckResult,
-    /// The voters that it has found to differ from each other, without a majority.
+    /// Voters that differed from each other without a majority.
     split: BTreeSet<MemberId>,
-    /// Those of which an operator has said since that the cluster shall go on with them.
+    /// Voters of an earlier `split` whose alarm an operator has disarmed.
     accepted: BTreeSet<MemberId>,
-    /// At which entry others want to know this member's digest.
+    /// The index at which each requesting member wants this member's digest.
     asked: BTreeMap<MemberId, u64>,
-    /// What this member has answered.
+    /// The digests that this member has sent.
     answers: RecentReplies,
     /// Members that differ from the majority.
     differing: BTreeSet<MemberId>,
-    /// This member is said to differ, and asks the others whether that is so.
+    /// Set while this member verifies a report that it has diverged.
     confirmation: Option<Confirmation>,
-    /// The tick from which on alarms that are missing are proposed (again).
+    /// The tick from which missing alarms may be proposed again.
     alarms_due: u64,
-    /// This member must not go on.
+    /// Set once this member must stop.
     fence: Option<Fence>,
-    /// Lines for the operator.
+    /// Warnings to log.
     warnings: Vec<String>,
 }
 
-/// Why a member must not go on.
+/// The evidence that this member has diverged.
 #[derive(Clone, Copy, Debug)]
 struct Fence {
     index: u64,
-    /// That of the majority.
+    /// The majority's digest.
     digest: Digest,
 }
 
@@ -95,14 +94,14 @@ struct Fence {
 struct Check {
     index: u64,
     begun: u64,
-    /// The tick from which on those are asked (again) who have not answered.
+    /// The tick at which unanswered requests are resent.
     due: u64,
     digests: BTreeMap<MemberId, Digest>,
-    /// Whom it has named so far.
+    /// The members reported so far in this check.
     named: BTreeSet<MemberId>,
 }
 
-/// The digest that more than half of the voters have.
+/// The digest of a majority of voters, if there is one.
 fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option<Digest> {
     let of_voters = || voters.iter().filter_map(|voter| digests.get(voter));
     let has_majority =
@@ -110,14 +109,14 @@ fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option
     of_voters().find(has_majority).copied()
 }
 
-/// Whether two digests can be compared and are not the same.
+/// Whether two digests are comparable and unequal.
 fn differ(one: Digest, other: Digest) -> bool {
     one.since == other.since && one.value != other.value
 }
 
 impl Check {
-    /// The voters that differ from each other, if so many have answered that a majority would have shown itself if they
-    /// agreed. What a learner says, or few of many, is no reason to doubt the rest.
+    /// The voters that differ from each other, provided that a majority of voters has responded. Learners or a minority are not
+    /// enough to cast doubt on the rest.
     fn split(&self, voters: &[MemberId]) -> BTreeSet<MemberId> {
         let known = |voter: &MemberId| Some((*voter, *self.digests.get(voter)?));
         let answered: Vec<(MemberId, Digest)> = voters.iter().filter_map(known).collect();
@@ -132,7 +131,7 @@ impl Check {
         differing.map(|(voter, _)| *voter).collect()
     }
 
-    /// Who has this digest, and who has another one.
+    /// The members that have this digest, and those that have a different one.
     fn sides(&self, digest: Digest) -> (Vec<MemberId>, Vec<MemberId>) {
         let which = |wanted: fn(Digest, Digest) -> bool| {
             let members = self.digests.iter();
@@ -148,8 +147,7 @@ impl CorruptionChecks {
         self.tick += 1;
     }
 
-    /// This member's state was replaced by the leader's: what it has said of itself, and heard about itself and others, was
-    /// about another one.
+    /// Discards all digests and reports after a snapshot has replaced this member's state.
     pub(crate) fn forget(&mut self) {
         self.asked.clear();
         self.answers = RecentReplies::default();
@@ -159,9 +157,8 @@ impl CorruptionChecks {
 }
 
 impl<D: Disk> Node<D> {
-    /// Members whose state this member knows to differ from that of the majority; 0 among them stands for members that differ
-    /// without a majority on either side. Empty while all is well. It is in memory alone: what the cluster has agreed on is
-    /// among the [`alarms`](Self::alarms).
+    /// The members known to differ from the majority; normally empty. ID 0 means that members differ and there is no majority. This
+    /// is in-memory state; the replicated result is in [`alarms`](Self::alarms).
     pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
         let is_undecided = self.corruption_checks.result == CheckResult::Undecided;
         let unknown = is_undecided.then_some(UNKNOWN_MEMBER);
@@ -169,7 +166,7 @@ impl<D: Disk> Node<D> {
         unknown.into_iter().chain(named)
     }
 
-    /// Ends a member that differs from the others.
+    /// Fails if this member is fenced.
     pub(crate) fn check_fence(&self) -> Result<(), NodeError> {
         let Some(Fence { index, digest }) = self.corruption_checks.fence else {
             return Ok(());
@@ -181,7 +178,7 @@ impl<D: Disk> Node<D> {
         })
     }
 
-    /// Answers questions, and asks them if it is time to.
+    /// Responds to digest requests, and starts or continues a check.
     pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
         self.answer_digest_requests(turn);
         self.note_ended_alarms();
@@ -200,7 +197,7 @@ impl<D: Disk> Node<D> {
             self.advance_confirmation(turn);
             return;
         }
-        // A leader asks all the others by itself.
+        // A leader needs no confirmation, because its own check asks all members.
         corruption_checks.confirmation = None;
         if corruption_checks.check.is_some() {
             self.evaluate_check(turn);
@@ -221,7 +218,7 @@ impl<D: Disk> Node<D> {
         let ready = |index: &u64| *index <= applied;
         let mut asked = std::mem::take(&mut self.corruption_checks.asked);
         for (from, index) in asked.extract_if(.., |_, index| ready(index)) {
-            // One that was applied long ago is asked for in vain: the next question will be about a later one.
+            // If the index is too old, there is no response. The next check uses a newer index.
             if let Some(digest) = self.own_digest(index) {
                 let reply = DigestResponse { index, digest };
                 turn.parcels
@@ -232,13 +229,13 @@ impl<D: Disk> Node<D> {
         self.corruption_checks.asked = asked;
     }
 
-    /// The own digest at an entry, as it was told or as it is remembered.
+    /// This member's digest at `index`, if it was sent before or is recent.
     fn own_digest(&self, index: u64) -> Option<Digest> {
         let sent = self.corruption_checks.answers.at(index);
         sent.or_else(|| self.pipeline.digest_at(index))
     }
 
-    /// Begins a check.
+    /// Requests the digests of all other members at the applied index.
     fn start_check(&mut self, turn: &mut Turn) {
         let own = self.options.member_id;
         let State {
@@ -253,7 +250,7 @@ impl<D: Disk> Node<D> {
                 .map(|member| parcel(member, KIND_DIGEST_REQUEST, &request)),
         );
         if turn.parcels.len() == before {
-            // Whoever is alone agrees with itself.
+            // A single member is its own majority.
             self.corruption_checks.result = CheckResult::Majority;
             return;
         }
@@ -275,7 +272,7 @@ impl<D: Disk> Node<D> {
         members.filter(move |member| *member != own)
     }
 
-    /// Looks what the members have answered so far.
+    /// Evaluates the responses received so far, and resends unanswered requests.
     fn evaluate_check(&mut self, turn: &mut Turn) {
         let Some(mut check) = self.corruption_checks.check.take() else {
             return;
@@ -303,7 +300,7 @@ impl<D: Disk> Node<D> {
             let is_settled =
                 self.corruption_checks.result != CheckResult::Undecided && check.named.is_empty();
             if !is_settled {
-                // Whoever was silent may answer soon, and what was found may have been lost on its way.
+                // Check again soon: a silent member may come back, and a report may have been lost.
                 let soon = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
                 self.corruption_checks.due = self.corruption_checks.due.min(soon);
             }
@@ -322,7 +319,7 @@ impl<D: Disk> Node<D> {
         self.corruption_checks.check = Some(check);
     }
 
-    /// Takes note of voters that differ without a majority.
+    /// Records voters that differ without a majority.
     fn note_split(&mut self, check: &Check, split: BTreeSet<MemberId>, turn: &mut Turn) {
         let corruption_checks = &mut self.corruption_checks;
         if split.is_subset(&corruption_checks.accepted) {
@@ -330,7 +327,7 @@ impl<D: Disk> Node<D> {
         }
         corruption_checks.split = split;
         let was = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
-        // Told once, though it is found again and again.
+        // Log only once, although every check finds it again.
         if was != CheckResult::Undecided {
             turn.notices.push(format!(
                 "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
@@ -341,10 +338,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Names the members that have another digest than the majority.
+    /// Reports the members whose digest differs from the majority's.
     fn report_differing(&mut self, check: &mut Check, digest: Digest, turn: &mut Turn) {
         let (agreeing, differing) = check.sides(digest);
-        // Once in each check, not once for ever: a finding may be lost on its way to the one that it is about.
+        // Report again in every check, because a report may not reach the diverged member.
         let is_reported = differing.iter().all(|member| check.named.contains(member));
         if is_reported {
             return;
@@ -360,14 +357,14 @@ impl<D: Disk> Node<D> {
         let own = self.options.member_id;
         self.note_differing(own, &report);
         if report.differing.contains(&own) {
-            // It has asked them itself.
+            // The leader has received the digests directly, so it needs no confirmation.
             let index = report.index;
             self.corruption_checks.fence = Some(Fence { index, digest });
         }
         turn.work_left = true;
     }
 
-    /// Tells all members, each in the words that it understands.
+    /// Sends a report to all other members, each in the encoding that it supports.
     fn broadcast_report(&self, report: &Report, turn: &mut Turn) {
         let (with_names, verdict) = (report.encode(), report.encode_legacy());
         let records = &self.member_records().members;
@@ -382,14 +379,14 @@ impl<D: Disk> Node<D> {
         turn.parcels.extend(others);
     }
 
-    /// Takes a question of another member.
+    /// Queues another member's digest request.
     pub(crate) fn handle_digest_request(&mut self, from: MemberId, request: &DigestRequest) {
         if self.raft.configuration().contains(from) {
             self.corruption_checks.asked.insert(from, request.index);
         }
     }
 
-    /// Takes the digest of another member.
+    /// Records another member's digest.
     pub(crate) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
         if !self.raft.configuration().contains(from) {
             return;
@@ -404,9 +401,9 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes what the leader has found.
+    /// Handles a report of diverged members.
     pub(crate) fn handle_report(&mut self, from: MemberId, report: &Report) {
-        // Only a leader compares; and it must name a majority, if it names anybody.
+        // Accept reports only from the leader, and only if the agreeing members that they list are a majority.
         if self.raft.leader() != Some(from) || !self.names_majority(report) {
             return;
         }
@@ -416,8 +413,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether those who agree, by this finding, are more than half of the voters, as this member knows them. A verdict does
-    /// not say.
+    /// Whether a report is consistent and its agreeing members are a majority of the voters known here. A legacy report does not
+    /// list them and always passes.
     fn names_majority(&self, report: &Report) -> bool {
         let Some(agreeing) = &report.agreeing else {
             return true;
@@ -434,7 +431,7 @@ impl<D: Disk> Node<D> {
         named.count() > voters.len() / 2 && !contradicts && !is_misled
     }
 
-    /// Takes note of others that differ.
+    /// Records and logs other members that a report lists as diverged.
     fn note_differing(&mut self, from: MemberId, report: &Report) {
         let own = self.options.member_id;
         let members = self.raft.configuration();

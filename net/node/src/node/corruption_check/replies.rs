@@ -1,19 +1,19 @@
-//! What this member has told others of its digests.
+//! A cache of the digests that this member has recently sent.
 
 use super::wire::DigestResponse;
 use reeve_engine::mvcc::Digest;
 use std::collections::VecDeque;
 
-/// Answers that are remembered. Under load an entry is soon outrun, and one comparison asks about the same entry twice:
-/// first its leader does, then whoever is said to differ.
+/// Number of cached replies. Under load an index soon leaves the recent digests, but one check may request it twice: first from the
+/// leader, then from a member that was reported as diverged.
 const MAX_REPLIES: usize = 8;
 
-/// What this member has answered, or asked about, last.
+/// The digests that this member most recently sent or started a check with.
 #[derive(Debug, Default)]
 pub(super) struct RecentReplies(VecDeque<DigestResponse>);
 
 impl RecentReplies {
-    /// Takes note of an answer.
+    /// Caches a reply, unless its index is already cached.
     pub(super) fn note(&mut self, reply: DigestResponse) {
         if self.at(reply.index).is_some() {
             return;
@@ -24,7 +24,7 @@ impl RecentReplies {
         self.0.push_back(reply);
     }
 
-    /// The digest that was told at an entry.
+    /// The digest that was sent for `index`.
     pub(super) fn at(&self, index: u64) -> Option<Digest> {
         let mut replies = self.0.iter();
         let found = replies.find(|reply| reply.index == index);

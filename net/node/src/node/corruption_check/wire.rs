@@ -1,37 +1,37 @@
-//! What members say to each other about their digests: the bodies of four kinds of parcels.
+//! The wire format of the corruption check: the bodies of four parcel kinds.
 //!
 //! ```text
-//! question                     reply                 finding, from the leader
-//!  0  u64  index                0  u64  index         0  u64  index
-//!                               8  u64  since         8  u64  since
-//!                              16  u64  value        16  u64  value of the majority
-//!                                                    24  u64  how many members have it
-//!                                                    32  u64  each: one that has it
-//!                                                        u64  each: one that has another
+//! request           response          report, from the leader
+//!  0  u64  index     0  u64  index     0  u64  index
+//!                    8  u64  since     8  u64  since
+//!                   16  u64  value    16  u64  the majority's value
+//!                                     24  u64  number of agreeing members
+//!                                     32  u64  ID of each agreeing member
+//!                                         u64  ID of each diverged member
 //! ```
 //!
-//! A verdict is what the release before this one says instead of a finding, and all that it understands: a finding that does
-//! not name those who agree, nor how many they are. Numbers are little-endian.
+//! Older releases send and accept only the legacy report, which omits the agreeing members and their number. Numbers are
+//! little-endian.
 
 use crate::parcel::ParcelError;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use reeve_engine::mvcc::Digest;
 use reeve_raft::MemberId;
 
-/// The kind of parcels with a question.
+/// Parcel kind of a digest request.
 pub(crate) const KIND_DIGEST_REQUEST: u8 = 32;
-/// The kind of parcels that answer one.
+/// Parcel kind of a digest response.
 pub(crate) const KIND_DIGEST_RESPONSE: u8 = 33;
-/// The kind of parcels that name members that differ, and not those who agree.
+/// Parcel kind of a report that lists only the diverged members.
 pub(crate) const KIND_LEGACY_REPORT: u8 = 34;
-/// The kind of parcels that name both.
+/// Parcel kind of a report that lists agreeing and diverged members.
 pub(crate) const KIND_REPORT: u8 = 35;
 
 const REQUEST_BYTES: usize = 8;
 const RESPONSE_BYTES: usize = 24;
 const NUMBER_BYTES: usize = 8;
 
-/// Asks for the digest at an entry.
+/// Requests a member's digest at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DigestRequest {
     pub(crate) index: u64,
@@ -54,7 +54,7 @@ impl DigestRequest {
     }
 }
 
-/// Tells the digest at an entry.
+/// A member's digest at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DigestResponse {
     pub(crate) index: u64,
@@ -79,20 +79,20 @@ impl DigestResponse {
     }
 }
 
-/// What a comparison has come to.
+/// The leader's report of diverged members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) index: u64,
-    /// That of the majority.
+    /// The majority's digest.
     pub(crate) digest: Digest,
-    /// Who has it; `None` in a verdict, which does not say.
+    /// The members that have it; `None` in a legacy report.
     pub(crate) agreeing: Option<Vec<MemberId>>,
-    /// Who has another one.
+    /// The members that have a different digest.
     pub(crate) differing: Vec<MemberId>,
 }
 
 impl Report {
-    /// The finding with the names of those who agree, if it has them.
+    /// Encodes the report, including the agreeing members.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let agreeing = self.agreeing.as_deref().unwrap_or_default();
         let members = agreeing.len() + self.differing.len();
@@ -105,7 +105,7 @@ impl Report {
         body
     }
 
-    /// The same as a verdict.
+    /// Encodes the report in the legacy format.
     pub(crate) fn encode_legacy(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(RESPONSE_BYTES + NUMBER_BYTES * self.differing.len());
         put(&mut body, self.index, self.digest);
@@ -159,7 +159,7 @@ fn put(body: &mut Vec<u8>, index: u64, digest: Digest) {
     body.put_u64_le(digest.value);
 }
 
-/// Whoever calls this has looked at the length.
+/// Reads an index and a digest. The caller has checked the length.
 fn get(body: &mut Bytes) -> (u64, Digest) {
     let index = body.get_u64_le();
     let digest = Digest {
@@ -169,7 +169,7 @@ fn get(body: &mut Bytes) -> (u64, Digest) {
     (index, digest)
 }
 
-/// All that is left, which is whole numbers.
+/// Reads the rest of the body, whose length is a multiple of 8, as member IDs.
 fn numbers(mut body: Bytes) -> Vec<MemberId> {
     let mut numbers = Vec::with_capacity(body.len() / NUMBER_BYTES);
     while body.has_remaining() {
@@ -232,7 +232,7 @@ mod tests {
         }
     }
 
-    /// What the release of commit 694e89e says and reads.
+    /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
         let bytes = |text: &str| crate::parcel::released(text);

@@ -24,7 +24,7 @@ const CHECK_INTERVAL_MS: u64 = 500;
 /// Delay before a revoke that has to wait for pages or for the WAL is tried again.
 const RETRY_MS: u64 = 10;
 
-/// See the module.
+/// The leader's state for expiring leases.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Expiry {
     next_check_ms: u64,
@@ -100,7 +100,7 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Leases that were granted or ended reach the lessor with their answers. Whether this is one.
+/// Passes an applied grant or revoke to the lessor. Returns whether the result was one of those.
 pub(in crate::node) fn note_lease(
     lessor: &mut Lessor,
     answered: &CommandResult,

@@ -1,9 +1,9 @@
-//! Questions about leases, which only the leader can answer, asked on any member.
+//! Lease keepalive and TTL requests. Any member accepts them, but only the leader can answer.
 //!
-//! A member that does not lead asks the leader by parcel, and asks again when nothing comes or the leader changes. The
-//! leader first puts the lease's end off, and then makes sure by a round of heartbeats that it still leads: whoever leads
-//! next was elected after that round began, so that it gives the lease its whole life from a later moment on. By then
-//! everything of earlier terms is applied too, and a lease that one of them has ended is not said to live.
+//! A follower forwards requests in parcels, and resends them after a timeout or a leader change. The leader first renews the lease
+//! and then confirms its leadership with a ReadIndex round. Any later leader is elected after that round began, so it restarts the
+//! full TTL from a later time. When the round completes, all entries of earlier terms are applied too, so a lease revoked in one of
+//! them is not reported as alive.
 
 mod expiry;
 mod wire;
@@ -18,24 +18,24 @@ use reeve_engine::lease::Renewal;
 use reeve_raft::{MemberId, ReadId};
 use std::collections::BTreeMap;
 
-/// Reads of the host have ids below this one; the rounds that confirm leadership have ids from here on.
+/// The host's read IDs are below this value. The IDs of lease rounds start here.
 pub(crate) const FIRST_ROUND: ReadId = 1 << 63;
 
-/// Questions that wait here at most, and at the leader for one member.
+/// Maximum number of pending local requests, and of requests that the leader holds per peer.
 const MAX_WAITING: usize = 1 << 16;
 
-/// After so many ticks a question is asked again: it or its answer may be lost.
+/// Ticks after which a request is resent, because it or its response may have been lost.
 const RETRY_TICKS: u64 = 3;
 
-/// A question that waits longer than so many election timeouts is forgotten: nobody waits any more.
+/// A request is dropped after this many election timeouts, because its client has timed out by then.
 const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 
-/// What a client wants of a lease.
+/// A lease request that only the leader can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseRequest {
-    /// That it lives on.
+    /// Renew the lease with this ID.
     KeepAlive(i64),
-    /// To know how long it lives.
+    /// Get the TTL of the lease with this ID.
     TimeToLive(i64),
 }
 
@@ -47,73 +47,74 @@ impl LeaseRequest {
     }
 }
 
-/// What the leader says.
+/// The leader's response to a [`LeaseRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseResponse {
-    /// It lives on for so many seconds. 0: it does not exist, or its end is committed.
+    /// The renewed TTL in seconds; 0 if the lease does not exist or was revoked.
     KeptAlive(i64),
-    /// Seconds granted, and seconds left (negative while its end is not committed yet); `None` if it does not exist.
+    /// The granted and the remaining TTL in seconds; `None` if the lease does not exist. The remaining TTL is negative while the
+    /// revoke of an expired lease is pending.
     TimeToLive(Option<(i64, i64)>),
 }
 
-/// Too many questions wait already.
+/// Too many lease requests are pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{MAX_WAITING} lease requests are already pending")]
 pub struct TooManyLeaseRequests;
 
-/// Who is to be answered.
+/// Where a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Requester {
-    /// A question of this member, by number.
+    /// This member, with the request's number.
     Here(u64),
-    /// One of another member, by the number it has there.
+    /// A peer, with the request's number on that peer.
     Peer(MemberId, u64),
 }
 
-/// A question that was asked here and is not answered.
+/// A local request that has no response yet.
 #[derive(Debug)]
 struct PendingRequest {
-    /// The host's name for it.
+    /// The host's ID for the request.
     name: u64,
     request: LeaseRequest,
     since: u64,
-    /// The tick at which the leader was asked last; `None` while it is still to be asked.
+    /// The tick at which it was last sent to the leader; `None` while it waits to be sent.
     asked: Option<u64>,
 }
 
-/// A question that this member answers as leader.
+/// A request that this member handles as the leader.
 #[derive(Clone, Copy, Debug)]
 struct LeaderRequest {
     requester: Requester,
     request: LeaseRequest,
-    /// Seconds for which the lease was renewed.
+    /// The TTL in seconds, if the lease was renewed.
     renewed: Option<i64>,
 }
 
 #[derive(Debug)]
 pub(crate) struct LeaseRequests {
     open: BTreeMap<u64, PendingRequest>,
-    /// Open ones that the leader is still to be asked.
+    /// Pending requests that wait to be sent to the leader.
     due: Vec<u64>,
     next_number: u64,
     ticks: u64,
     timeout_ticks: u64,
-    /// What is to be looked at with the next turn.
+    /// Requests for the leader to process in the next turn.
     arrived: Vec<LeaderRequest>,
-    /// What waits for a round, by the round's id.
+    /// Requests that wait for a ReadIndex round, by its ID.
     rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
     next_round: ReadId,
-    /// Keepalives that wait for the end of their lease.
+    /// Keepalives for expired leases, which wait for the revoke to be applied.
     expiring: BTreeMap<Requester, LeaseRequest>,
-    /// Leases have come or gone since `expiring` was looked through.
+    /// Leases were granted or revoked since `expiring` was last checked.
     has_changed: bool,
-    /// Answers that have come by parcel.
+    /// Responses received from the leader.
     answered: Vec<(u64, LeaseResponse)>,
 }
 
 impl LeaseRequests {
-    /// Numbers begin with a part that follows from the incarnation, so that a late answer to what an earlier process has
-    /// asked is not taken for one to this process.
+    /// The upper half of each request number derives from the incarnation, so that a late response meant for an earlier process is
+    /// ignored.
     pub(crate) fn new(incarnation: u64, election_ticks: u32) -> Self {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         LeaseRequests {
@@ -131,7 +132,7 @@ impl LeaseRequests {
         }
     }
 
-    /// A heartbeat interval has passed, on a member that leads or not. One that leads loses no question on its way.
+    /// Expires old requests and schedules resends. A leader never resends, because its own requests cannot be lost.
     pub(crate) fn tick(&mut self, leads: bool) {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
@@ -148,22 +149,22 @@ impl LeaseRequests {
         }
     }
 
-    /// A lease has come or gone.
+    /// Records that a lease was granted or revoked.
     pub(crate) fn changed(&mut self) {
         self.has_changed = true;
     }
 
-    /// Whether there are questions that the leader is still to be asked.
+    /// Whether requests wait to be sent to the leader.
     pub(crate) fn are_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    /// Whether anybody waits for the end of a lease.
+    /// Whether a keepalive waits for a revoke.
     pub(crate) fn awaits_revoke(&self) -> bool {
         !self.expiring.is_empty()
     }
 
-    /// Leadership has changed: whoever leads now is asked anew, also if it is this member.
+    /// Schedules all pending requests for the new leader, which may be this member.
     pub(crate) fn restart(&mut self) {
         self.arrived.clear();
         self.rounds.clear();
@@ -174,7 +175,7 @@ impl LeaseRequests {
         self.due = self.open.keys().copied().collect();
     }
 
-    /// How many questions of one peer this leader works on.
+    /// The number of one peer's requests that this leader holds.
     fn count_of(&self, member: MemberId) -> usize {
         let asked = self.rounds.values().flatten().chain(&self.arrived);
         let requesters = asked
@@ -185,7 +186,7 @@ impl LeaseRequests {
             .count()
     }
 
-    /// Takes a question of the host in.
+    /// Adds a local request.
     fn add(&mut self, name: u64, request: LeaseRequest) {
         let number = self.next_number;
         self.next_number += 1;
@@ -199,11 +200,11 @@ impl LeaseRequests {
         self.due.push(number);
     }
 
-    /// The questions that are to be asked now; they count as asked.
+    /// Takes the requests that are due and marks them as sent.
     fn take_due(&mut self) -> Vec<(u64, LeaseRequest)> {
         let mut taken = Vec::new();
         for number in std::mem::take(&mut self.due) {
-            // It may be answered or forgotten by now.
+            // The request may have been answered or have expired.
             if let Some(open) = self.open.get_mut(&number) {
                 open.asked = Some(self.ticks);
                 taken.push((number, open.request));
@@ -212,7 +213,7 @@ impl LeaseRequests {
         taken
     }
 
-    /// The questions asked here that this member, now leader, has not looked at.
+    /// Queues the due local requests for this member, which is the leader.
     fn take_own(&mut self) {
         for (number, request) in self.take_due() {
             self.arrived.push(LeaderRequest {
@@ -225,12 +226,11 @@ impl LeaseRequests {
 }
 
 impl<D: Disk> Node<D> {
-    /// Asks something about a lease. The answer comes in [`Turn::lease_answers`] under `name`, the host's own; it never
-    /// comes if no leader can be reached, or if the end of the lease cannot be committed, so the host gives up after some
-    /// time.
+    /// Submits a lease request. The response appears in [`Turn::lease_answers`] under the host's ID `name`. There is no response if
+    /// no leader is reachable or the revoke of an expired lease cannot be committed, so the host must time the request out.
     ///
     /// # Errors
-    /// Too many questions wait already.
+    /// Too many requests are pending.
     pub fn submit_lease_request(
         &mut self,
         name: u64,
@@ -244,7 +244,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Begins with what has been asked since the last turn, or asks the leader.
+    /// Processes new requests on the leader, or forwards them to it.
     pub(crate) fn start_lease_requests(&mut self, now_ms: u64, turn: &mut Turn) {
         self.deliver_lease_responses(turn);
         if !self.raft.is_leader() {
@@ -269,7 +269,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Puts the ends of leases off, and begins a round for all that may then be answered.
+    /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
     fn process_lease_requests(&mut self, now_ms: u64) {
         let mut asked = std::mem::take(&mut self.lease_requests.arrived);
         if std::mem::take(&mut self.lease_requests.has_changed) {
@@ -318,12 +318,12 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes the rounds out of the reads that are ready, and answers what has waited for them.
+    /// Removes the completed lease rounds from the turn's reads, and responds to their requests.
     pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
         let ended: Vec<ReadId> = turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
         let mut answers: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
         for id in ended {
-            // A round of an earlier leadership is not known any more.
+            // Rounds started before a leader change have been discarded.
             let group = self.lease_requests.rounds.remove(&id);
             for asked in group.into_iter().flatten() {
                 let Some(answer) = self.lease_response(asked, now_ms) else {
@@ -349,7 +349,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// What may be answered now that this member is known to have led. `None` if the question needs another look.
+    /// The response to a request, now that leadership is confirmed. `None` if the request was queued again.
     fn lease_response(&mut self, asked: LeaderRequest, now_ms: u64) -> Option<LeaseResponse> {
         let id = asked.request.lease();
         match asked.request {
@@ -358,7 +358,7 @@ impl<D: Disk> Node<D> {
             }
             LeaseRequest::KeepAlive(_) => match asked.renewed {
                 Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
-                // It was granted in the meantime.
+                // The lease was granted after the renewal attempt.
                 None => {
                     self.lease_requests.arrived.push(asked);
                     None
@@ -378,7 +378,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes questions of another member. Those that this member cannot answer are dropped: they will be asked again.
+    /// Queues a peer's requests. Those that this member cannot answer are dropped, and the peer resends them.
     pub(crate) fn handle_lease_requests(
         &mut self,
         from: MemberId,
@@ -394,7 +394,7 @@ impl<D: Disk> Node<D> {
         let mut room = MAX_WAITING.saturating_sub(self.lease_requests.count_of(from));
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
-            // It may be asked again while it waits for the lease's end.
+            // A resent request may already be waiting for the revoke.
             if room > 0 && !self.lease_requests.expiring.contains_key(&requester) {
                 room -= 1;
                 self.lease_requests.arrived.push(LeaderRequest {
@@ -407,14 +407,14 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Takes the leader's answers; they come out of the next turn.
+    /// Queues the leader's responses for the next turn.
     pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), ParcelError> {
         let answers = wire::decode_responses(bytes)?;
         self.lease_requests.answered.extend(answers);
         Ok(())
     }
 
-    /// Gives out the answers that have come by parcel.
+    /// Passes the responses received from the leader to the host.
     fn deliver_lease_responses(&mut self, turn: &mut Turn) {
         for (number, answer) in std::mem::take(&mut self.lease_requests.answered) {
             self.complete_lease_request(number, answer, turn);

@@ -1,15 +1,15 @@
-//! Questions about leases and their answers as bytes. Numbers are little-endian.
+//! The wire format of lease requests and responses. Numbers are little-endian.
 
 use super::{LeaseRequest, LeaseResponse};
 use crate::parcel::ParcelError;
 use bytes::{Buf, BufMut, BytesMut};
 
-/// The kind of a parcel with questions for the leader.
+/// Parcel kind of requests to the leader.
 pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
-/// The kind of a parcel with its answers.
+/// Parcel kind of the leader's responses.
 pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;
 
-/// Questions, or answers, in one parcel.
+/// Maximum number of requests or responses in one parcel.
 pub(super) const MAX_PER_PARCEL: usize = 4096;
 
 const KEEP_ALIVE: u8 = 1;
@@ -20,7 +20,7 @@ fn truncated(_: bytes::TryGetError) -> ParcelError {
     ParcelError::Malformed("truncated lease message")
 }
 
-/// Term and questions, each with its number.
+/// Encodes the term and the numbered requests.
 pub(super) fn encode_requests(term: u64, requests: &[(u64, LeaseRequest)]) -> BytesMut {
     let mut out = BytesMut::with_capacity(8 + 17 * requests.len());
     out.put_u64_le(term);
@@ -134,7 +134,7 @@ mod tests {
         }
     }
 
-    /// What the release of commit 694e89e says and reads.
+    /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
         let requests = [

@@ -1,7 +1,7 @@
-//! The other side: a snapshot that arrives, and becomes a page file beside the one in use.
+//! The receiving side of a snapshot transfer: builds a new page file next to the one in use.
 //!
-//! Parts that overtake others wait until those before them are there; a part that is repeated is acknowledged again.
-//! Nothing that arrives changes what this member serves before the snapshot is installed.
+//! Parts that arrive out of order are buffered, and duplicates are acknowledged again. The member keeps serving its old state until
+//! the snapshot is installed.
 
 use super::install::Installation;
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
@@ -19,25 +19,25 @@ use reeve_engine::snapshot::{BuildError, BuilderOptions, Building, SnapshotBuild
 use reeve_raft::{Body, MemberId, Message, SnapshotPoint, StepError};
 use std::collections::BTreeMap;
 
-/// Leases that are read in one turn.
+/// Leases loaded per turn.
 const LEASES_PER_TURN: u32 = 1024;
 
-/// What a part that waits counts for besides its bytes.
+/// Bytes that a buffered part counts for in addition to its data.
 const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
     tick: u64,
     pub(super) receiving: Option<Receiving>,
-    /// The last snapshot that has come to an end here, whose it was, and how it stands.
+    /// The sender, ID and final status of the last finished transfer.
     last: Option<(MemberId, SnapshotId, AckStatus)>,
-    /// Receipts that leave with the next turn.
+    /// Acknowledgements to send in the next turn.
     parcels: Vec<Parcel>,
-    /// What has become of snapshots, until the host is told.
+    /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 #[derive(Debug)]
 pub(super) struct Receiving {
     pub(super) from: MemberId,
@@ -46,32 +46,32 @@ pub(super) struct Receiving {
     pub(super) point: SnapshotPoint,
     pub(super) builder: SnapshotBuilder,
     pub(super) stage: Stage,
-    /// Parts that came before it was their turn, and what they count for in memory.
+    /// Parts that were not yet fed to the builder, by sequence number.
     early: BTreeMap<u64, Content>,
     early_bytes: usize,
-    /// Place of the next part.
+    /// The sequence number of the next part to feed.
     next: u64,
-    /// A part was taken, or has come again: the sender is to be told.
+    /// An acknowledgement is due.
     needs_ack: bool,
     heard: u64,
 }
 
-/// How far a snapshot has come.
+/// The stage of an incoming snapshot.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// Parts are put into the trees.
+    /// Parts are being inserted into the trees.
     Building,
-    /// The file is durable; its leases are read.
+    /// The file is durable, and its leases are being loaded.
     Leases(Box<(Lessor, LessorLoad)>),
-    /// The core is asked to take it.
+    /// The snapshot was offered to Raft.
     Offered(Box<Lessor>),
-    /// It is being installed.
+    /// Raft accepted the snapshot, and it is being installed.
     Installing(Box<Lessor>, Installation),
-    /// Nothing comes of it, and its file goes.
+    /// The transfer was aborted, and its file is being removed.
     Aborting,
 }
 
-/// What a part counts for while it waits, whatever it holds.
+/// The bytes that a buffered part counts for.
 fn weight(content: &Content) -> usize {
     PART_OVERHEAD
         + match content {
@@ -91,7 +91,7 @@ impl Receiving {
         self.early.clear();
     }
 
-    /// Puts a part that has arrived where it belongs. More than `window` bytes do not wait; the sender sends again.
+    /// Buffers a part. A part that would exceed `window` bytes is dropped, and the sender resends it.
     fn take(&mut self, sequence: u64, content: Content, window: usize) {
         self.needs_ack = true;
         let bytes = weight(&content);
@@ -103,7 +103,7 @@ impl Receiving {
         self.early.insert(sequence, content);
     }
 
-    /// Feeds the builder with what is next.
+    /// Feeds the next parts to the builder, in order.
     fn feed(&mut self) {
         while self.builder.is_hungry() {
             let Some(content) = self.early.remove(&self.next) else {
@@ -128,12 +128,12 @@ impl Incoming {
     pub(crate) fn tick(&mut self) {
         self.tick += 1;
         if let Some(receiving) = &mut self.receiving {
-            // So that the sender knows that this member is there, however slow its disk is.
+            // Acknowledge on every tick, so that the sender does not time out on a slow disk.
             receiving.needs_ack |= !receiving.is_aborting();
         }
     }
 
-    /// The disk has finished something for the file being built.
+    /// Handles a completed disk operation of the builder.
     pub(crate) fn built(&mut self, completion: Completion) {
         let Some(receiving) = &mut self.receiving else {
             unreachable!("a builder is kept until all its I/O has completed")
@@ -141,7 +141,8 @@ impl Incoming {
         receiving.builder.on_completion(completion);
     }
 
-    /// Whether the core has taken a snapshot that is not in use yet: nothing may be applied, nor written to the page file.
+    /// Whether Raft has accepted a snapshot that is not in use yet. Until it is, nothing may be applied or written to the page
+    /// file.
     pub(crate) fn is_installing(&self) -> bool {
         let stage = self.receiving.as_ref().map(|receiving| &receiving.stage);
         matches!(stage, Some(Stage::Installing(..)))
@@ -163,7 +164,7 @@ impl Incoming {
         });
     }
 
-    /// A snapshot has come to its end here.
+    /// Records the final status of a transfer and sends it to the sender.
     pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: AckStatus) {
         self.last = Some((from, id, standing));
         let taken = 0;
@@ -175,7 +176,7 @@ impl Incoming {
         self.send_ack(from, ack);
     }
 
-    /// Receipts for what was taken since the last time.
+    /// Moves the due acknowledgements into `parcels`.
     fn collect(&mut self, parcels: &mut Vec<Parcel>) {
         if let Some(receiving) = &mut self.receiving
             && std::mem::take(&mut receiving.needs_ack)
@@ -194,7 +195,7 @@ impl Incoming {
 }
 
 impl<D: Disk> Node<D> {
-    /// Takes a part of a snapshot.
+    /// Handles a snapshot part.
     pub(crate) fn handle_snapshot_part(&mut self, from: MemberId, part: Part) {
         let Part {
             id,
@@ -217,7 +218,7 @@ impl<D: Disk> Node<D> {
         }
         match content {
             Content::First(point) => self.begin_receiving(from, id, term, point),
-            // Whoever sends this has had a receipt for the first part.
+            // The sender sends later parts only after the first was acknowledged, so this member has lost the transfer's state.
             Content::Middle(_) | Content::Last(_) => {
                 let (taken, standing) = (0, AckStatus::Unknown);
                 let ack = Ack {
@@ -230,7 +231,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// A part has come that cannot be read, of a later release perhaps: its sender is told that nothing comes of the snapshot.
+    /// Fails the transfer of a part that cannot be decoded, for example one from a newer release.
     pub(crate) fn handle_unreadable_part(&mut self, from: MemberId, body: &[u8]) {
         let Some(id) = SnapshotId::of_body(body) else {
             return;
@@ -246,22 +247,22 @@ impl<D: Disk> Node<D> {
         self.incoming.end(from, id, AckStatus::Failed);
     }
 
-    /// Begins to receive a snapshot, if it is the leader's and of use.
+    /// Starts receiving a snapshot, if it comes from the leader and is needed.
     fn begin_receiving(&mut self, from: MemberId, id: SnapshotId, term: u64, point: SnapshotPoint) {
         let is_leader = self.raft.leader() == Some(from) && self.raft.term() == term;
         if !is_leader {
-            // Until its heartbeat has come it is not known to be; it sends the part again.
+            // The sender may be a new leader whose heartbeat has not arrived yet. It will resend the part.
             return;
         }
         if let Some(other) = &mut self.incoming.receiving {
-            // What this leader has to give now is what counts. The part comes again when the other one is gone.
+            // The leader's newest snapshot replaces the running transfer. Its first part is resent after the cleanup.
             if !matches!(other.stage, Stage::Installing(..) | Stage::Offered(_)) {
                 other.abort();
             }
             return;
         }
         if !self.raft.wants_snapshot(&point) {
-            // The core does not install it either, but tells the leader how far this member is.
+            // Raft does not install it, but tells the leader this member's position.
             let _ = self.offer(from, term, point);
             return self.incoming.end(from, id, AckStatus::Unwanted);
         }
@@ -291,7 +292,7 @@ impl<D: Disk> Node<D> {
         self.incoming.note(from, TransferStep::Begun);
     }
 
-    /// Goes on with the snapshot that arrives.
+    /// Advances the incoming snapshot.
     pub(crate) fn receive_snapshot(
         &mut self,
         now_ms: u64,
@@ -315,7 +316,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// A snapshot is of no use any more when another leads than its sender, or when that is silent.
+    /// Aborts the transfer if the term has changed or the sender has timed out.
     fn abort_if_superseded(&mut self) {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
@@ -346,7 +347,7 @@ impl<D: Disk> Node<D> {
         match stepped {
             Ok(Building::Waiting) => {}
             Ok(Building::Hungry) => {
-                // What has arrived meanwhile may be fed now.
+                // The next part may already be buffered.
                 turn.work_left |= receiving.early.contains_key(&receiving.next);
             }
             Ok(Building::Busy) => turn.work_left = true,
@@ -386,7 +387,7 @@ impl<D: Disk> Node<D> {
         self.incoming.end(from, id, standing);
     }
 
-    /// Reads the leases of the new store, so that installing it takes no time.
+    /// Loads the new store's leases in advance, so that the installation is quick.
     fn load_snapshot_leases(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let Some(Receiving {
             stage,
@@ -404,11 +405,11 @@ impl<D: Disk> Node<D> {
         };
         let (lessor, load) = &mut **leases;
         turn.work_left = true;
-        // Time begins at 0 for a lessor that is not primary.
+        // The time is irrelevant for a lessor that is not primary.
         match load.step(store, lessor, 0, &mut Budget::new(LEASES_PER_TURN)) {
             Ok(Step::Done(())) => {}
             Ok(_) => return Ok(()),
-            // Written moments ago.
+            // Blocking is acceptable, because these pages were just written.
             Err(Stop::NeedPages(faults)) => {
                 return store.space().bring_in(&faults).map_err(NodeError::Damage);
             }
@@ -423,7 +424,7 @@ impl<D: Disk> Node<D> {
         );
         let (from, term, point) = (*from, *term, point.clone());
         *stage = Stage::Offered(Box::new(lessor));
-        // Whether it is taken shows in what the core wants next.
+        // Raft's next output shows whether it accepted the snapshot.
         if self.offer(from, term, point).is_err() {
             self.snapshot_refused();
         }
@@ -441,7 +442,7 @@ impl<D: Disk> Node<D> {
         })
     }
 
-    /// The core has not taken the snapshot that it was offered: it knows of more by now.
+    /// Aborts a snapshot that Raft did not accept because its log has advanced.
     pub(crate) fn snapshot_refused(&mut self) {
         if let Some(receiving) = &mut self.incoming.receiving
             && matches!(receiving.stage, Stage::Offered(_))

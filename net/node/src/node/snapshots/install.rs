@@ -1,4 +1,4 @@
-//! The last steps of a snapshot: its record in the log, its name, and the new store in the place of the old.
+//! Installs a received snapshot: records it in the WAL, renames its file, and replaces the store.
 
 use super::incoming::{Receiving, Stage};
 use super::part::AckStatus;
@@ -18,21 +18,21 @@ use reeve_engine::wal::{Position, Record, SnapshotPoint as LogSnapshotPoint};
 use reeve_raft::SnapshotPoint;
 use std::sync::Arc;
 
-/// How far installing has come.
+/// The progress of an installation.
 #[derive(Debug)]
 pub(super) struct Installation {
-    /// The group of the log that holds the record.
+    /// The WAL position of the snapshot's record.
     position: Position,
-    /// What is still to be done before the file has its name, the next one last; `None` before the record is durable.
+    /// The remaining operations of the rename, in reverse order; `None` until the record is durable.
     rename_steps: Option<Vec<Operation>>,
-    /// One of them is under way.
+    /// One of those operations is in flight.
     waits: bool,
 }
 
 impl<D: Disk> Node<D> {
-    /// Writes to the log that a snapshot is installed, as the core asks. All entries are void with that.
+    /// Appends the WAL record of an installed snapshot, which discards all entries.
     pub(crate) fn log_snapshot(&mut self, point: &SnapshotPoint) -> Result<Position, NodeError> {
-        // What was handed over before and is not applied is part of the snapshot.
+        // The snapshot includes the committed entries that are not applied yet.
         self.pipeline.abandon();
         self.forwarding.entries_skipped();
         self.waits_for_pages = false;
@@ -44,7 +44,7 @@ impl<D: Disk> Node<D> {
             term: point.point.term,
             data: page_files::record_of(receiving.builder.path()),
         }))?;
-        // As long as no entry has changed the members, the store has no row of them.
+        // The store has no configuration row until an entry changes the membership, so the WAL records it too.
         let configuration = Record::Configuration(point.configuration.to_bytes());
         let position = self.wal.append(configuration)?;
         let stage = std::mem::replace(&mut receiving.stage, Stage::Aborting);
@@ -62,7 +62,7 @@ impl<D: Disk> Node<D> {
         Ok(position)
     }
 
-    /// Takes the end of an operation on the files of a snapshot.
+    /// Handles a completed disk operation on a snapshot's files.
     pub(crate) fn on_snapshot_completion(
         &mut self,
         completion: Completion,
@@ -71,7 +71,7 @@ impl<D: Disk> Node<D> {
             self.incoming.built(completion);
             return Ok(());
         }
-        // After the record nothing can be taken back: a restart tries again.
+        // The installation cannot be undone once its record is written. An error is fatal, and a restart retries.
         completion.result?;
         if completion.token == TOKEN_RENAME
             && let Some(Receiving {
@@ -113,14 +113,14 @@ impl<D: Disk> Node<D> {
             self.disk.submit(TOKEN_RENAME, operation);
             return Ok(());
         }
-        // What goes on in the old file ends first.
+        // Wait for I/O on the old file to finish.
         if self.checkpoints.is_idle() {
             self.swap_store(now_ms, turn)?;
         }
         Ok(())
     }
 
-    /// Goes on with the new store.
+    /// Replaces the store with the snapshot's.
     fn swap_store(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         let Some(Receiving {
             stage: Stage::Installing(lessor, _),
@@ -137,7 +137,7 @@ impl<D: Disk> Node<D> {
             unreachable!("only a durable file is installed")
         };
         let space = Arc::clone(store.space());
-        // The few pages that this needs were written moments ago.
+        // Blocking is acceptable, because the few pages needed were just written.
         let applier = with_pages(&space, || Applier::open(&store))?;
         self.housekeeping = Housekeeping::new(&store)?;
         let state = applier.state();
@@ -171,7 +171,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Tells who follows the history that it goes on elsewhere.
+    /// Publishes the new revision without events, so that watchers catch up from the store.
     fn publish_jump(&mut self, revision: i64, turn: &mut Turn) {
         self.events.clear();
         let after_revision = std::mem::replace(&mut self.published_revision, revision);

@@ -1,16 +1,13 @@
-//! Snapshots between members: what a leader gives to a member that lags so far behind that the log no longer holds
-//! what it needs.
+//! Snapshot transfer to a member that needs entries which the leader's log no longer holds.
 //!
-//! The leader pins its published root and sends everything in it as a stream of parcels ([`outgoing`]). The other
-//! member builds a new page file of it beside its own, while it goes on serving ([`incoming`]), and installs it
-//! ([`install`]) in this order, each step durable before the next one begins:
+//! The leader pins its published root and streams it in parcels ([`outgoing`]). The receiver builds a new page file while it keeps
+//! serving ([`incoming`]), and then installs it ([`install`]). Each step is durable before the next one starts:
 //!
-//! 1. the file, under a name of its own;
-//! 2. a record in the log that names it and discards all entries: from here on a restart takes up the new file;
-//! 3. the file's new name, that of the page file in use; the old one is gone when its last reader is.
+//! 1. Write the file under a temporary name.
+//! 2. Append a WAL record that names the file and discards all entries. From here on, a restart uses the new file.
+//! 3. Rename the file over the page file. The old file's space is freed when its last reader closes it.
 //!
-//! Then the node goes on with the new store. [`page_files`] decides at a start what has become of a file that was
-//! under way.
+//! The node then switches to the new store. At startup, [`page_files`] completes or removes an interrupted snapshot.
 
 mod incoming;
 mod install;
@@ -24,50 +21,49 @@ pub(crate) use incoming::Incoming;
 pub(crate) use outgoing::Outgoing;
 pub(crate) use part::{Ack, KIND_ACK, KIND_PART, Part};
 
-/// Owner of the disk operations, in the highest byte of their tokens; the log has 1, the page file in use 2.
+/// The top byte of the I/O tokens for snapshots. The WAL uses 1, and the page file 2.
 const OWNER: u64 = 3;
 /// Operations of the builder.
 const TOKEN_BUILDER: u64 = OWNER << 56 | 1;
-/// The new file gets the name of the old one.
+/// Renaming the new file over the old one.
 const TOKEN_RENAME: u64 = OWNER << 56 | 2;
-/// The old file is closed.
+/// Closing the old file.
 const TOKEN_CLOSE: u64 = OWNER << 56 | 3;
 
-/// How snapshots travel between members.
+/// Settings for snapshot transfers between members.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotOptions {
-    /// Bytes of the stream in one parcel, about.
+    /// Approximate bytes of the stream per parcel.
     pub part_bytes: usize,
-    /// Bytes that may be on their way to one member; what is unacknowledged is kept in memory.
+    /// Maximum unacknowledged bytes per receiver. They are kept in memory.
     pub window_bytes: usize,
-    /// Bytes that leave this member between two ticks, repetitions not counted.
+    /// Bytes that this member may send per tick, excluding resends.
     pub bytes_per_tick: u64,
-    /// Ticks after which parcels without an answer are sent again.
+    /// Ticks after which unacknowledged parcels are resent.
     pub resend_ticks: u64,
-    /// Ticks after which a silent member is given up.
+    /// Ticks of silence from the other member after which the transfer is aborted.
     pub patience_ticks: u64,
-    /// Ticks after a failure before the same member is tried again.
+    /// Ticks after a failed transfer before the next attempt for the same member.
     pub pause_ticks: u64,
-    /// Where the receiver cannot store it, the pause doubles with each attempt, up to so many ticks.
+    /// The maximum backoff in ticks. The pause doubles each time that the receiver cannot store the snapshot.
     pub longest_pause_ticks: u64,
-    /// A snapshot that takes more ticks is given up: the root that it pins keeps pages from being reused.
+    /// Ticks after which a transfer is aborted, because its pinned root keeps pages from being reused.
     pub age_ticks: u64,
-    /// Bytes of pages that a pinned root may keep.
+    /// Maximum bytes of pages that the pinned root may hold back.
     pub pinned_bytes: u64,
-    /// Beyond [`CheckpointOptions::keep_bytes`](crate::CheckpointOptions::keep_bytes) the log may grow by so much for
-    /// members that receive a snapshot: they need what follows it.
+    /// Bytes by which the WAL may exceed [`CheckpointOptions::keep_bytes`](crate::CheckpointOptions::keep_bytes) to retain the
+    /// entries that follow a snapshot in transfer.
     pub log_bytes: u64,
 }
 
-/// Bytes that leave a member in a second.
+/// The rate limit for all snapshots that a member sends.
 const BYTES_PER_SECOND: u64 = 80 << 20;
-/// A receiver says with every tick that it is there: it is given up after so many without a word, if not later.
+/// The minimum timeout in ticks. A receiver sends an acknowledgement on every tick.
 const MIN_TIMEOUT_TICKS: u64 = 5;
 
 impl SnapshotOptions {
-    /// 80 MiB/s at most, and repetitions after half a second; ten seconds of silence, and half an hour in all; two seconds
-    /// before another attempt, and up to a minute where one fails after the other; 4 GiB of kept pages. For ticks of so many
-    /// milliseconds.
+    /// The defaults for a tick of the given length: at most 80 MiB/s, a resend after 500 ms, a timeout after 10 s of silence or 30
+    /// minutes in total, a backoff from 2 s to 1 minute, and 4 GiB of pinned pages.
     #[must_use]
     pub fn for_ticks_of(milliseconds: u64) -> Self {
         let tick_ms = milliseconds.max(1);
@@ -96,7 +92,7 @@ impl Default for SnapshotOptions {
     }
 }
 
-/// Whether a completion with this token is of a snapshot's file.
+/// Whether an I/O token belongs to a snapshot's file.
 pub(crate) fn owns(token: u64) -> bool {
     token >> 56 == OWNER
 }

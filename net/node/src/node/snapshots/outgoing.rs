@@ -1,8 +1,7 @@
-//! The leader's side: a pinned root on its way to a member that lags.
+//! The sending side of a snapshot transfer: streams a pinned root to a lagging member.
 //!
-//! Parts are numbered. Some may be on their way at the same time, as many bytes as the window allows; those that are
-//! not acknowledged stay in memory and are sent again when no receipt has come for some ticks. The first part travels
-//! alone: only a member that has taken it can say of a later one that it knows nothing of it.
+//! Parts are numbered and pipelined within a byte window. Unacknowledged parts stay in memory and are resent after a few ticks.
+//! Later parts wait until the first is acknowledged, so a receiver that reports an unknown transfer has certainly lost its state.
 
 use super::SnapshotOptions;
 use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
@@ -18,39 +17,39 @@ use reeve_engine::snapshot::SnapshotReader;
 use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, SnapshotPoint};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Members that receive a snapshot at the same time; others wait for their turn.
+/// Maximum number of concurrent transfers. Other members wait.
 const MAX_CONCURRENT: usize = 2;
 /// Parts that are read and sent in one turn.
 const PARTS_PER_TURN: usize = 4;
-/// Parts that are sent again at once.
+/// Maximum number of parts in one resend.
 const PARTS_PER_RESEND: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     tick: u64,
-    /// Snapshots begun so far.
+    /// The number of transfers started so far.
     begun: u64,
     /// Members that need a snapshot.
     waiting: BTreeSet<MemberId>,
-    /// Members to which sending has failed.
+    /// The backoff state of members whose transfer failed.
     paused: BTreeMap<MemberId, Pause>,
     active: Vec<OutgoingSnapshot>,
-    /// Bytes that may still leave before the next tick.
+    /// Bytes that may still be sent before the next tick.
     allowance: u64,
-    /// Pages were asked for and have not arrived.
+    /// Requested pages have not been loaded yet.
     waits_for_pages: bool,
-    /// Parcels that leave with the next turn.
+    /// Parcels to send in the next turn.
     parcels: Vec<Parcel>,
-    /// Sendings that have failed, and why.
+    /// Transfers that the receiver reported as failed.
     failed: Vec<(MemberId, SnapshotId, AbortReason)>,
-    /// Members that have installed a snapshot and still need the log behind it: how far they were when they last
-    /// moved, and when that was.
+    /// Members that have installed a snapshot and still need the entries after it: their match index, and the tick at which it last
+    /// advanced.
     following: BTreeMap<MemberId, (u64, u64)>,
-    /// What has become of sendings, until the host is told.
+    /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
 
-/// One snapshot on its way to one member.
+/// One snapshot transfer to one member.
 #[derive(Debug)]
 struct OutgoingSnapshot {
     peer: MemberId,
@@ -60,33 +59,33 @@ struct OutgoingSnapshot {
     reader: Reader,
     pin: Pinned,
     stream: SnapshotReader,
-    /// The stream is read to its end.
+    /// The whole stream has been read.
     is_read: bool,
-    /// Read and not yet in any part.
+    /// Bytes that were read but not yet sent.
     rest: Bytes,
-    /// Place of the next part.
+    /// The sequence number of the next part.
     next: u64,
-    /// The last part was made.
+    /// The last part was sent.
     is_whole: bool,
-    /// Parcels that were sent and not acknowledged, with their places.
+    /// Unacknowledged parcels, with their sequence numbers.
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
     begun: u64,
     heard: u64,
-    /// When a part was sent again or one was acknowledged last.
+    /// The tick of the last resend or acknowledged part.
     moved: u64,
 }
 
-/// What follows from attempts that have failed.
+/// The backoff after failed transfers.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pause {
-    /// The tick from which on it is tried again.
+    /// The tick of the next attempt.
     until: u64,
-    /// How often in a row the receiver could not store it.
+    /// Consecutive attempts in which the receiver could not store the snapshot.
     refusals: u32,
 }
 
-/// Why a sending is given up.
+/// Why a transfer is aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AbortReason {
     NoSpace,
@@ -111,22 +110,21 @@ impl AbortReason {
         }
     }
 
-    /// Whether the next attempt meets the same, most likely, and does harm until then: a disk that is filled to its end
-    /// each time lacks room for all else.
+    /// Whether the receiver's disk is the cause. A retry would probably fail too, and would fill that disk again meanwhile.
     fn is_storage_failure(self) -> bool {
         matches!(self, AbortReason::NoSpace | AbortReason::NotStored)
     }
 }
 
-/// How a turn of a sending ends.
+/// Why a transfer stopped sending in this turn.
 enum Sent {
-    /// Until a receipt, or the next tick.
+    /// It waits for an acknowledgement or the next tick.
     Enough,
     /// There is more to send.
     More,
-    /// Pages are needed.
+    /// These pages must be loaded first.
     Pages(Vec<reeve_engine::pages::PageFault>),
-    /// The pin was ended.
+    /// Its pin was released.
     Unpinned,
 }
 
@@ -157,7 +155,7 @@ impl OutgoingSnapshot {
         length
     }
 
-    /// Sends what the window and the allowance let go.
+    /// Sends as many parts as the window and the rate limit allow.
     fn send_next(
         &mut self,
         options: &SnapshotOptions,
@@ -183,7 +181,7 @@ impl OutgoingSnapshot {
                     Err(Stop::NeedPages(faults)) if bytes.is_empty() => {
                         return Ok(Sent::Pages(faults));
                     }
-                    // What was read before goes first.
+                    // Send the bytes already read before waiting for pages.
                     Err(Stop::NeedPages(_)) => {}
                     Err(stop) => return Err(stop),
                 }
@@ -229,12 +227,12 @@ impl Outgoing {
         self.allowance = options.bytes_per_tick;
     }
 
-    /// Has the next attempt wait after one that has failed.
+    /// Delays the next attempt after a failed transfer.
     fn pause(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
         let longest = options.longest_pause_ticks;
         let pause = self.paused.entry(peer).or_default();
         if self.tick > pause.until + longest {
-            // What was has nothing to do with it.
+            // The last failure is too old to count.
             pause.refusals = 0;
         }
         let mut ticks = options.pause_ticks;
@@ -246,7 +244,7 @@ impl Outgoing {
         pause.until = self.tick + ticks;
     }
 
-    /// The link to a member was lost. It may come back as another process, with room on its disk.
+    /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
     pub(crate) fn link_lost(&mut self, peer: MemberId, options: &SnapshotOptions) {
         if let Some(pause) = self.paused.get_mut(&peer) {
             pause.refusals = 0;
@@ -254,18 +252,18 @@ impl Outgoing {
         }
     }
 
-    /// Whether sending to a member has to wait.
+    /// Whether a member is in its backoff period.
     fn is_paused(&self, peer: MemberId) -> bool {
         let pause = self.paused.get(&peer);
         pause.is_some_and(|pause| pause.until > self.tick)
     }
 
-    /// The core says that this member needs a snapshot.
+    /// Queues a member for which Raft has requested a snapshot.
     pub(crate) fn need(&mut self, peer: MemberId) {
         self.waiting.insert(peer);
     }
 
-    /// This member leads no more, or its store is another one.
+    /// Aborts all transfers, because this member lost leadership or its store was replaced.
     pub(crate) fn clear(&mut self) {
         self.waiting.clear();
         while let Some(sending) = self.active.pop() {
@@ -285,7 +283,7 @@ impl Outgoing {
         });
     }
 
-    /// The pages that were asked for are there.
+    /// Resumes the transfers after their pages were loaded.
     pub(crate) fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
@@ -294,7 +292,7 @@ impl Outgoing {
         self.waiting.is_empty() && self.active.is_empty() && self.following.is_empty()
     }
 
-    /// The lowest index behind which members need the log that receive a snapshot or have lately done so.
+    /// The lowest index after which current and recent snapshot receivers need the log.
     fn needed_log(&self) -> Option<u64> {
         let sent = self.active.iter().map(|sending| sending.point.index);
         let followed = self.following.values().map(|(matched, _)| *matched);
@@ -306,8 +304,7 @@ impl Outgoing {
         all.position(|sending| sending.peer == peer && sending.id == id)
     }
 
-    /// Looks after those that have installed their snapshot: they are no longer followed when they have caught up, or
-    /// have not moved for long.
+    /// Tracks members that have installed a snapshot, until they have caught up or stopped advancing.
     fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, timeout_ticks: u64) {
         let tick = self.tick;
         self.following.retain(|peer, (matched, since)| {
@@ -323,7 +320,7 @@ impl Outgoing {
 }
 
 impl<D: Disk> Node<D> {
-    /// Goes on with the snapshots that this member sends.
+    /// Advances the outgoing snapshots.
     pub(crate) fn send_snapshots(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         turn.measured.note_transfers(&mut self.outgoing.transfers);
         if !self.raft.is_leader() {
@@ -366,7 +363,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Ends what has reached its goal, and what lasts too long.
+    /// Removes the transfers that have finished, failed or timed out.
     fn end_transfers(&mut self, turn: &mut Turn) {
         let status: BTreeMap<_, _> = self.raft.peers().map(|peer| (peer.member, peer)).collect();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
@@ -426,9 +423,9 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Begins to send to the next member that waits. Answers whether there was one.
+    /// Starts a transfer to the next waiting member. Returns whether there was one.
     fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
-        // Only then the published root is that of the applied index, and the members are as of it.
+        // Only then do the published root and the configuration match the applied index.
         let is_settled = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
         if self.outgoing.active.len() >= MAX_CONCURRENT || !is_settled {
             return false;
@@ -448,7 +445,7 @@ impl<D: Disk> Node<D> {
             point,
             configuration: self.raft.configuration().clone(),
         };
-        // The message that this makes stays here (see `exchange`): the first part says the same.
+        // `exchange` drops the resulting Raft message, because the first part carries the same information.
         if !self.raft.send_snapshot(peer, snapshot.clone()) {
             return true;
         }
@@ -486,7 +483,7 @@ impl<D: Disk> Node<D> {
         true
     }
 
-    /// Ends a sending that has failed.
+    /// Aborts a transfer and starts the backoff.
     fn abort_transfer(
         &mut self,
         peer: MemberId,
@@ -508,7 +505,7 @@ impl<D: Disk> Node<D> {
         ));
     }
 
-    /// Sends again what was not acknowledged, and ends what keeps too many pages. Once a tick.
+    /// Resends unacknowledged parts, and releases pins that hold too many pages. Call once per tick.
     pub(crate) fn tick_outgoing(&mut self) {
         let options = self.options.snapshots;
         self.outgoing.tick(&options);
@@ -532,7 +529,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes what a receiver says.
+    /// Handles a receiver's acknowledgement.
     pub(crate) fn handle_snapshot_ack(&mut self, from: MemberId, ack: Ack) {
         let tick = self.outgoing.tick;
         let Some(sequence) = self.outgoing.sending(from, ack.id) else {
@@ -542,7 +539,7 @@ impl<D: Disk> Node<D> {
         sending.heard = tick;
         let reason = match ack.standing {
             AckStatus::Receiving => return sending.acknowledge(ack.taken, tick),
-            // Either way it has everything up to there.
+            // In both cases the receiver has everything up to the snapshot's index.
             AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
             AckStatus::NoSpace => AbortReason::NoSpace,
             AckStatus::Failed => AbortReason::NotStored,
@@ -551,8 +548,7 @@ impl<D: Disk> Node<D> {
         self.outgoing.failed.push((from, ack.id, reason));
     }
 
-    /// Up to where the log may end behind a checkpoint, if members that receive a snapshot need more of it than
-    /// `floor` leaves.
+    /// Lowers the truncation index `floor` to retain the entries that snapshot receivers need, within the WAL's size limit.
     pub(crate) fn floor_for_snapshots(&self, floor: u64) -> u64 {
         let options = &self.options;
         let bound = options

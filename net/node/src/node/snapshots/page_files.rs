@@ -1,4 +1,4 @@
-//! Names of page files, and what a start makes of one that was under way.
+//! File names of incoming snapshots, and the recovery of an interrupted installation.
 
 use bytes::Bytes;
 use reeve_engine::btree::StoreOptions;
@@ -9,21 +9,21 @@ use reeve_raft::LogPoint;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// First byte of what the log says of an installed snapshot.
+/// The format byte of a snapshot's WAL record.
 const FORMAT: u8 = 1;
 
-/// What a node has to know of the page file in order to put another one in its place.
+/// What a node needs from its host to replace the page file with a snapshot.
 pub trait PageFiles: std::fmt::Debug {
-    /// The page file in use. A snapshot is built beside it, and gets its name in the end.
+    /// The path of the page file. A snapshot is built in the same directory and then renamed to this path.
     fn path(&self) -> &Path;
 
-    /// Sizes of a store.
+    /// The options for a new store.
     fn sizes(&self) -> StoreOptions;
 
     /// Opens a page file for reading.
     ///
     /// # Errors
-    /// What the system answers.
+    /// The operating system's error.
     fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>>;
 }
 
@@ -31,19 +31,19 @@ fn directory(pages: &Path) -> PathBuf {
     pages.parent().unwrap_or(Path::new("/")).to_path_buf()
 }
 
-/// What the names of snapshots that are under way begin with.
+/// The file name prefix of incoming snapshots.
 fn prefix(pages: &Path) -> String {
     let name = pages.file_name().unwrap_or_default().to_string_lossy();
     format!("{name}.snapshot-")
 }
 
-/// Where a snapshot is built. No two snapshots that a member installs stand at the same index.
+/// The path at which a snapshot is built. It is unique, because a member never installs two snapshots with the same index.
 pub(super) fn path_of(pages: &Path, point: LogPoint) -> PathBuf {
     let LogPoint { index, term } = point;
     directory(pages).join(format!("{}{term:x}-{index:x}", prefix(pages)))
 }
 
-/// What the log says of an installed snapshot.
+/// The payload of the WAL record of an installed snapshot.
 pub(super) fn record_of(path: &Path) -> Bytes {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let mut record = vec![FORMAT];
@@ -51,7 +51,7 @@ pub(super) fn record_of(path: &Path) -> Bytes {
     record.into()
 }
 
-/// The operations that give an installed snapshot the name of the page file, durably.
+/// The operations that durably rename an installed snapshot to the page file.
 pub(super) fn rename_steps(pages: &Path, installed: PathBuf) -> [Operation; 2] {
     let (from, to) = (installed, pages.to_path_buf());
     let path = directory(pages);
@@ -61,21 +61,21 @@ pub(super) fn rename_steps(pages: &Path, installed: PathBuf) -> [Operation; 2] {
     ]
 }
 
-/// Deals with snapshots that were under way to this member when it stopped: the one that the log calls installed
-/// becomes the page file, others are removed. For a start, between opening the log and opening the page file. Blocks.
+/// Cleans up snapshots that were incoming when the member stopped. The one that the WAL records as installed becomes the page file,
+/// and the others are removed. Call at startup, after opening the WAL and before opening the page file. Blocks.
 ///
-/// Answers lines for the operator.
+/// Returns messages to log.
 ///
 /// # Errors
-/// The disk refuses.
+/// A disk operation failed.
 pub fn recover_page_files(
     disk: &mut impl Disk,
     wal: &Wal,
     pages: &Path,
 ) -> Result<Vec<String>, DiskError> {
     let (directory, prefix) = (directory(pages), prefix(pages));
-    // The process before may have been killed right after it had given a file its name: what is relied on from now on has
-    // to survive a loss of power.
+    // The previous process may have been killed between a rename and the directory fsync. The rename must survive a power loss
+    // before anything relies on it.
     let path = directory.clone();
     drive::perform(disk, Operation::SyncDirectory { path })?;
     let path = directory.clone();
@@ -105,13 +105,13 @@ pub fn recover_page_files(
 /// Page files on a simulated disk.
 #[derive(Debug)]
 pub struct SimulatedPageFiles {
-    /// The disk.
+    /// The simulated disk.
     pub medium: SimulatedMedium,
-    /// The page file in use.
+    /// The path of the page file.
     pub path: PathBuf,
-    /// Address space for each.
+    /// The address space reserved for each page file.
     pub range_bytes: u64,
-    /// Sizes of a store.
+    /// The options for a new store.
     pub sizes: StoreOptions,
 }
 

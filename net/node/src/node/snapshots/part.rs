@@ -1,13 +1,13 @@
-//! What sender and receiver of a snapshot say to each other: the bodies of two kinds of parcels.
+//! The wire format of snapshot transfers: the bodies of two parcel kinds.
 //!
 //! ```text
-//! part, from the leader          receipt, from the member that receives
-//!  0  u64  incarnation             0  u64  incarnation
-//!  8  u64  number of the snapshot  8  u64  number of the snapshot
-//! 16  u64  the sender's term      16  u64  parts taken
-//! 24  u64  place of the part      24  u8   how it stands
-//! 32  u8   what it is
-//! 33       the rest:
+//! part, from the leader         acknowledgement, from the receiver
+//!  0  u64  incarnation           0  u64  incarnation
+//!  8  u64  snapshot number       8  u64  snapshot number
+//! 16  u64  the sender's term    16  u64  parts accepted
+//! 24  u64  sequence number      24  u8   status
+//! 32  u8   part type
+//! 33       payload:
 //!          first:  u64 index, u64 term of the last entry, configuration
 //!          middle: bytes of the stream
 //!          last:   u8 trees, u64 records of each, u64 bytes, u64 checksum
@@ -21,22 +21,22 @@ use reeve_engine::btree::TreeId;
 use reeve_engine::snapshot::StreamSummary;
 use reeve_raft::{ConfigurationState, LogPoint, MAX_PLAUSIBLE, SnapshotPoint};
 
-/// The kind of parcels with a part of a snapshot.
+/// Parcel kind of a snapshot part.
 pub(crate) const KIND_PART: u8 = 1;
-/// The kind of parcels that answer them.
+/// Parcel kind of an acknowledgement.
 pub(crate) const KIND_ACK: u8 = 2;
 
-/// Names one sending of one snapshot for ever.
+/// Uniquely identifies one snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotId {
-    /// Of the sender's process.
+    /// The incarnation of the sending process.
     pub(crate) incarnation: u64,
-    /// Counts up within it.
+    /// A counter within that process.
     pub(crate) number: u64,
 }
 
 impl SnapshotId {
-    /// The id in the body of a part or of a receipt, whatever else it holds.
+    /// Reads the ID from a part or acknowledgement, even if the rest of the body is invalid.
     pub(crate) fn of_body(mut body: &[u8]) -> Option<Self> {
         Some(SnapshotId {
             incarnation: body.try_get_u64_le().ok()?,
@@ -49,20 +49,20 @@ impl SnapshotId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) id: SnapshotId,
-    /// The term in which the sender leads.
+    /// The sender's term.
     pub(crate) term: u64,
-    /// Counts from 0.
+    /// The sequence number, starting at 0.
     pub(crate) sequence: u64,
     pub(crate) content: Content,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// What the snapshot stands for.
+    /// The snapshot's index, term and configuration.
     First(SnapshotPoint),
     /// The next bytes of the stream.
     Middle(Bytes),
-    /// What the stream should have been.
+    /// The counts and the checksum of the whole stream.
     Last(StreamSummary),
 }
 
@@ -167,29 +167,29 @@ fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
     Ok(summary)
 }
 
-/// How it stands with a snapshot, as its receiver sees it.
+/// The status of a transfer on the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum AckStatus {
-    /// It is being received.
+    /// The snapshot is being received.
     Receiving = 0,
-    /// It is installed.
+    /// The snapshot is installed.
     Installed = 1,
-    /// It is of no use here: all of it is there already.
+    /// The receiver already has all of the snapshot's entries.
     Unwanted = 2,
-    /// It cannot be stored: the disk is full.
+    /// The receiver's disk is full.
     NoSpace = 3,
-    /// It cannot be stored, or what has arrived is not what was sent.
+    /// The snapshot could not be stored or failed verification.
     Failed = 4,
-    /// Nothing is known of it, perhaps after a restart.
+    /// The receiver does not know the transfer, for example after a restart.
     Unknown = 5,
 }
 
-/// What the receiver says of a snapshot.
+/// The receiver's acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ack {
     pub(crate) id: SnapshotId,
-    /// Parts that were taken, without gap from the first.
+    /// The number of consecutive parts accepted, from the first.
     pub(crate) taken: u64,
     pub(crate) standing: AckStatus,
 }
@@ -298,7 +298,7 @@ mod tests {
         }
     }
 
-    /// What the release of commit 694e89e says and reads.
+    /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
         let mut records = [0; TreeId::TRAVELLING];
