@@ -42,7 +42,7 @@ fn a_configuration_survives_encoding_and_corruption_is_rejected() {
         damaged[place] ^= 0x40;
         assert!(
             ConfigurationState::from_bytes(&damaged).is_err(),
-            "damage at {place}"
+            "corruption at {place}"
         );
     }
 }

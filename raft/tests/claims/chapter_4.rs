@@ -137,7 +137,7 @@ fn a_learner_counts_neither_for_votes_nor_for_commitment() {
     lab.cut = [1].into();
     lab.tick(2, 20);
     let asked: Vec<_> = lab.wire.iter().map(|message| message.to).collect();
-    assert!(!asked.contains(&3), "nobody asks it for a vote");
+    assert!(!asked.contains(&3), "a learner is not asked to vote");
 }
 
 /// 4.2.1: its log is brought up to date and it can be promoted.

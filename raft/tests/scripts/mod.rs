@@ -96,7 +96,7 @@ fn scripts_go_as_recorded() {
     }
     assert!(
         differing.is_empty(),
-        "{} scripts differ; UPDATE=1 records anew",
+        "{} scripts differ; set UPDATE=1 to record them again",
         differing.len()
     );
 }

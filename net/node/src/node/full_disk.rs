@@ -119,10 +119,10 @@ mod tests {
         assert_eq!(wanted(EntryKind::Command, small + 1), RESERVED_LOG_BYTES);
         assert_eq!(wanted(EntryKind::Command, small), RESERVED_LOG_BYTES / 2);
         assert_eq!(wanted(EntryKind::Empty, 0), RESERVED_LOG_BYTES / 4);
-        // What follows an entry of a client is a part of the same batch.
+        // An empty entry that follows a command counts as part of the same batch.
         let both = [entry(EntryKind::Command, small), entry(EntryKind::Empty, 0)];
         assert!(space_needed(&both, segment) > RESERVED_LOG_BYTES);
-        // Of a small segment, less is kept.
+        // A small segment has a smaller reserve.
         let only = [entry(EntryKind::Empty, 0)];
         assert_eq!(space_needed(&only, 3200), ENTRY_OVERHEAD + 100);
     }

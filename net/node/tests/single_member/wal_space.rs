@@ -72,7 +72,7 @@ fn a_write_that_exceeds_the_last_segment_is_rejected() {
         member.settle();
         assert!(
             member.answer_to(sequence).is_some(),
-            "{taken} waits for room"
+            "put {taken} is waiting for space"
         );
         taken += 1;
     }
