@@ -1,12 +1,12 @@
-//! The digests of the entries that this member has applied last.
+//! The state digests at recently applied indexes, for the corruption check.
 
 use reeve_engine::mvcc::{Digest, State};
 use std::collections::VecDeque;
 
-/// Digests of the entries applied last: of so many that one turn does not outrun a question.
-const REMEMBERED: usize = 8192;
+/// Number of digests kept. It exceeds what one turn applies, so a pending request is answered before its index is evicted.
+const CAPACITY: usize = 8192;
 
-/// The digests at the entries that were applied last.
+/// A ring buffer of the most recent digests.
 #[derive(Debug)]
 pub(crate) struct RecentDigests {
     since: u64,
@@ -15,7 +15,7 @@ pub(crate) struct RecentDigests {
 }
 
 impl RecentDigests {
-    /// Begins with the present state.
+    /// Starts with the digest of the current state.
     pub(crate) fn new(state: &State) -> Self {
         RecentDigests {
             since: state.digest.since,
@@ -24,16 +24,16 @@ impl RecentDigests {
         }
     }
 
-    /// Takes note of the state after one more entry.
+    /// Records the digest after the next entry.
     pub(crate) fn note(&mut self, state: &State) {
-        if self.values.len() == REMEMBERED {
+        if self.values.len() == CAPACITY {
             self.values.pop_front();
         }
         self.last = state.applied_index;
         self.values.push_back(state.digest.value);
     }
 
-    /// The digest at an entry, if it was applied not long ago.
+    /// The digest at `index`, if that entry was applied recently.
     pub(crate) fn at(&self, index: u64) -> Option<Digest> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         let place = self.values.len().checked_sub(back + 1)?;
@@ -59,9 +59,9 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_applied_not_long_ago_is_known() {
+    fn only_recent_digests_are_kept() {
         let mut recent = RecentDigests::new(&state(5));
-        let last = 5 + REMEMBERED as u64;
+        let last = 5 + CAPACITY as u64;
         (6..=last).for_each(|index| recent.note(&state(index)));
         let known = |index| recent.at(index).map(|digest| digest.value);
         assert_eq!(known(5), None);

@@ -8,7 +8,7 @@
 //! The request has no body. The response is the applied index (u64), the auth revision (u64) and the switch (u8), little-endian.
 
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, ParcelError, enclose};
+use crate::parcel::{Parcel, ParcelError, encode_parcel};
 use crate::reads::WaitingReads;
 use bytes::{Buf, BufMut, BytesMut};
 use reeve_engine::auth::AuthState;
@@ -21,7 +21,7 @@ pub(super) const KIND_AUTH_STATE_RESPONSE: u8 = 49;
 
 const RESPONSE_BYTES: usize = 17;
 
-/// See the module.
+/// The pending auth state confirmations.
 #[derive(Debug, Default)]
 pub(super) struct AuthConfirmations {
     /// Confirmations that wait for their read index.
@@ -49,7 +49,7 @@ impl AuthConfirmations {
         }
     }
 
-    /// A heartbeat interval has passed.
+    /// Detects, once per heartbeat interval, whether applying has stalled.
     pub(super) fn tick(&mut self) {
         let index = self.waiting.first_index();
         self.is_stalled = index.is_some() && index == self.waited_for;
@@ -92,7 +92,7 @@ impl<D: Disk> Node<D> {
         let confirmed = confirmed.max(self.raft.applied_index());
         confirmations.waiting.take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
-            let (bulk, bytes) = (false, enclose(kind, body));
+            let (bulk, bytes) = (false, encode_parcel(kind, body));
             turn.parcels.push(Parcel { to, bulk, bytes });
         };
         if std::mem::take(&mut confirmations.is_stalled)

@@ -1,45 +1,42 @@
-//! Work that can wait: giving back the space of compacted history.
+//! The background sweep that reclaims the space of compacted history.
 
 use super::{Node, Turn};
 use crate::NodeError;
-use crate::cold_pages::with_pages;
+use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, CompactTask, SeparateTask, Step, Thoroughness};
 use reeve_engine::pages::{PageFault, Stop};
 
-/// Rows that a compaction looks at in one turn.
+/// Rows that a sweep visits per turn.
 const COMPACTION_SLICE: u32 = 256;
-
-/// A thorough sweep copies this part of a store between two checkpoints.
-const SWEPT_PART: u64 = 64;
 
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     compaction: Option<CompactTask>,
-    /// The space is given back that a compaction at this revision gives up, as far as that costs little.
+    /// The compacted revision up to which cheaply removable dead rows have been swept.
     compacted: i64,
-    /// What costs more is left for a better moment.
+    /// Dead rows that are expensive to remove were left for a thorough sweep.
     has_left_some: bool,
-    /// Somebody waits until nothing is left: a client, or a defragmentation.
+    /// A physical compaction or a defragmentation is waiting for a thorough sweep.
     is_awaited: bool,
-    /// The compacted revision that the work for them goes up to. With each later compaction it would begin anew.
+    /// The target revision of the awaited sweep. It is fixed, so that later compactions do not restart the sweep.
     awaited_revision: Option<i64>,
-    /// Somebody has begun to wait after that was settled.
+    /// Another waiter arrived after the target was fixed and needs a further sweep.
     is_awaited_again: bool,
-    /// Sweeps that somebody has waited for, and that are over.
+    /// The number of awaited sweeps that have finished.
     awaited_sweeps: u64,
-    /// There was no room for the last step.
-    lacks_room: bool,
-    /// Bytes of pages that a thorough sweep has copied since a checkpoint began.
-    swept_bytes: u64,
-    /// Space is dearer than the work that it takes.
+    /// The last step ran out of space.
+    lacks_space: bool,
+    /// Bytes of pages that a thorough sweep has copied since the last checkpoint started.
+    pub(super) swept_bytes: u64,
+    /// Space is short, so every sweep is thorough.
     pub(crate) saves_space: bool,
-    /// The keys are being given their places.
-    pub(crate) separation: Option<SeparateTask>,
-    /// When it is looked at next whether they should be, in milliseconds.
-    pub(crate) separation_look_ms: u64,
-    /// Pages are being brought in for it, while all else goes on.
+    /// The running migration to the large-store layout.
+    pub(crate) migration: Option<SeparateTask>,
+    /// When to check next whether that migration is due, in milliseconds.
+    pub(crate) next_migration_check_ms: u64,
+    /// Background work is waiting for pages to be loaded. Other work continues.
     waits_for_pages: bool,
 }
 
@@ -61,33 +58,34 @@ impl Housekeeping {
             awaited_revision: None,
             is_awaited_again: false,
             awaited_sweeps: 0,
-            lacks_room: false,
+            lacks_space: false,
             swept_bytes: 0,
             saves_space: false,
-            separation: None,
-            separation_look_ms: 0,
+            migration: None,
+            next_migration_check_ms: 0,
             waits_for_pages: false,
         })
     }
 }
 
-/// The sweep that somebody waits for, by its number. Those that others ask for later are not its concern.
+/// The number of the sweep that a waiter needs. Sweeps requested later do not delay the waiter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AwaitedSweep(u64);
 
 impl Housekeeping {
-    /// Somebody waits until all space is given back of the compactions that were applied.
+    /// Requests a thorough sweep of all compactions applied so far.
     pub(crate) fn await_all(&mut self) -> AwaitedSweep {
         self.is_awaited = true;
         self.is_awaited_again = self.awaited_revision.is_some();
         AwaitedSweep(self.awaited_sweeps + u64::from(self.is_awaited_again))
     }
 
-    /// Up to which revision space is given back now, when the store is compacted at `compacted`.
+    /// The target revision of the current sweep, given the store's compacted revision.
     fn target(&mut self, compacted: i64) -> i64 {
-        match self.is_awaited {
-            true => *self.awaited_revision.get_or_insert(compacted),
-            false => compacted,
+        if self.is_awaited {
+            *self.awaited_revision.get_or_insert(compacted)
+        } else {
+            compacted
         }
     }
 
@@ -99,84 +97,75 @@ impl Housekeeping {
         self.awaited_revision = None;
     }
 
-    /// Whether it is not over, and can go on.
+    /// Whether `sweep` is unfinished and able to make progress.
     pub(crate) fn is_under_way(&self, sweep: AwaitedSweep) -> bool {
-        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_room
+        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_space
     }
 
-    /// Whether nothing is to be given back now.
+    /// Whether no sweep is running.
     pub(crate) fn is_idle(&self) -> bool {
         self.compaction.is_none()
     }
 
-    /// A checkpoint begins.
+    /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
         self.swept_bytes = 0;
     }
 
-    /// The pages that it needed are there.
+    /// Resumes background work after its pages were loaded.
     pub(crate) fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
 }
 
 impl<D: Disk> Node<D> {
-    /// The revision up to which the space of compacted history is given back. Where most of a stretch of history lives,
-    /// its dead rows may stay until nothing else is to be done.
+    /// The revision up to which compacted history has been swept. Dead rows among mostly live ones may remain until the member is
+    /// idle.
     #[must_use]
     pub fn compaction_finished(&self) -> i64 {
         self.housekeeping.compacted
     }
 
-    /// Whether the store may be changed by what no entry asks for.
-    pub(crate) fn can_do_upkeep(&self) -> bool {
+    /// Whether background work may modify the store now.
+    pub(crate) fn can_run_background_work(&self) -> bool {
         !(self.incoming.is_installing()
             || self.waits_for_pages
             || self.housekeeping.waits_for_pages
             || self.pipeline.is_inside_entry()
             || self.pipeline.is_dirty()
-            || self.has_pages_enough()
+            || self.is_over_background_dirty_limit()
             || self.is_regaining_pages()
-            || self.holds_places())
+            || self.has_reserved_runs())
     }
 
-    /// Has pages brought in that only work of this kind waits for.
+    /// Requests pages for background work, without blocking applying.
     pub(crate) fn wait_in_background(&mut self, faults: Vec<PageFault>, turn: &mut Turn) {
         self.housekeeping.waits_for_pages = true;
         turn.background_faults.extend(faults);
     }
 
-    /// Whether all space of compacted history is wanted back from now on, at any price.
+    /// Sets whether all space of compacted history is reclaimed, regardless of the cost.
     pub fn save_space(&mut self, saves_space: bool) {
         self.housekeeping.saves_space = saves_space;
     }
 
-    /// Whether a thorough sweep waits for a checkpoint to begin. It copies a leaf for a single dead row, and the old one comes back
-    /// two checkpoints later: in one go it would make the file longer by all of the history.
-    pub(crate) fn has_swept_enough(&self) -> bool {
-        let swept = self.housekeeping.swept_bytes;
-        // A full disk has checkpoints by its own rules, and what frees space must not wait for one that cannot be written.
-        if swept < self.options.checkpoints.log_bytes || self.awaits_written_pages() {
-            return false;
-        }
-        // Each checkpoint also writes what puts have changed of the index; that should not be most of it.
-        swept >= (self.store.used_bytes() / SWEPT_PART).max(self.store.unsettled_bytes())
-    }
-
-    /// Does a slice of the work that can wait, unless an entry is under way.
+    /// Runs one slice of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
         let is_wanted = self.housekeeping.is_awaited || self.housekeeping.saves_space;
-        let thoroughness = match is_wanted || self.is_quiet() || self.is_disk_full {
-            true => Thoroughness::Everything,
-            false => Thoroughness::Worthwhile,
+        let thoroughness = if is_wanted || self.is_quiet() || self.is_disk_full {
+            Thoroughness::Everything
+        } else {
+            Thoroughness::Worthwhile
         };
         let has_more = compacted > self.housekeeping.compacted
             || (self.housekeeping.has_left_some && thoroughness == Thoroughness::Everything);
         if self.housekeeping.compaction.is_none() && has_more {
             self.housekeeping.compaction = Some(CompactTask::new());
         }
-        if !self.can_do_upkeep() || (!self.housekeeping.is_idle() && self.has_swept_enough()) {
+        if !self.can_run_background_work()
+            || (!self.housekeeping.is_idle() && self.is_over_sweep_limit())
+        {
             return Ok(());
         }
         let target = self.housekeeping.target(compacted);
@@ -185,7 +174,7 @@ impl<D: Disk> Node<D> {
             self.housekeeping.awaited_revision = None;
             return Ok(());
         };
-        self.housekeeping.lacks_room = false;
+        self.housekeeping.lacks_space = false;
         let (begun, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
         let step = task.step(
             &mut self.store,
@@ -205,10 +194,10 @@ impl<D: Disk> Node<D> {
                 self.housekeeping.finish(target, has_left_some);
                 turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
-            Ok(Step::Refused(_)) => unreachable!("nobody is asked"),
+            Ok(Step::Refused(_)) => unreachable!("a sweep is never rejected"),
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
-            // The next turn with room goes on.
-            Err(Stop::NoSpace(_)) => self.housekeeping.lacks_room = true,
+            // The sweep resumes once there is space.
+            Err(Stop::NoSpace(_)) => self.housekeeping.lacks_space = true,
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }
         self.store.publish();

@@ -1,11 +1,11 @@
-//! The node: one turn of it takes what has arrived and gives out what has become of it.
+//! The [`Node`] and its main loop. Each turn consumes the pending input and produces responses and messages.
 
 mod admission;
 mod auth_state;
 mod auto_compaction;
 mod checkpoint_options;
 mod checkpoints;
-mod comparison;
+mod corruption_check;
 mod defragmentation;
 mod entry_size;
 mod exchange;
@@ -13,7 +13,6 @@ mod full_disk;
 mod housekeeping;
 mod large_store;
 mod leases;
-mod log_room;
 mod members;
 mod pace;
 mod recovery;
@@ -22,11 +21,13 @@ mod snapshots;
 mod step;
 mod turn;
 mod version;
+mod wal_space;
 
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
+pub use checkpoints::CheckpointReason;
 pub use entry_size::ProposalRefusal;
-pub use leases::{LeaseAnswer, LeaseQuestion, TooManyQuestions};
+pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 pub use recovery::Started;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use step::StepRefusal;
@@ -34,21 +35,20 @@ pub use turn::{PublishedRoot, Turn};
 pub use version::CLUSTER_VERSION;
 
 use crate::apply::{Limits, Pause, Pipeline};
-use crate::cold_pages::Foresight;
-use crate::forwarding::{Forwarding, Repeats};
+use crate::forwarding::{DedupTable, Forwarding};
+use crate::prefetch::Prefetcher;
 use crate::reads::WaitingReads;
 use crate::writes::Writes;
 use crate::{NodeError, NodeOptions};
 use admission::Admission;
 use auth_state::AuthConfirmations;
-use auto_compaction::Timetable;
+use auto_compaction::CompactionSchedule;
 use bytes::Bytes;
 use checkpoints::Checkpoints;
-use comparison::Comparisons;
+use corruption_check::CorruptionChecks;
 use defragmentation::Defragmentation;
 use housekeeping::Housekeeping;
-use leases::{Expiry, LeaseQuestions, note_lease};
-use log_room::{LogRoom, Origin};
+use leases::{Expiry, LeaseRequests, note_lease};
 use pace::WritePace;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthState;
@@ -63,19 +63,18 @@ use reeve_raft::{LogReadPurpose, Output, Raft};
 use slow_disk::SlowDisk;
 use snapshots::{Incoming, Outgoing};
 use version::VersionProposals;
+use wal_space::{Origin, WalSpace};
 
-/// Records that one turn applies before others have their turn.
+/// Records that one turn applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
-/// Pages that a record copies at most, nearly always: while a start applies what is left of the log, so much memory has to be there for
-/// each.
+/// Pages that one record copies, in nearly all cases. The replay at startup budgets this much memory per record.
 const PAGES_PER_RECORD: u64 = 3;
 
-/// Entries that one turn applies while pages are short: between two checkpoints they must not use up the room that is
-/// kept for what frees space.
+/// Entries applied per turn while pages are short, so that they do not exhaust the reserve between two checkpoints.
 const ENTRIES_WHEN_SHORT: usize = 64;
 
-/// One member. See the crate.
+/// One member of a cluster. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Node<D> {
     options: NodeOptions,
@@ -86,39 +85,39 @@ pub struct Node<D> {
     pipeline: Pipeline,
     lessor: Lessor,
     housekeeping: Housekeeping,
-    foresight: Foresight,
+    prefetcher: Prefetcher,
     checkpoints: Checkpoints,
     pace: WritePace,
     admission: Admission,
-    log_room: LogRoom,
+    wal_space: WalSpace,
     defragmentation: Defragmentation,
     writes: Writes,
     output: Output,
     completions: Vec<Completion>,
     events: Events,
     published_revision: i64,
-    /// The last entry of the log when the node was started.
+    /// The last index of the WAL at startup.
     recovered_index: u64,
     waits_for_pages: bool,
-    /// The disk has refused room, for the log or for the page file, and has not granted any since.
+    /// An allocation for the WAL or the page file has failed, and none has succeeded since.
     is_disk_full: bool,
     encoder: Encoder,
     version_proposals: VersionProposals,
     expiry: Expiry,
-    /// Entries that are being read back, and for whom.
+    /// WAL reads in flight, and their purposes.
     log_reads: Vec<(Ticket, LogReadPurpose)>,
     reads: WaitingReads,
     auth_confirmations: AuthConfirmations,
     forwarding: Forwarding,
-    repeats: Repeats,
-    lease_questions: LeaseQuestions,
+    dedup: DedupTable,
+    lease_requests: LeaseRequests,
     slow_disk: SlowDisk,
     page_files: Box<dyn PageFiles>,
-    /// Snapshots on their way to other members, and to this one.
+    /// Snapshots being sent to other members.
     outgoing: Outgoing,
     incoming: Incoming,
-    comparisons: Comparisons,
-    auto_compaction: Option<Timetable>,
+    corruption_checks: CorruptionChecks,
+    auto_compaction: Option<CompactionSchedule>,
 }
 
 impl<D: Disk> Node<D> {
@@ -142,16 +141,16 @@ impl<D: Disk> Node<D> {
                 options.request_nonce,
                 options.election_ticks,
             ),
-            repeats: Repeats::default(),
+            dedup: DedupTable::default(),
             slow_disk: SlowDisk::default(),
-            lease_questions: LeaseQuestions::new(options.incarnation, options.election_ticks),
+            lease_requests: LeaseRequests::new(options.incarnation, options.election_ticks),
             reads: WaitingReads::default(),
             auth_confirmations: AuthConfirmations::default(),
             page_files,
             outgoing: Outgoing::default(),
             incoming: Incoming::default(),
-            comparisons: Comparisons::default(),
-            auto_compaction: options.auto_compaction.map(Timetable::new),
+            corruption_checks: CorruptionChecks::default(),
+            auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
             options,
             disk,
             raft,
@@ -161,11 +160,11 @@ impl<D: Disk> Node<D> {
             pipeline,
             lessor,
             housekeeping,
-            foresight: Foresight::default(),
+            prefetcher: Prefetcher::default(),
             checkpoints,
             pace: WritePace::default(),
             admission: Admission::default(),
-            log_room: LogRoom::default(),
+            wal_space: WalSpace::default(),
             defragmentation: Defragmentation::default(),
             writes: Writes::default(),
             output: Output::default(),
@@ -186,34 +185,34 @@ impl<D: Disk> Node<D> {
         &self.disk
     }
 
-    /// A read side for one more reactor.
+    /// Creates a reader of the store, one per reactor.
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.store.reader()
     }
 
-    /// Where the common history stands, unpublished entries included.
+    /// The replicated state, including entries that are applied but not yet published.
     #[must_use]
     pub fn state(&self) -> State {
         self.pipeline.applier().state()
     }
 
-    /// Whether somebody wants the events of the roots to come, as is assumed at first.
+    /// Sets whether future roots come with their watch events. The default is `true`.
     pub fn keep_events(&mut self, keep: bool) {
         self.events.want(keep);
     }
 
-    /// Proposes an encoded command. Its answer comes out of a later turn, under its request id, once this member has
-    /// applied it; or its refusal. If another member leads, the command goes there with the next turn.
+    /// Proposes an encoded command. A later turn returns its result under its request ID, once this member has applied it, or
+    /// reports its rejection. A follower forwards the command to the leader in the next turn.
     ///
     /// # Errors
-    /// [`ProposalRefusal`]; nothing of it is in the log.
+    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
         self.check_entry_size(command.len())?;
         if self.raft.is_leader() {
-            let demand = self.find_room(std::slice::from_ref(&command), Origin::Clients)?;
+            let demand = self.admit(std::slice::from_ref(&command), Origin::Clients)?;
             let point = self.raft.propose(command)?;
-            self.admission.promise(point.index, demand);
+            self.admission.reserve(point.index, demand);
         } else if self.raft.leader().is_none() {
             self.raft.propose(command)?;
         } else {
@@ -222,51 +221,51 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// One heartbeat interval has passed.
+    /// Advances the node's timers by one heartbeat interval.
     pub fn tick(&mut self) {
         self.raft.tick();
         self.forwarding.tick();
-        self.lease_questions.tick(self.raft.is_leader());
+        self.lease_requests.tick(self.raft.is_leader());
         self.auth_confirmations.tick();
         self.incoming.tick();
-        self.comparisons.tick();
-        self.tick_sendings();
+        self.corruption_checks.tick();
+        self.tick_outgoing();
         self.tick_admission();
     }
 
-    /// The pages of [`Turn::background_faults`] are there.
+    /// Reports that the pages in [`Turn::background_faults`] were loaded.
     pub fn background_pages_arrived(&mut self) {
         self.outgoing.pages_arrived();
         self.housekeeping.pages_arrived();
     }
 
-    /// The pages that the last turn asked for are there.
+    /// Reports that the pages in [`Turn::faults`] were loaded.
     pub fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
 
-    /// The leases, as this member knows them.
+    /// This member's view of the leases.
     #[must_use]
     pub fn lessor(&self) -> &Lessor {
         &self.lessor
     }
 
-    /// Does what can be done now. `now_ms` is a clock that never goes back.
+    /// Does all work that is possible now. `now_ms` comes from a monotonic clock.
     ///
     /// # Errors
-    /// [`NodeError`]: the node must not be used any more.
+    /// [`NodeError`]; the node must not be used afterwards.
     pub fn turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         (turn.work_left, turn.work_later) = (false, false);
         self.check_fence()?;
         self.collect_completions(now_ms)?;
-        self.take_held_groups();
+        self.retry_held_groups();
         self.expire_leases(now_ms);
         self.propose_version();
         self.receive_snapshot(now_ms, turn)?;
-        self.begin_lease_questions(now_ms, turn);
+        self.start_lease_requests(now_ms, turn);
         self.exchange(now_ms, turn)?;
         self.apply(now_ms, turn)?;
-        // What has been applied may let the core go on, and what it then wants written should not wait.
+        // Applying may have unblocked Raft, and its new writes should not wait for the next turn.
         let waiting = self.pipeline.waiting();
         self.exchange(now_ms, turn)?;
         turn.work_left |= self.pipeline.waiting() > waiting;
@@ -280,23 +279,23 @@ impl<D: Disk> Node<D> {
         self.advance_auth_confirmations(turn);
         turn.work_left |= self.can_expire_more(now_ms);
         self.send_snapshots(turn)?;
-        self.compare(turn);
-        self.compact_by_timetable(now_ms, turn);
+        self.check_corruption(turn);
+        self.run_auto_compaction(now_ms, turn);
         self.housekeep(turn)?;
-        self.separate_keys(now_ms, turn)?;
-        self.defragment_further(now_ms, turn)?;
+        self.migrate_layout(now_ms, turn)?;
+        self.advance_defragmentation(now_ms, turn)?;
         self.write_out(now_ms, turn)?;
-        self.give_way(now_ms, turn)?;
+        self.transfer_leadership_if_needed(now_ms, turn)?;
         self.wal.pump(&mut self.disk)?;
-        turn.room_settled |= self.log_room.take_news();
-        turn.early_faults = self.foresight.take();
+        turn.room_settled |= self.wal_space.take_wakeup();
+        turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
-        // Whatever comes next may take long: what readers have left behind must not wait for it.
+        // The next turn may be far off. Unpin, so that retired pages can be reclaimed meanwhile.
         self.store.rest();
         Ok(())
     }
 
-    /// Takes what the disk has finished.
+    /// Dispatches completed disk operations.
     fn collect_completions(&mut self, now_ms: u64) -> Result<(), NodeError> {
         let mut completions = std::mem::take(&mut self.completions);
         self.disk.reap(&mut completions);
@@ -305,7 +304,7 @@ impl<D: Disk> Node<D> {
                 let event = self.wal.on_completion(&mut self.disk, completion)?;
                 match event {
                     Some(LogEvent::Read { ticket, entries }) => self.read_back(ticket, entries)?,
-                    Some(_) => self.log_room.note_progress(&self.wal),
+                    Some(_) => self.wal_space.note_progress(&self.wal),
                     None => {}
                 }
             } else if Checkpoints::owns(completion.token) {
@@ -315,7 +314,7 @@ impl<D: Disk> Node<D> {
             } else if snapshots::owns(completion.token) {
                 self.on_snapshot_completion(completion)?;
             } else {
-                unreachable!("an operation of nobody has ended: {completion:?}");
+                unreachable!("completion with an unknown token: {completion:?}");
             }
         }
         self.completions = completions;
@@ -325,18 +324,18 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Applies what is committed, publishes it, and gives out the answers.
+    /// Applies committed entries, publishes the root and returns the results.
     fn apply(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         if self.incoming.is_installing() {
             return Ok(());
         }
         if !self.waits_for_pages
-            && (self.is_behind_with_pages()
+            && (self.is_over_dirty_limit()
                 || self.is_regaining_pages()
-                || self.awaits_own_log(now_ms)
+                || self.awaits_wal(now_ms)
                 || self.awaits_free_pages())
         {
-            // What is finished is answered; the rest follows when pages have been written.
+            // Respond to the finished entries. The rest waits until pages have been written.
             self.publish(turn)?;
         } else if !self.waits_for_pages {
             match self.run_pipeline(now_ms, turn)? {
@@ -352,13 +351,13 @@ impl<D: Disk> Node<D> {
         for answered in self.pipeline.take_answers() {
             if let Ok(Applied::LeaseRevoked { .. }) = answered.outcome {
                 turn.leases_revoked += 1;
-                // Nobody waits for the end of a lease that has run out.
+                // The revoke of an expired lease has no request ID.
                 let has_expired = answered.request == RequestId::default();
                 turn.leases_expired += u64::from(has_expired && self.lessor.is_primary());
             }
             if note_lease(&mut self.lessor, &answered, now_ms) {
-                self.lease_questions.changed();
-                turn.work_left |= self.lease_questions.wait_for_an_end();
+                self.lease_requests.changed();
+                turn.work_left |= self.lease_requests.awaits_revoke();
             }
             if answered.request.member == self.options.request_nonce {
                 if let Ok(Applied::Compacted { physical: true, .. }) = answered.outcome {
@@ -373,31 +372,32 @@ impl<D: Disk> Node<D> {
                 .applied(self.pipeline.applier().state().applied_index);
             self.report_lost_requests(turn);
         }
-        self.settle_room(turn);
+        self.release_reservations(turn);
         Ok(())
     }
 
     fn run_pipeline(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
-        self.admission.lacks_room = false;
+        self.admission.lacks_space = false;
         if self.pipeline.is_idle() {
             return Ok(Pause::Idle);
         }
         let begun = turn.measured.begin();
         let pause = self.apply_entries(now_ms, turn)?;
-        self.pipeline.hand_over_counts(begun, &mut turn.measured);
+        self.pipeline.report_counts(begun, &mut turn.measured);
         Ok(pause)
     }
 
     fn apply_entries(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
         let mut limits = Limits {
             budget: Budget::new(self.records_at_once()),
-            entries: match self.is_short_of_pages() {
-                true => ENTRIES_WHEN_SHORT,
-                false => usize::MAX,
+            entries: if self.is_short_of_pages() {
+                ENTRIES_WHEN_SHORT
+            } else {
+                usize::MAX
             },
-            plenty: self.plenty_of_pages(),
-            // Whoever has waited for free pages has got them, or all that there are.
-            presses_on: self.admission.take_next_wants() > 0,
+            ample_pages: self.ample_pages(),
+            // An entry that waited for free pages now has them, or all that are available.
+            force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,
         };
         loop {
@@ -409,10 +409,10 @@ impl<D: Disk> Node<D> {
                     if let Some(pause) = self.change_members(turn)? {
                         return Ok(pause);
                     }
-                    // There may be others now.
+                    // The budget depends on whether the member is alone, which may have changed.
                     self.records_at_once()
                 }
-                // It was reckoned with pages that were not copied after all.
+                // The replay budget assumes that pages are copied. If fewer were, there is more budget.
                 Pause::Budget if limits.budget.left() == 0 => match self.records_at_once() {
                     APPLY_BUDGET => return Ok(pause),
                     more => more,
@@ -423,8 +423,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Records that this turn may apply. Between two turns the store is published, and from then on each page is copied before it
-    /// is changed. So what the log has more than the page file is applied in few turns, unless other members wait for this one.
+    /// The record budget of this turn. Each turn publishes the store, after which every page is copied again before it is modified.
+    /// So the replay at startup uses few large turns, unless other members are waiting for this one.
     fn records_at_once(&self) -> u32 {
         let applied = self.pipeline.applier().state().applied_index;
         if applied >= self.recovered_index || !self.is_alone() {
@@ -436,7 +436,7 @@ impl<D: Disk> Node<D> {
         records.unwrap_or(u32::MAX).max(APPLY_BUDGET)
     }
 
-    /// Whether there is no other member.
+    /// Whether this is the only member.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         let own = self.options.member_id;
@@ -453,12 +453,11 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         let after_revision = std::mem::replace(&mut self.published_revision, revision);
-        let events = match self.events.has_gap() {
-            false => Some(std::mem::take(&mut self.events)),
-            true => {
-                self.events.clear();
-                None
-            }
+        let events = if self.events.has_gap() {
+            self.events.clear();
+            None
+        } else {
+            Some(std::mem::take(&mut self.events))
         };
         turn.published.push(PublishedRoot {
             after_revision,
@@ -471,14 +470,14 @@ impl<D: Disk> Node<D> {
     fn wait(&mut self, pause: Pause, turn: &mut Turn) {
         match pause {
             Pause::Pages(faults) => {
-                self.foresight.note_wait();
+                self.prefetcher.activate();
                 self.waits_for_pages = true;
                 turn.faults = faults;
             }
-            // It is asked for at the end of the turn, and its arrival begins another.
-            Pause::Room => self.admission.lacks_room = true,
+            // The file is grown at the end of the turn, and the completion triggers another turn.
+            Pause::Room => self.admission.lacks_space = true,
             Pause::FreePages(pages) => {
-                self.admission.next_wants = pages;
+                self.admission.next_entry_pages = pages;
                 turn.work_left = true;
             }
             Pause::Idle | Pause::Budget | Pause::Configuration => {}
@@ -486,38 +485,37 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Where a node stands.
+/// The status of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Current term.
     pub term: u64,
-    /// The leader's id; 0 if none is known.
+    /// The leader's ID; 0 if none is known.
     pub leader: u64,
     /// The last entry known to be committed.
     pub committed: u64,
     /// The last entry whose effect is published.
     pub applied: u64,
-    /// Whether reads from the published root are linearizable without asking anybody.
+    /// Whether reads of the published root are linearizable without a ReadIndex round.
     pub local_reads_valid: bool,
-    /// Bytes of the page file that hold pages, or have held some and are free again; room that was never used is not
-    /// counted.
+    /// Bytes of the page file that are in use or were freed. Preallocated space that was never used is not counted.
     pub file_bytes: u64,
-    /// Bytes of it that are in use.
+    /// Bytes of the page file that are in use.
     pub used_bytes: u64,
-    /// Whether requests that grow the store have to be refused.
+    /// Whether the disk is full, so that requests that grow the store must be rejected.
     pub no_space: bool,
-    /// Whether nothing has been applied for a while because the disk has no room for it.
+    /// Whether applying has been stalled for a while by lack of disk space.
     pub waits_for_room: bool,
-    /// Whether this member has no vote.
+    /// Whether this member is a learner.
     pub learner: bool,
     /// Whether the cluster version is committed.
     pub version_settled: bool,
-    /// Whether authorization is on, and of which revision users and roles are.
+    /// Whether auth is enabled, and the auth revision.
     pub auth: AuthState,
 }
 
 impl<D: Disk> Node<D> {
-    /// Where the node stands now.
+    /// The node's current status.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -525,7 +523,7 @@ impl<D: Disk> Node<D> {
             leader: self.raft.leader().unwrap_or(0),
             committed: self.raft.commit_index(),
             applied: self.raft.applied_index(),
-            // Whatever was answered was published before.
+            // Every acknowledged write was published before its response.
             local_reads_valid: self.raft.local_reads_valid(),
             file_bytes: self.store.occupied_bytes(),
             used_bytes: self.store.used_bytes(),
@@ -537,10 +535,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Finishes what is under way on the disk, writes a last checkpoint, and seals the log. Blocks: it is for a clean stop.
+    /// Shuts down cleanly: completes pending I/O, writes a final checkpoint and seals the WAL. Blocks.
     ///
     /// # Errors
-    /// [`NodeError`]; what was acknowledged is safe all the same.
+    /// [`NodeError`]; acknowledged writes are safe regardless.
     pub fn seal(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         while self.wal.is_pending() && self.disk.outstanding() > 0 {
             self.wait_for_disk(now_ms)?;
@@ -556,7 +554,7 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Waits until the disk has finished something, and takes note of it.
+    /// Blocks until a disk operation completes, and dispatches it.
     fn wait_for_disk(&mut self, now_ms: u64) -> Result<(), NodeError> {
         let mut completions = std::mem::take(&mut self.completions);
         self.disk.wait(&mut completions);

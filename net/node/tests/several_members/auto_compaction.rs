@@ -1,11 +1,11 @@
-//! The leader compacts what is old; whoever leads next goes on.
+//! Automatic compaction in a cluster, including across leader changes.
 
 use super::Cluster;
 use reeve_node::AutoCompaction;
 use reeve_raft::MemberId;
 use std::time::Duration;
 
-/// Three members that keep ten seconds, each of which has started anew.
+/// Three members, restarted with a retention of ten seconds.
 fn cluster() -> (Cluster, MemberId) {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.auto_compaction = Some(AutoCompaction::Periodic(Duration::from_secs(10)));
@@ -15,7 +15,7 @@ fn cluster() -> (Cluster, MemberId) {
     (cluster, leader)
 }
 
-/// Puts once a second, for so long.
+/// Puts once per second for this many seconds.
 fn write(cluster: &mut Cluster, seconds: u64) {
     for _ in 0..seconds {
         let leader = cluster.leader().unwrap();
@@ -26,11 +26,13 @@ fn write(cluster: &mut Cluster, seconds: u64) {
 
 fn compacted(cluster: &Cluster) -> Vec<i64> {
     let members = cluster.members.values();
-    members.map(|it| it.node.state().compacted).collect()
+    members
+        .map(|member| member.node.state().compacted)
+        .collect()
 }
 
 #[test]
-fn what_is_older_than_the_period_is_given_up_everywhere() {
+fn revisions_older_than_the_period_are_compacted_on_all_members() {
     let (mut cluster, _) = cluster();
     write(&mut cluster, 8);
     assert_eq!(
@@ -40,17 +42,17 @@ fn what_is_older_than_the_period_is_given_up_everywhere() {
     write(&mut cluster, 30);
     let all = compacted(&cluster);
     let revision = cluster.node(1).state().revision;
-    // Ten seconds old at the time, and at most ten seconds more since.
+    // The compacted revision was ten seconds old, and at most ten more have passed since.
     assert!(
         revision - 22 <= all[0] && all[0] <= revision - 10,
         "{all:?} of {revision}"
     );
-    assert!(all.iter().all(|it| *it == all[0]), "{all:?}");
+    assert!(all.iter().all(|revision| *revision == all[0]), "{all:?}");
     let told = |what: &str| {
         cluster
             .reports
             .iter()
-            .filter(|it| it.starts_with(what))
+            .filter(|line| line.starts_with(what))
             .count()
     };
     let begun = told("starting auto periodic compaction");
@@ -59,7 +61,7 @@ fn what_is_older_than_the_period_is_given_up_everywhere() {
 }
 
 #[test]
-fn the_next_leader_goes_on_and_one_that_is_cut_off_does_not() {
+fn the_next_leader_continues_and_a_partitioned_one_does_not() {
     let (mut cluster, leader) = cluster();
     write(&mut cluster, 12);
     let before = compacted(&cluster)[0];
@@ -72,6 +74,6 @@ fn the_next_leader_goes_on_and_one_that_is_cut_off_does_not() {
     cluster.cut.clear();
     cluster.wait_until(|cluster| {
         let all = compacted(cluster);
-        all.iter().all(|it| *it == all[0])
+        all.iter().all(|revision| *revision == all[0])
     });
 }

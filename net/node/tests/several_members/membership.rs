@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: the same on every member, whatever was asked for and wherever.
+//! Membership changes have the same result on every member, wherever they are proposed.
 
 use super::{Cluster, MemberRecord};
 use reeve_engine::apply::Applied;
@@ -7,7 +7,7 @@ use reeve_node::{CLUSTER_VERSION, MemberAction, MemberChange, MemberTable, NodeE
 use reeve_raft::MemberId;
 
 impl Cluster {
-    /// Has a change carried out by way of a member, and gives the answer it gets there.
+    /// Proposes a change on one member and returns that member's result.
     fn ask(
         &mut self,
         by: MemberId,
@@ -27,7 +27,7 @@ impl Cluster {
         self.node(by).change_member(&change).unwrap();
         self.settle();
         let answers = &mut self.members.get_mut(&by).unwrap().turn.answers;
-        let mut mine = answers.drain(..).filter(|it| it.request == request);
+        let mut mine = answers.drain(..).filter(|answer| answer.request == request);
         mine.next().unwrap().outcome
     }
 
@@ -44,7 +44,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// What the members know, which has to be the same on these.
+    /// The member table, after asserting that it is the same on these members.
     fn table(&self, ids: &[MemberId]) -> &MemberTable {
         let table = |id| self.members[id].node.member_records();
         for id in ids {
@@ -89,7 +89,7 @@ fn a_cluster_begins_with_its_founders_and_agrees_on_a_version() {
 }
 
 #[test]
-fn changes_are_judged_alike_everywhere_and_answered_where_they_were_asked_for() {
+fn changes_are_validated_identically_and_answered_by_the_proposer() {
     let mut cluster = Cluster::new(3, 1, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     for by in [follower, leader] {
@@ -127,7 +127,7 @@ fn changes_are_judged_alike_everywhere_and_answered_where_they_were_asked_for() 
     for _ in 0..5 {
         cluster.tick();
     }
-    // The one that joined has it all from the log.
+    // The new member has learned all of it from the log.
     let table = cluster.table(&[1, 2, 3, 4]);
     assert_eq!(table.members[&4].peer_urls, peer_urls);
     assert!(!table.members[&4].learner);
@@ -135,7 +135,7 @@ fn changes_are_judged_alike_everywhere_and_answered_where_they_were_asked_for() 
 }
 
 #[test]
-fn who_was_removed_does_not_return_even_after_restarts() {
+fn a_removed_member_cannot_return_even_after_restarts() {
     for quiet_ticks in [0, 20] {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.follower();
@@ -149,7 +149,7 @@ fn who_was_removed_does_not_return_even_after_restarts() {
         for _ in 0..quiet_ticks {
             cluster.tick();
         }
-        // Its host ends a member that was removed.
+        // The host stops a member that was removed.
         cluster.members.remove(&4);
         for id in 1..=3 {
             cluster.restart(id);
@@ -168,7 +168,7 @@ fn who_was_removed_does_not_return_even_after_restarts() {
 }
 
 #[test]
-fn what_an_older_member_could_not_read_waits_until_it_can() {
+fn a_new_command_format_waits_for_all_members() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.formats = [(1, 2), (2, 2)].into();
     for id in 1..=2 {
@@ -196,7 +196,7 @@ fn what_an_older_member_could_not_read_waits_until_it_can() {
 }
 
 #[test]
-fn a_member_that_is_too_old_stops_before_it_meets_what_it_cannot_read() {
+fn a_member_that_is_too_old_stops_before_an_unreadable_entry() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     cluster.formats = [(1, 2), (2, 2), (3, 2)].into();
     for id in 1..=3 {
@@ -207,7 +207,7 @@ fn a_member_that_is_too_old_stops_before_it_meets_what_it_cannot_read() {
         cluster.publish(id, 2);
     }
     cluster.wait_until(|cluster| cluster.members[&3].node.agreed_format() == 2);
-    // Checkpoints are made at quiet moments.
+    // Checkpoints are written while the cluster is idle.
     for _ in 0..20 {
         cluster.tick();
     }
@@ -222,7 +222,7 @@ fn a_member_that_is_too_old_stops_before_it_meets_what_it_cannot_read() {
 }
 
 #[test]
-fn a_member_whose_cluster_is_lost_goes_on_alone_with_all_it_has() {
+fn force_new_cluster_keeps_all_entries() {
     for (quiet_ticks, learner) in [(0, false), (20, false), (0, true), (20, true)] {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.leader().unwrap();
@@ -236,7 +236,7 @@ fn a_member_whose_cluster_is_lost_goes_on_alone_with_all_it_has() {
             cluster.members.remove(&id);
         }
         cluster.forced = Some(4);
-        // The second start finds it alone, and changes nothing.
+        // At the second start the member is already alone, so nothing changes.
         for _ in 0..2 {
             cluster.restart(4);
             cluster.wait_until(|cluster| cluster.leader() == Some(4));

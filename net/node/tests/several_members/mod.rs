@@ -1,9 +1,9 @@
-//! Several nodes on simulated disks, with a network that delivers everything at once unless a link is cut.
+//! Clusters of nodes on simulated disks. The network delivers messages immediately unless a member is partitioned.
 
 #![allow(clippy::unwrap_used)]
 
 mod auto_compaction;
-mod comparison;
+mod corruption_check;
 mod forwarding;
 mod full_disks;
 mod leases;
@@ -40,7 +40,7 @@ struct Member {
     node: Node<SimulatedDisk>,
     space: Arc<PageSpace>,
     turn: Turn,
-    /// The member part of the ids of its requests.
+    /// The member part of its request IDs.
     nonce: u64,
 }
 
@@ -51,36 +51,36 @@ struct Cluster {
     cut: BTreeSet<MemberId>,
     dead: BTreeSet<MemberId>,
     keep_entries: u64,
-    /// Entries after which a checkpoint begins at a quiet moment.
+    /// Entries after which an idle member starts a checkpoint.
     checkpoint_entries: u64,
-    /// Bytes of the log after which there is one at any moment.
+    /// Bytes of WAL growth after which a checkpoint starts.
     checkpoint_log_bytes: u64,
     segment_bytes: u64,
     now_ms: u64,
     sequence: u64,
     notices: Vec<String>,
     reports: Vec<String>,
-    /// One parcel in so many is lost, and another one repeated; 0 for none.
+    /// One in this many parcels is lost, and another is duplicated; 0 for none.
     lose_one_in: u64,
     /// Parcels of this kind from this member are lost.
     losing: BTreeSet<(MemberId, u8)>,
     parcels: u64,
-    /// Parcels arrive damaged.
+    /// Whether parcels are corrupted in transit.
     damaging: bool,
     damaged: u64,
-    /// A member whose turns may fail: it is dead then.
+    /// A member whose turns are allowed to fail, which stops it.
     mortal: Option<MemberId>,
     refused: Vec<RequestId>,
     encoder: Encoder,
-    /// Members that read other commands than this release.
+    /// Members with a different command format from this release's.
     formats: BTreeMap<MemberId, u64>,
-    /// Who shall go on alone.
+    /// The member to start with `force_new_cluster`.
     forced: Option<MemberId>,
     comparison_ticks: u64,
     auto_compaction: Option<AutoCompaction>,
     apply_bytes: u64,
     recovered_bytes: u64,
-    /// Members with a defect.
+    /// Members with a planted bug.
     planted: BTreeMap<MemberId, Planted>,
 }
 
@@ -223,7 +223,7 @@ impl Cluster {
         cluster
     }
 
-    /// With whom a member begins: all founders with the same, one that joins with nobody.
+    /// A member's initial cluster: all founders for a founder, and empty for a joining member.
     fn founders(&self, id: MemberId) -> Vec<MemberRecord> {
         if !self.voters.contains(&id) {
             return Vec::new();
@@ -253,7 +253,7 @@ impl Cluster {
         &mut self.members.get_mut(&id).unwrap().node
     }
 
-    /// Turns and messages until nothing more happens by itself.
+    /// Runs turns and delivers messages until the cluster is idle.
     fn settle(&mut self) {
         loop {
             let mut messages: Vec<Message> = Vec::new();
@@ -288,7 +288,7 @@ impl Cluster {
                 }
                 parcels.extend(member.turn.parcels.drain(..).map(|parcel| (*id, parcel)));
                 busy |= member.turn.work_left;
-                // What the disk does later is not waited for.
+                // Do not wait for delayed disk operations.
                 let is_later = medium.next_due().is_some_and(|due| due > medium.now());
                 busy |= member.node.disk().outstanding() > 0 && !is_later;
                 messages.append(&mut member.turn.messages);
@@ -319,7 +319,7 @@ impl Cluster {
 
     fn carry(&mut self, from: MemberId, parcel: &Parcel) {
         self.parcels += 1;
-        // Numbers without a pattern (Steele et al., "Fast splittable pseudorandom number generators", 2014).
+        // A cheap pseudorandom sequence (Steele et al., "Fast splittable pseudorandom number generators", 2014).
         let mixed = self.parcels.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let is_chosen = |what| self.lose_one_in > 0 && mixed % self.lose_one_in == what;
         let is_filtered = self.losing.contains(&(from, parcel.bytes[1]));
@@ -356,7 +356,7 @@ impl Cluster {
             }
             self.tick();
         }
-        panic!("it never comes to that");
+        panic!("timed out");
     }
 
     fn command(&mut self, id: MemberId, body: &Body<'_>) -> (RequestId, Bytes) {
@@ -441,7 +441,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_follower_answers_what_it_has_handed_to_the_leader_once_it_has_applied_it() {
+fn a_follower_responds_to_a_forwarded_write_after_applying_it() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let follower = cluster.follower();
     assert_eq!(cluster.put(follower, b"a", b"1"), 2);
@@ -449,7 +449,7 @@ fn a_follower_answers_what_it_has_handed_to_the_leader_once_it_has_applied_it() 
 }
 
 #[test]
-fn a_read_on_a_follower_waits_for_a_leader_and_for_what_was_written_elsewhere() {
+fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.cut.insert(follower);
@@ -460,7 +460,7 @@ fn a_read_on_a_follower_waits_for_a_leader_and_for_what_was_written_elsewhere() 
     }
     assert!(
         cluster.members[&follower].turn.reads.is_empty(),
-        "nobody could be asked"
+        "no leader was reachable"
     );
     assert_eq!(cluster.value(follower, b"a"), None);
     cluster.cut.clear();
@@ -485,7 +485,9 @@ fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
         cluster.wait_until(|cluster| {
             let members = cluster.members.values();
             cluster.leader().is_some()
-                && members.into_iter().all(|it| it.node.state().revision == 2)
+                && members
+                    .into_iter()
+                    .all(|member| member.node.state().revision == 2)
         });
         for (id, member) in &cluster.members {
             assert_eq!(member.node.members().voters(), [1, 2, 3, 4], "member {id}");
@@ -494,7 +496,7 @@ fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
     }
 }
 
-/// Writes and lets checkpoints be made, so that the log is cut behind them.
+/// Writes entries and waits for checkpoints, so that the log is truncated.
 fn cut_log(cluster: &mut Cluster, leader: MemberId) {
     for number in 0..200_u32 {
         cluster.put(leader, format!("key {number}").as_bytes(), &[7; 1000]);
@@ -519,7 +521,7 @@ fn a_follower_that_lagged_catches_up_from_the_log_even_after_the_leader_was_rest
 }
 
 #[test]
-fn a_lease_outlives_its_leader_and_runs_out_under_the_next() {
+fn a_lease_survives_its_leader_and_expires_under_the_next() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
@@ -538,19 +540,19 @@ fn a_lease_outlives_its_leader_and_runs_out_under_the_next() {
     cluster.wait_until(|cluster| cluster.value(next, b"held").is_none());
     assert!(
         cluster.now_ms >= elected + 5000,
-        "it has its whole life again"
+        "the lease gets its full TTL again"
     );
     assert!(!cluster.members[&leader].node.lessor().is_primary());
     assert!(
         cluster.value(leader, b"held").is_some(),
-        "an old leader ends no lease"
+        "a former leader must not revoke leases"
     );
     cluster.cut.clear();
     cluster.wait_until(|cluster| cluster.value(leader, b"held").is_none());
 }
 
 #[test]
-fn messages_that_no_member_sends_are_refused() {
+fn invalid_messages_are_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let term = cluster.node(leader).consensus().term();

@@ -1,4 +1,4 @@
-//! A store that is much larger than its memory: pages are asked for together, and nobody waits for those of others.
+//! A store much larger than memory: page faults are batched, and background faults do not block applying.
 
 use super::{Member, fresh};
 use reeve_engine::apply::Applied;
@@ -8,7 +8,7 @@ use reeve_engine::pages::Stop;
 
 const KEYS: u64 = 2000;
 
-/// Keys so long that a page holds some twenty of them.
+/// Keys long enough that a page holds about twenty.
 fn key(number: u64) -> Vec<u8> {
     let mut key = format!("{:08}", number.wrapping_mul(2_654_435_761) % 100_000_000).into_bytes();
     key.resize(400, b'.');
@@ -36,7 +36,7 @@ fn filled() -> Member {
     member
 }
 
-/// Has everything written out.
+/// Idles until all pages are written.
 fn rest(member: &mut Member) {
     for _ in 0..20 {
         member.now_ms += 100;
@@ -46,7 +46,7 @@ fn rest(member: &mut Member) {
 }
 
 #[test]
-fn commands_that_come_together_wait_for_the_disk_together() {
+fn page_faults_of_a_batch_are_served_together() {
     let mut member = filled();
     let before = member.faults;
     propose(&mut member, (0..KEYS).step_by(40));
@@ -58,9 +58,9 @@ fn commands_that_come_together_wait_for_the_disk_together() {
 }
 
 #[test]
-fn pages_are_asked_for_while_the_entry_is_being_flushed() {
+fn pages_are_prefetched_during_the_wal_fsync() {
     let mut member = filled();
-    // It has met cold pages just now.
+    // A recent page fault turns the prefetcher on.
     propose(&mut member, 7..8);
     member.settle();
     propose(&mut member, (0..KEYS).step_by(100));
@@ -74,7 +74,7 @@ fn pages_are_asked_for_while_the_entry_is_being_flushed() {
 }
 
 #[test]
-fn a_start_tells_what_it_will_apply_before_it_needs_the_pages() {
+fn startup_returns_the_commands_to_replay_for_prefetching() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -89,7 +89,7 @@ fn a_start_tells_what_it_will_apply_before_it_needs_the_pages() {
     let mut member = Member::start(&medium);
     assert_eq!(member.commands.len(), 10);
     let (reader, mut pages) = (member.node.reader(), 0);
-    // What a page leads to is known only when it is there.
+    // A page's children are known only after it is loaded.
     for _ in 0..10 {
         let mut faults = Vec::new();
         for command in &member.commands {
@@ -103,7 +103,7 @@ fn a_start_tells_what_it_will_apply_before_it_needs_the_pages() {
 }
 
 #[test]
-fn compaction_waits_for_many_pages_at_once_and_holds_up_nobody() {
+fn compaction_batches_its_page_faults_and_blocks_no_writes() {
     let mut member = filled();
     for first in (0..KEYS).step_by(50) {
         propose(&mut member, first..first + 50);
@@ -116,7 +116,7 @@ fn compaction_waits_for_many_pages_at_once_and_holds_up_nobody() {
         physical: false,
     });
     member.propose(&compact);
-    // Turns without a page for the compaction.
+    // Run turns without loading the pages that compaction waits for.
     for _ in 0..1000 {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
         let faults = std::mem::take(&mut member.turn.faults);
@@ -146,10 +146,10 @@ fn compaction_waits_for_many_pages_at_once_and_holds_up_nobody() {
 }
 
 #[test]
-fn reads_wait_for_many_values_at_once() {
+fn reads_batch_their_page_faults() {
     let mut member = Member::start(&fresh());
     member.settle();
-    // In another order than that of the keys.
+    // Write the values out of key order.
     for first in (0..KEYS).step_by(50) {
         for number in first..first + 50 {
             member.propose(&Body::Put(Put {

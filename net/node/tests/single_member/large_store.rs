@@ -1,9 +1,9 @@
-//! When a store that has become large gives its keys their places.
+//! When a store migrates to the large-store layout.
 
 use super::{Member, fresh};
 use reeve_engine::mvcc::SeparateTask;
 
-/// As many as make a store large in these tests, and some.
+/// More than the large-store threshold of these tests.
 const KEYS: u32 = 100;
 
 fn is_due(member: &Member) -> bool {
@@ -13,7 +13,7 @@ fn is_due(member: &Member) -> bool {
 }
 
 #[test]
-fn what_is_left_of_the_quota_is_not_used_for_it() {
+fn the_layout_migration_does_not_use_the_remaining_quota() {
     let mut member = Member::start(&fresh());
     member.node.save_space(true);
     member.settle();

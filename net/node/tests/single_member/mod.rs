@@ -1,19 +1,19 @@
-//! A node alone, on a simulated disk: it elects itself, answers only what is durable, and finds everything again.
+//! A single node on a simulated disk: it elects itself, acknowledges only durable writes, and recovers all of them.
 
 #![allow(clippy::unwrap_used)]
 
-mod answers;
+mod admission;
 mod cold_pages;
 mod compaction;
-mod crowded;
 mod defragmentation;
 mod full_disk;
 mod large_checkpoint;
 mod large_store;
-mod log_room;
+mod nearly_full_disk;
 mod pace;
 mod page_file;
-mod room;
+mod responses;
+mod wal_space;
 
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
@@ -76,10 +76,10 @@ fn options() -> NodeOptions {
 
 const PAGES: &str = "/pages";
 
-/// The greatest length of the page file.
+/// The maximum size of the page file.
 const RANGE_BYTES: u64 = 256 << 20;
 
-/// Few enough for page faults to be frequent.
+/// Small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -87,17 +87,17 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 struct Member {
     node: Node<SimulatedDisk>,
     space: Arc<PageSpace>,
-    /// Entries that the start applied again.
+    /// The number of entries replayed at startup.
     replayed: u64,
-    /// The commands among them.
+    /// The replayed commands.
     commands: Vec<Bytes>,
     /// How often applying has waited for pages.
     faults: u64,
-    /// What they were for: pages, and values of several pages.
+    /// The number of pages and multi-page values that it waited for.
     missing: u64,
-    /// How often compaction has.
+    /// How often compaction has waited for pages.
     background_faults: u64,
-    /// Pages that will be needed soon are brought in, as in the server.
+    /// Whether prefetch requests are served, as in the server.
     looks_ahead: bool,
     turn: Turn,
     now_ms: u64,
@@ -114,7 +114,7 @@ impl Member {
         Member::start_in(medium, options, RANGE_BYTES)
     }
 
-    /// With a page file that can become so long.
+    /// Starts a member whose page file can grow to `range_bytes`.
     fn start_in(medium: &SimulatedMedium, options: NodeOptions, range_bytes: u64) -> Member {
         let mut disk = medium.attach();
         let identity = Identity {
@@ -152,12 +152,12 @@ impl Member {
         }
     }
 
-    /// Turns until nothing more happens by itself.
+    /// Runs turns until the member is idle.
     fn settle(&mut self) {
         while self.take_turn() {}
     }
 
-    /// One turn, and the pages that it asks for. Whether more will happen by itself.
+    /// Runs one turn and loads the pages that it requests. Returns whether more work is pending.
     fn take_turn(&mut self) -> bool {
         self.node.turn(self.now_ms, &mut self.turn).unwrap();
         if self.looks_ahead {
@@ -186,7 +186,7 @@ impl Member {
         self.try_propose(body).unwrap()
     }
 
-    /// As often as it takes, as the server does.
+    /// Retries while the proposal waits for space, as the server does.
     fn try_propose(&mut self, body: &Body<'_>) -> Result<u64, ProposalRefusal> {
         for _ in 0..100 {
             let outcome = self.propose_once(body);
@@ -200,7 +200,7 @@ impl Member {
             self.now_ms += 100;
             self.node.tick();
         }
-        panic!("it waits for room for ever");
+        panic!("the proposal waits for space forever");
     }
 
     fn propose_once(&mut self, body: &Body<'_>) -> Result<u64, ProposalRefusal> {
@@ -223,7 +223,7 @@ impl Member {
         self.answer_to(sequence).unwrap()
     }
 
-    /// Deletes the keys from `key` up to `range_end`, and gives up their history.
+    /// Deletes the keys from `key` up to `range_end`, and compacts their history.
     fn delete_for_good(&mut self, key: &[u8], range_end: &[u8]) {
         self.answer(&Body::DeleteRange(DeleteRange {
             key,
@@ -237,7 +237,7 @@ impl Member {
         }));
     }
 
-    /// What has come of a command; `None` if it is not applied.
+    /// The result of a command; `None` if it is not applied.
     fn answer_to(&mut self, sequence: u64) -> Option<Applied> {
         let answered = self
             .turn
@@ -262,7 +262,7 @@ impl Member {
         self.all_and_waits().0
     }
 
-    /// All pairs, and how often pages had to be brought in for them.
+    /// All key-values, and how often reading them had to wait for pages.
     fn all_and_waits(&self) -> (Pairs, u64) {
         let request = RangeRequest {
             key: b"\0",
@@ -330,7 +330,7 @@ fn a_member_alone_elects_itself_and_counts_revisions_from_two() {
 }
 
 #[test]
-fn a_start_publishes_seldom_what_it_applies_again() {
+fn replay_publishes_few_roots() {
     let medium = fresh();
     let options = || NodeOptions {
         checkpoints: CheckpointOptions {
@@ -351,12 +351,12 @@ fn a_start_publishes_seldom_what_it_applies_again() {
     assert!(member.replayed > 8192, "{}", member.replayed);
     member.settle();
     assert_eq!(member.all(), all);
-    // What was known to be committed, and the rest once it has elected itself.
+    // One root for the entries known to be committed, and one for the rest after the election.
     assert!((1..=2).contains(&member.turn.published.len()));
 }
 
 #[test]
-fn events_are_given_out_if_somebody_wants_them() {
+fn events_are_returned_only_if_requested() {
     let mut member = Member::start(&fresh());
     member.settle();
     let last = |member: &mut Member| {
@@ -372,7 +372,7 @@ fn events_are_given_out_if_somebody_wants_them() {
 }
 
 #[test]
-fn nothing_is_answered_while_its_flush_is_under_way() {
+fn no_response_is_sent_before_the_wal_fsync() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
@@ -401,7 +401,7 @@ fn nothing_is_answered_while_its_flush_is_under_way() {
 }
 
 #[test]
-fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
+fn acknowledged_writes_survive_a_power_loss_at_any_point() {
     for seed in 0..50 {
         let medium = fresh();
         let mut member = Member::start(&medium);
@@ -417,7 +417,7 @@ fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
             expected.push((key, value));
         }
         expected.sort();
-        // Work that nobody has been answered may be lost or there, but must not disturb.
+        // An unacknowledged write may or may not survive, but must not affect the others.
         member.propose(&Body::DeleteRange(DeleteRange {
             key: b"none",
             ..DeleteRange::default()
@@ -427,7 +427,7 @@ fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
         medium.lose_power_by_chance(seed);
         let mut again = Member::start(&medium);
         again.settle();
-        // The replayed commands bear the ids of this very test: a real start draws another nonce.
+        // The replayed commands have this test's request IDs. A real startup draws a new nonce.
         again.turn.answers.clear();
         assert_eq!(again.all(), expected, "seed {seed}");
         assert_eq!(again.put(b"next", b""), seed as i64 + 3);
@@ -435,7 +435,7 @@ fn everything_answered_is_there_after_the_power_was_cut_at_any_moment() {
 }
 
 #[test]
-fn a_lease_that_runs_out_takes_its_keys_with_it() {
+fn an_expired_lease_deletes_its_keys() {
     let mut member = Member::start(&fresh());
     member.settle();
     let granted = member.answer(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));

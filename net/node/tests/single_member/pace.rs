@@ -1,4 +1,4 @@
-//! How a checkpoint shares the disk with one client, each of whose puts waits for what the disk was given before.
+//! How a checkpoint shares the disk with a single client, whose puts wait for the writes already queued.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Put};
@@ -11,20 +11,20 @@ use std::rc::Rc;
 
 const PACE: u64 = 64 << 10;
 
-/// Pages that the checkpoint has to write, about.
+/// Approximate bytes that the checkpoint has to write.
 const CHANGED: u64 = 8 << 20;
 
-/// A checkpoint, as the disk has seen it.
+/// The disk operations of one checkpoint.
 #[derive(Debug, Default)]
 struct Seen {
     unflushed: u64,
-    /// Bytes of each flush of the page file.
+    /// Bytes covered by each fsync of the page file.
     flushes: Vec<u64>,
     is_complete: bool,
     milliseconds: u64,
 }
 
-/// Checkpoints after so many bytes of log and of padding, and nothing in advance.
+/// Options with this WAL interval and padding allowance, and without early write-back.
 fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
     CheckpointOptions {
         log_bytes,
@@ -35,7 +35,7 @@ fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
     }
 }
 
-/// What is written until the first checkpoint is complete, beside a put of this length each millisecond.
+/// Observes the first checkpoint while a client puts one value of this size per millisecond.
 fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
     let medium = fresh();
     let paced = NodeOptions {
@@ -77,59 +77,65 @@ fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen
         member.put(b"meanwhile", &vec![1; value_bytes]);
         let mut seen = seen.borrow_mut();
         seen.milliseconds += u64::from(seen.unflushed > 0 || !seen.flushes.is_empty());
-        assert!(member.now_ms < 20_000, "it never ends");
+        assert!(member.now_ms < 20_000, "timed out");
     }
     seen.take()
 }
 
 #[test]
-fn one_client_meets_small_pieces_with_time_between_them() {
+fn a_single_client_sees_small_spaced_writes() {
     let seen = checkpoint_beside(300, after_log(6 << 20, 160 << 20));
-    assert!(seen.flushes.iter().all(|it| *it <= 128 << 10), "{seen:?}");
+    assert!(
+        seen.flushes.iter().all(|bytes| *bytes <= 128 << 10),
+        "{seen:?}"
+    );
     assert!(seen.milliseconds > 3 * CHANGED / PACE, "{seen:?}");
 }
 
 #[test]
-fn pages_written_in_advance_go_in_small_pieces_too() {
+fn early_write_back_uses_small_writes_too() {
     let in_advance = CheckpointOptions {
-        // That is reached when a quarter of the log is there.
+        // This is reached after a quarter of the WAL interval.
         settled_bytes: CHANGED + (256 << 10),
         ..after_log(32 << 20, 0)
     };
     let seen = checkpoint_beside(300, in_advance);
     assert!(
-        seen.flushes[..100].iter().all(|it| *it <= 128 << 10),
+        seen.flushes[..100].iter().all(|bytes| *bytes <= 128 << 10),
         "{seen:?}"
     );
 }
 
 #[test]
-fn a_checkpoint_that_would_be_late_so_ends_in_half_of_its_time() {
-    // Small pieces alone would take more than 500 ms.
+fn a_throttled_checkpoint_speeds_up_to_meet_its_deadline() {
+    // At the lowest rate alone, it would take more than 500 ms.
     for padding_bytes in [0, 1 << 20] {
         let log_bytes = 5 << 20;
         let seen = checkpoint_beside(300, after_log(log_bytes, padding_bytes));
         let puts_until_late = (log_bytes / 2 + padding_bytes) / 4096;
         assert!(seen.milliseconds < puts_until_late / 2 + 10, "{seen:?}");
-        assert!(seen.flushes.iter().all(|it| *it <= 1280 << 10), "{seen:?}");
+        assert!(
+            seen.flushes.iter().all(|bytes| *bytes <= 1280 << 10),
+            "{seen:?}"
+        );
     }
 }
 
 #[test]
-fn a_checkpoint_beside_which_many_pages_change_ends_before_memory_is_short() {
+fn a_checkpoint_ends_before_the_dirty_page_limit() {
     let dirty_bytes = CHANGED + (256 << 10);
     let by_pages = CheckpointOptions {
         dirty_bytes,
         ..after_log(32 << 20, 0)
     };
-    // Each of these puts takes a page, and half as many again may be changed.
+    // Each of these puts dirties a page, and throttling ends at 1.5 times the threshold.
     let seen = checkpoint_beside(5000, by_pages);
     let puts_until_short = dirty_bytes / 2 / 8192;
     assert!(seen.milliseconds < puts_until_short / 2 + 10, "{seen:?}");
 }
 
 #[test]
-fn large_groups_meet_few_flushes() {
+fn large_wal_groups_cause_few_page_file_fsyncs() {
     let seen = checkpoint_beside(12_000, after_log(32 << 20, 0));
     let bytes: u64 = seen.flushes.iter().sum();
     assert!(seen.flushes.len() as u64 <= (bytes >> 20) + 1, "{seen:?}");

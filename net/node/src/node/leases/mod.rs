@@ -1,146 +1,147 @@
-//! Questions about leases, which only the leader can answer, asked on any member.
+//! Lease keepalive and TTL requests. Any member accepts them, but only the leader can answer.
 //!
-//! A member that does not lead asks the leader by parcel, and asks again when nothing comes or the leader changes. The
-//! leader first puts the lease's end off, and then makes sure by a round of heartbeats that it still leads: whoever leads
-//! next was elected after that round began, so that it gives the lease its whole life from a later moment on. By then
-//! everything of earlier terms is applied too, and a lease that one of them has ended is not said to live.
+//! A follower forwards requests in parcels, and resends them after a timeout or a leader change. The leader first renews the lease
+//! and then confirms its leadership with a ReadIndex round. Any later leader is elected after that round began, so it restarts the
+//! full TTL from a later time. When the round completes, all entries of earlier terms are applied too, so a lease revoked in one of
+//! them is not reported as alive.
 
 mod expiry;
 mod wire;
 
 pub(super) use expiry::{Expiry, note_lease};
-pub(super) use wire::{KIND_LEASE_ANSWERS, KIND_LEASE_QUESTIONS};
+pub(super) use wire::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
 
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, ParcelError, enclose};
+use crate::parcel::{Parcel, ParcelError, encode_parcel};
 use reeve_engine::disk::Disk;
 use reeve_engine::lease::Renewal;
 use reeve_raft::{MemberId, ReadId};
 use std::collections::BTreeMap;
 
-/// Reads of the host have ids below this one; the rounds that confirm leadership have ids from here on.
+/// The host's read IDs are below this value. The IDs of lease rounds start here.
 pub(crate) const FIRST_ROUND: ReadId = 1 << 63;
 
-/// Questions that wait here at most, and at the leader for one member.
+/// Maximum number of pending local requests, and of requests that the leader holds per peer.
 const MAX_WAITING: usize = 1 << 16;
 
-/// After so many ticks a question is asked again: it or its answer may be lost.
-const ASK_AGAIN_TICKS: u64 = 3;
+/// Ticks after which a request is resent, because it or its response may have been lost.
+const RETRY_TICKS: u64 = 3;
 
-/// A question that waits longer than so many election timeouts is forgotten: nobody waits any more.
-const PATIENCE: u32 = 20;
+/// A request is dropped after this many election timeouts, because its client has timed out by then.
+const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 
-/// What a client wants of a lease.
+/// A lease request that only the leader can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseQuestion {
-    /// That it lives on.
+pub enum LeaseRequest {
+    /// Renew the lease with this ID.
     KeepAlive(i64),
-    /// To know how long it lives.
+    /// Get the TTL of the lease with this ID.
     TimeToLive(i64),
 }
 
-impl LeaseQuestion {
+impl LeaseRequest {
     fn lease(self) -> i64 {
         match self {
-            LeaseQuestion::KeepAlive(id) | LeaseQuestion::TimeToLive(id) => id,
+            LeaseRequest::KeepAlive(id) | LeaseRequest::TimeToLive(id) => id,
         }
     }
 }
 
-/// What the leader says.
+/// The leader's response to a [`LeaseRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseAnswer {
-    /// It lives on for so many seconds. 0: it does not exist, or its end is committed.
+pub enum LeaseResponse {
+    /// The renewed TTL in seconds; 0 if the lease does not exist or was revoked.
     KeptAlive(i64),
-    /// Seconds granted, and seconds left (negative while its end is not committed yet); `None` if it does not exist.
+    /// The granted and the remaining TTL in seconds; `None` if the lease does not exist. The remaining TTL is negative while the
+    /// revoke of an expired lease is pending.
     TimeToLive(Option<(i64, i64)>),
 }
 
-/// Too many questions wait already.
+/// Too many lease requests are pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{MAX_WAITING} questions about leases wait already")]
-pub struct TooManyQuestions;
+#[error("{MAX_WAITING} lease requests are already pending")]
+pub struct TooManyLeaseRequests;
 
-/// Who is to be answered.
+/// Where a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Asker {
-    /// A question of this member, by number.
+enum Requester {
+    /// This member, with the request's number.
     Here(u64),
-    /// One of another member, by the number it has there.
+    /// A peer, with the request's number on that peer.
     Peer(MemberId, u64),
 }
 
-/// A question that was asked here and is not answered.
+/// A local request that has no response yet.
 #[derive(Debug)]
-struct Open {
-    /// The host's name for it.
+struct PendingRequest {
+    /// The host's ID for the request.
     name: u64,
-    question: LeaseQuestion,
+    request: LeaseRequest,
     since: u64,
-    /// The tick at which the leader was asked last; `None` while it is still to be asked.
+    /// The tick at which it was last sent to the leader; `None` while it waits to be sent.
     asked: Option<u64>,
 }
 
-/// A question that this member answers as leader.
+/// A request that this member handles as the leader.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
-    asker: Asker,
-    question: LeaseQuestion,
-    /// Seconds for which the lease was renewed.
+struct LeaderRequest {
+    requester: Requester,
+    request: LeaseRequest,
+    /// The TTL in seconds, if the lease was renewed.
     renewed: Option<i64>,
 }
 
 #[derive(Debug)]
-pub(crate) struct LeaseQuestions {
-    open: BTreeMap<u64, Open>,
-    /// Open ones that the leader is still to be asked.
+pub(crate) struct LeaseRequests {
+    open: BTreeMap<u64, PendingRequest>,
+    /// Pending requests that wait to be sent to the leader.
     due: Vec<u64>,
     next_number: u64,
     ticks: u64,
-    patience: u64,
-    /// What is to be looked at with the next turn.
-    arrived: Vec<Asked>,
-    /// What waits for a round, by the round's id.
-    rounds: BTreeMap<ReadId, Vec<Asked>>,
+    timeout_ticks: u64,
+    /// Requests for the leader to process in the next turn.
+    arrived: Vec<LeaderRequest>,
+    /// Requests that wait for a ReadIndex round, by its ID.
+    rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
     next_round: ReadId,
-    /// Keepalives that wait for the end of their lease.
-    ending: BTreeMap<Asker, LeaseQuestion>,
-    /// Leases have come or gone since `ending` was looked through.
+    /// Keepalives for expired leases, which wait for the revoke to be applied.
+    expiring: BTreeMap<Requester, LeaseRequest>,
+    /// Leases were granted or revoked since `expiring` was last checked.
     has_changed: bool,
-    /// Answers that have come by parcel.
-    answered: Vec<(u64, LeaseAnswer)>,
+    /// Responses received from the leader.
+    answered: Vec<(u64, LeaseResponse)>,
 }
 
-impl LeaseQuestions {
-    /// Numbers begin with a part that follows from the incarnation, so that a late answer to what an earlier process has
-    /// asked is not taken for one to this process.
+impl LeaseRequests {
+    /// The upper half of each request number derives from the incarnation, so that a late response meant for an earlier process is
+    /// ignored.
     pub(crate) fn new(incarnation: u64, election_ticks: u32) -> Self {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        LeaseQuestions {
+        LeaseRequests {
             open: BTreeMap::new(),
             due: Vec::new(),
             next_number: mixed & !u64::from(u32::MAX) | 1,
             ticks: 0,
-            patience: u64::from(election_ticks.saturating_mul(PATIENCE)),
+            timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
             arrived: Vec::new(),
             rounds: BTreeMap::new(),
             next_round: FIRST_ROUND,
-            ending: BTreeMap::new(),
+            expiring: BTreeMap::new(),
             has_changed: false,
             answered: Vec::new(),
         }
     }
 
-    /// A heartbeat interval has passed, on a member that leads or not. One that leads loses no question on its way.
+    /// Expires old requests and schedules resends. A leader never resends, because its own requests cannot be lost.
     pub(crate) fn tick(&mut self, leads: bool) {
         self.ticks += 1;
-        let oldest = self.ticks.saturating_sub(self.patience);
+        let oldest = self.ticks.saturating_sub(self.timeout_ticks);
         self.open.retain(|_, open| open.since >= oldest);
         if leads {
             return;
         }
         for (number, open) in &mut self.open {
-            let is_late = |asked| self.ticks.saturating_sub(asked) >= ASK_AGAIN_TICKS;
+            let is_late = |asked| self.ticks.saturating_sub(asked) >= RETRY_TICKS;
             if open.asked.is_some_and(is_late) {
                 open.asked = None;
                 self.due.push(*number);
@@ -148,48 +149,50 @@ impl LeaseQuestions {
         }
     }
 
-    /// A lease has come or gone.
+    /// Records that a lease was granted or revoked.
     pub(crate) fn changed(&mut self) {
         self.has_changed = true;
     }
 
-    /// Whether there are questions that the leader is still to be asked.
+    /// Whether requests wait to be sent to the leader.
     pub(crate) fn are_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    /// Whether anybody waits for the end of a lease.
-    pub(crate) fn wait_for_an_end(&self) -> bool {
-        !self.ending.is_empty()
+    /// Whether a keepalive waits for a revoke.
+    pub(crate) fn awaits_revoke(&self) -> bool {
+        !self.expiring.is_empty()
     }
 
-    /// Leadership has changed: whoever leads now is asked anew, also if it is this member.
+    /// Schedules all pending requests for the new leader, which may be this member.
     pub(crate) fn restart(&mut self) {
         self.arrived.clear();
         self.rounds.clear();
-        self.ending.clear();
+        self.expiring.clear();
         for open in self.open.values_mut() {
             open.asked = None;
         }
         self.due = self.open.keys().copied().collect();
     }
 
-    /// How many questions of one peer this leader works on.
+    /// The number of one peer's requests that this leader holds.
     fn count_of(&self, member: MemberId) -> usize {
         let asked = self.rounds.values().flatten().chain(&self.arrived);
-        let askers = asked.map(|asked| &asked.asker).chain(self.ending.keys());
-        askers
-            .filter(|asker| matches!(asker, Asker::Peer(peer, _) if *peer == member))
+        let requesters = asked
+            .map(|asked| &asked.requester)
+            .chain(self.expiring.keys());
+        requesters
+            .filter(|requester| matches!(requester, Requester::Peer(peer, _) if *peer == member))
             .count()
     }
 
-    /// Takes a question of the host in.
-    fn add(&mut self, name: u64, question: LeaseQuestion) {
+    /// Adds a local request.
+    fn add(&mut self, name: u64, request: LeaseRequest) {
         let number = self.next_number;
         self.next_number += 1;
-        let open = Open {
+        let open = PendingRequest {
             name,
-            question,
+            request,
             since: self.ticks,
             asked: None,
         };
@@ -197,25 +200,25 @@ impl LeaseQuestions {
         self.due.push(number);
     }
 
-    /// The questions that are to be asked now; they count as asked.
-    fn take_due(&mut self) -> Vec<(u64, LeaseQuestion)> {
+    /// Takes the requests that are due and marks them as sent.
+    fn take_due(&mut self) -> Vec<(u64, LeaseRequest)> {
         let mut taken = Vec::new();
         for number in std::mem::take(&mut self.due) {
-            // It may be answered or forgotten by now.
+            // The request may have been answered or have expired.
             if let Some(open) = self.open.get_mut(&number) {
                 open.asked = Some(self.ticks);
-                taken.push((number, open.question));
+                taken.push((number, open.request));
             }
         }
         taken
     }
 
-    /// The questions asked here that this member, now leader, has not looked at.
+    /// Queues the due local requests for this member, which is the leader.
     fn take_own(&mut self) {
-        for (number, question) in self.take_due() {
-            self.arrived.push(Asked {
-                asker: Asker::Here(number),
-                question,
+        for (number, request) in self.take_due() {
+            self.arrived.push(LeaderRequest {
+                requester: Requester::Here(number),
+                request,
                 renewed: None,
             });
         }
@@ -223,180 +226,180 @@ impl LeaseQuestions {
 }
 
 impl<D: Disk> Node<D> {
-    /// Asks something about a lease. The answer comes in [`Turn::lease_answers`] under `name`, the host's own; it never
-    /// comes if no leader can be reached, or if the end of the lease cannot be committed, so the host gives up after some
-    /// time.
+    /// Submits a lease request. The response appears in [`Turn::lease_answers`] under the host's ID `name`. There is no response if
+    /// no leader is reachable or the revoke of an expired lease cannot be committed, so the host must time the request out.
     ///
     /// # Errors
-    /// Too many questions wait already.
-    pub fn ask_lease(
+    /// Too many requests are pending.
+    pub fn submit_lease_request(
         &mut self,
         name: u64,
-        question: LeaseQuestion,
-    ) -> Result<(), TooManyQuestions> {
-        let questions = &mut self.lease_questions;
-        if questions.open.len() >= MAX_WAITING {
-            return Err(TooManyQuestions);
+        request: LeaseRequest,
+    ) -> Result<(), TooManyLeaseRequests> {
+        let requests = &mut self.lease_requests;
+        if requests.open.len() >= MAX_WAITING {
+            return Err(TooManyLeaseRequests);
         }
-        questions.add(name, question);
+        requests.add(name, request);
         Ok(())
     }
 
-    /// Begins with what has been asked since the last turn, or asks the leader.
-    pub(crate) fn begin_lease_questions(&mut self, now_ms: u64, turn: &mut Turn) {
-        self.give_lease_answers(turn);
+    /// Processes new requests on the leader, or forwards them to it.
+    pub(crate) fn start_lease_requests(&mut self, now_ms: u64, turn: &mut Turn) {
+        self.deliver_lease_responses(turn);
         if !self.raft.is_leader() {
             if let Some(leader) = self.raft.leader() {
-                self.ask_leader(leader, turn);
+                self.forward_lease_requests(leader, turn);
             }
         } else if self.lessor.is_primary() {
-            self.lease_questions.take_own();
-            self.look_at_leases(now_ms);
+            self.lease_requests.take_own();
+            self.process_lease_requests(now_ms);
         }
     }
 
-    fn ask_leader(&mut self, leader: MemberId, turn: &mut Turn) {
+    fn forward_lease_requests(&mut self, leader: MemberId, turn: &mut Turn) {
         let term = self.raft.term();
-        let due = self.lease_questions.take_due();
-        for questions in due.chunks(wire::MOST) {
+        let due = self.lease_requests.take_due();
+        for requests in due.chunks(wire::MAX_PER_PARCEL) {
             turn.parcels.push(Parcel {
                 to: leader,
                 bulk: false,
-                bytes: enclose(
-                    KIND_LEASE_QUESTIONS,
-                    &wire::encode_questions(term, questions),
-                ),
+                bytes: encode_parcel(KIND_LEASE_REQUESTS, &wire::encode_requests(term, requests)),
             });
         }
     }
 
-    /// Puts the ends of leases off, and begins a round for all that may then be answered.
-    fn look_at_leases(&mut self, now_ms: u64) {
-        let mut asked = std::mem::take(&mut self.lease_questions.arrived);
-        if std::mem::take(&mut self.lease_questions.has_changed) {
-            let ending = std::mem::take(&mut self.lease_questions.ending);
-            asked.extend(ending.into_iter().map(|(asker, question)| Asked {
-                asker,
-                question,
-                renewed: None,
-            }));
+    /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
+    fn process_lease_requests(&mut self, now_ms: u64) {
+        let mut asked = std::mem::take(&mut self.lease_requests.arrived);
+        if std::mem::take(&mut self.lease_requests.has_changed) {
+            let expiring = std::mem::take(&mut self.lease_requests.expiring);
+            asked.extend(
+                expiring
+                    .into_iter()
+                    .map(|(requester, request)| LeaderRequest {
+                        requester,
+                        request,
+                        renewed: None,
+                    }),
+            );
         }
         if asked.is_empty() {
             return;
         }
         let mut group = Vec::new();
-        for mut question in asked {
-            let renewal = match question.question {
-                LeaseQuestion::KeepAlive(id) => self.lessor.renew(id, now_ms),
-                LeaseQuestion::TimeToLive(_) => Renewal::Unknown,
+        for mut request in asked {
+            let renewal = match request.request {
+                LeaseRequest::KeepAlive(id) => self.lessor.renew(id, now_ms),
+                LeaseRequest::TimeToLive(_) => Renewal::Unknown,
             };
-            question.renewed = match renewal {
+            request.renewed = match renewal {
                 Renewal::Renewed(ttl) => Some(ttl),
                 Renewal::Unknown | Renewal::NotPrimary => None,
                 Renewal::Expired => {
-                    let Asked {
-                        asker, question, ..
-                    } = question;
-                    self.lease_questions.ending.insert(asker, question);
+                    let LeaderRequest {
+                        requester, request, ..
+                    } = request;
+                    self.lease_requests.expiring.insert(requester, request);
                     continue;
                 }
             };
-            group.push(question);
+            group.push(request);
         }
         if group.is_empty() {
             return;
         }
-        let id = self.lease_questions.next_round;
+        let id = self.lease_requests.next_round;
         if self.raft.read_index(id).is_ok() {
-            self.lease_questions.next_round += 1;
-            self.lease_questions.rounds.insert(id, group);
+            self.lease_requests.next_round += 1;
+            self.lease_requests.rounds.insert(id, group);
         } else {
-            self.lease_questions.arrived = group;
+            self.lease_requests.arrived = group;
         }
     }
 
-    /// Takes the rounds out of the reads that are ready, and answers what has waited for them.
+    /// Removes the completed lease rounds from the turn's reads, and responds to their requests.
     pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
         let ended: Vec<ReadId> = turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
-        let mut answers: BTreeMap<MemberId, Vec<(u64, LeaseAnswer)>> = BTreeMap::new();
+        let mut answers: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
         for id in ended {
-            // A round of an earlier leadership is not known any more.
-            let group = self.lease_questions.rounds.remove(&id);
+            // Rounds started before a leader change have been discarded.
+            let group = self.lease_requests.rounds.remove(&id);
             for asked in group.into_iter().flatten() {
-                let Some(answer) = self.lease_answer(asked, now_ms) else {
+                let Some(answer) = self.lease_response(asked, now_ms) else {
                     turn.work_left = true;
                     continue;
                 };
-                match asked.asker {
-                    Asker::Here(number) => self.take_lease_answer(number, answer, turn),
-                    Asker::Peer(member, number) => {
+                match asked.requester {
+                    Requester::Here(number) => self.complete_lease_request(number, answer, turn),
+                    Requester::Peer(member, number) => {
                         answers.entry(member).or_default().push((number, answer));
                     }
                 }
             }
         }
         for (to, answers) in answers {
-            for answers in answers.chunks(wire::MOST) {
+            for answers in answers.chunks(wire::MAX_PER_PARCEL) {
                 turn.parcels.push(Parcel {
                     to,
                     bulk: false,
-                    bytes: enclose(KIND_LEASE_ANSWERS, &wire::encode_answers(answers)),
+                    bytes: encode_parcel(KIND_LEASE_RESPONSES, &wire::encode_responses(answers)),
                 });
             }
         }
     }
 
-    /// What may be answered now that this member is known to have led. `None` if the question needs another look.
-    fn lease_answer(&mut self, asked: Asked, now_ms: u64) -> Option<LeaseAnswer> {
-        let id = asked.question.lease();
-        match asked.question {
-            LeaseQuestion::KeepAlive(_) if !self.lessor.contains(id) => {
-                Some(LeaseAnswer::KeptAlive(0))
+    /// The response to a request, now that leadership is confirmed. `None` if the request was queued again.
+    fn lease_response(&mut self, asked: LeaderRequest, now_ms: u64) -> Option<LeaseResponse> {
+        let id = asked.request.lease();
+        match asked.request {
+            LeaseRequest::KeepAlive(_) if !self.lessor.contains(id) => {
+                Some(LeaseResponse::KeptAlive(0))
             }
-            LeaseQuestion::KeepAlive(_) => match asked.renewed {
-                Some(ttl) => Some(LeaseAnswer::KeptAlive(ttl)),
-                // It was granted in the meantime.
+            LeaseRequest::KeepAlive(_) => match asked.renewed {
+                Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
+                // The lease was granted after the renewal attempt.
                 None => {
-                    self.lease_questions.arrived.push(asked);
+                    self.lease_requests.arrived.push(asked);
                     None
                 }
             },
-            LeaseQuestion::TimeToLive(_) => {
+            LeaseRequest::TimeToLive(_) => {
                 let granted = self.lessor.granted_ttl(id);
                 let times = granted.zip(self.lessor.remaining_ttl(id, now_ms));
-                Some(LeaseAnswer::TimeToLive(times))
+                Some(LeaseResponse::TimeToLive(times))
             }
         }
     }
 
-    fn take_lease_answer(&mut self, number: u64, answer: LeaseAnswer, turn: &mut Turn) {
-        if let Some(open) = self.lease_questions.open.remove(&number) {
+    fn complete_lease_request(&mut self, number: u64, answer: LeaseResponse, turn: &mut Turn) {
+        if let Some(open) = self.lease_requests.open.remove(&number) {
             turn.lease_answers.push((open.name, answer));
         }
     }
 
-    /// Takes questions of another member. Those that this member cannot answer are dropped: they will be asked again.
-    pub(crate) fn take_lease_questions(
+    /// Queues a peer's requests. Those that this member cannot answer are dropped, and the peer resends them.
+    pub(crate) fn handle_lease_requests(
         &mut self,
         from: MemberId,
         bytes: &[u8],
     ) -> Result<(), ParcelError> {
-        let (term, questions) = wire::decode_questions(bytes)?;
+        let (term, requests) = wire::decode_requests(bytes)?;
         if !self.raft.is_leader()
             || self.raft.term() != term
             || !self.raft.configuration().contains(from)
         {
             return Ok(());
         }
-        let mut room = MAX_WAITING.saturating_sub(self.lease_questions.count_of(from));
-        for (number, question) in questions {
-            let asker = Asker::Peer(from, number);
-            // It may be asked again while it waits for the lease's end.
-            if room > 0 && !self.lease_questions.ending.contains_key(&asker) {
+        let mut room = MAX_WAITING.saturating_sub(self.lease_requests.count_of(from));
+        for (number, request) in requests {
+            let requester = Requester::Peer(from, number);
+            // A resent request may already be waiting for the revoke.
+            if room > 0 && !self.lease_requests.expiring.contains_key(&requester) {
                 room -= 1;
-                self.lease_questions.arrived.push(Asked {
-                    asker,
-                    question,
+                self.lease_requests.arrived.push(LeaderRequest {
+                    requester,
+                    request,
                     renewed: None,
                 });
             }
@@ -404,17 +407,17 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Takes the leader's answers; they come out of the next turn.
-    pub(crate) fn take_lease_answers(&mut self, bytes: &[u8]) -> Result<(), ParcelError> {
-        let answers = wire::decode_answers(bytes)?;
-        self.lease_questions.answered.extend(answers);
+    /// Queues the leader's responses for the next turn.
+    pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), ParcelError> {
+        let answers = wire::decode_responses(bytes)?;
+        self.lease_requests.answered.extend(answers);
         Ok(())
     }
 
-    /// Gives out the answers that have come by parcel.
-    fn give_lease_answers(&mut self, turn: &mut Turn) {
-        for (number, answer) in std::mem::take(&mut self.lease_questions.answered) {
-            self.take_lease_answer(number, answer, turn);
+    /// Passes the responses received from the leader to the host.
+    fn deliver_lease_responses(&mut self, turn: &mut Turn) {
+        for (number, answer) in std::mem::take(&mut self.lease_requests.answered) {
+            self.complete_lease_request(number, answer, turn);
         }
     }
 }
@@ -424,26 +427,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_asked_again_under_a_new_leader_or_after_a_while() {
-        let mut questions = LeaseQuestions::new(3, 10);
-        questions.add(1, LeaseQuestion::KeepAlive(5));
-        assert_eq!(questions.take_due().len(), 1);
-        assert_eq!(questions.take_due().len(), 0);
-        questions.restart();
-        assert_eq!(questions.take_due().len(), 1);
-        for _ in 0..ASK_AGAIN_TICKS {
-            assert_eq!(questions.take_due().len(), 0);
-            questions.tick(false);
+    fn a_request_is_resent_after_a_leader_change_or_a_timeout() {
+        let mut requests = LeaseRequests::new(3, 10);
+        requests.add(1, LeaseRequest::KeepAlive(5));
+        assert_eq!(requests.take_due().len(), 1);
+        assert_eq!(requests.take_due().len(), 0);
+        requests.restart();
+        assert_eq!(requests.take_due().len(), 1);
+        for _ in 0..RETRY_TICKS {
+            assert_eq!(requests.take_due().len(), 0);
+            requests.tick(false);
         }
-        assert_eq!(questions.take_due().len(), 1);
-        for _ in 0..ASK_AGAIN_TICKS {
-            questions.tick(true);
+        assert_eq!(requests.take_due().len(), 1);
+        for _ in 0..RETRY_TICKS {
+            requests.tick(true);
         }
-        assert_eq!(questions.take_due().len(), 0, "a leader has it");
+        assert_eq!(requests.take_due().len(), 0, "a leader does not resend");
         for _ in 0..200 {
-            questions.tick(false);
+            requests.tick(false);
         }
-        assert!(questions.open.is_empty(), "nobody waits so long");
-        assert!(questions.take_due().is_empty());
+        assert!(requests.open.is_empty(), "the request has expired");
+        assert!(requests.take_due().is_empty());
     }
 }

@@ -1,15 +1,15 @@
-//! The other side: a snapshot that arrives, and becomes a page file beside the one in use.
+//! The receiving side of a snapshot transfer: builds a new page file next to the one in use.
 //!
-//! Parts that overtake others wait until those before them are there; a part that is repeated is acknowledged again.
-//! Nothing that arrives changes what this member serves before the snapshot is installed.
+//! Parts that arrive out of order are buffered, and duplicates are acknowledged again. The member keeps serving its old state until
+//! the snapshot is installed.
 
 use super::install::Installation;
-use super::part::{Content, KIND_RECEIPT, Part, Receipt, SnapshotId, Standing};
+use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
 use super::{TOKEN_BUILDER, page_files};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, enclose};
+use crate::parcel::{Parcel, encode_parcel};
 use crate::phrases::SNAPSHOT_NOT_STORED;
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
@@ -19,25 +19,25 @@ use reeve_engine::snapshot::{BuildError, BuilderOptions, Building, SnapshotBuild
 use reeve_raft::{Body, MemberId, Message, SnapshotPoint, StepError};
 use std::collections::BTreeMap;
 
-/// Leases that are read in one turn.
+/// Leases loaded per turn.
 const LEASES_PER_TURN: u32 = 1024;
 
-/// What a part that waits counts for besides its bytes.
+/// Bytes that a buffered part counts for in addition to its data.
 const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
     tick: u64,
     pub(super) receiving: Option<Receiving>,
-    /// The last snapshot that has come to an end here, whose it was, and how it stands.
-    last: Option<(MemberId, SnapshotId, Standing)>,
-    /// Receipts that leave with the next turn.
+    /// The sender, ID and final status of the last finished transfer.
+    last: Option<(MemberId, SnapshotId, AckStatus)>,
+    /// Acknowledgements to send in the next turn.
     parcels: Vec<Parcel>,
-    /// What has become of snapshots, until the host is told.
+    /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 #[derive(Debug)]
 pub(super) struct Receiving {
     pub(super) from: MemberId,
@@ -46,32 +46,32 @@ pub(super) struct Receiving {
     pub(super) point: SnapshotPoint,
     pub(super) builder: SnapshotBuilder,
     pub(super) stage: Stage,
-    /// Parts that came before it was their turn, and what they count for in memory.
+    /// Parts that were not yet fed to the builder, by sequence number.
     early: BTreeMap<u64, Content>,
     early_bytes: usize,
-    /// Place of the next part.
+    /// The sequence number of the next part to feed.
     next: u64,
-    /// A part was taken, or has come again: the sender is to be told.
-    owes_receipt: bool,
+    /// An acknowledgement is due.
+    needs_ack: bool,
     heard: u64,
 }
 
-/// How far a snapshot has come.
+/// The stage of an incoming snapshot.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// Parts are put into the trees.
+    /// Parts are being inserted into the trees.
     Building,
-    /// The file is durable; its leases are read.
+    /// The file is durable, and its leases are being loaded.
     Leases(Box<(Lessor, LessorLoad)>),
-    /// The core is asked to take it.
+    /// The snapshot was offered to Raft.
     Offered(Box<Lessor>),
-    /// It is being installed.
+    /// Raft accepted the snapshot, and it is being installed.
     Installing(Box<Lessor>, Installation),
-    /// Nothing comes of it, and its file goes.
-    Leaving,
+    /// The transfer was aborted, and its file is being removed.
+    Aborting,
 }
 
-/// What a part counts for while it waits, whatever it holds.
+/// The bytes that a buffered part counts for.
 fn weight(content: &Content) -> usize {
     PART_OVERHEAD
         + match content {
@@ -81,36 +81,36 @@ fn weight(content: &Content) -> usize {
 }
 
 impl Receiving {
-    fn is_leaving(&self) -> bool {
-        matches!(self.stage, Stage::Leaving)
+    fn is_aborting(&self) -> bool {
+        matches!(self.stage, Stage::Aborting)
     }
 
-    fn leave(&mut self) {
+    fn abort(&mut self) {
         self.builder.abandon();
-        self.stage = Stage::Leaving;
+        self.stage = Stage::Aborting;
         self.early.clear();
     }
 
-    /// Puts a part that has arrived where it belongs. More than `window` bytes do not wait; the sender sends again.
-    fn take(&mut self, place: u64, content: Content, window: usize) {
-        self.owes_receipt = true;
+    /// Buffers a part. A part that would exceed `window` bytes is dropped, and the sender resends it.
+    fn take(&mut self, sequence: u64, content: Content, window: usize) {
+        self.needs_ack = true;
         let bytes = weight(&content);
-        let fits = self.early_bytes + bytes <= window || place == self.next;
-        if place < self.next || !fits || self.early.contains_key(&place) {
+        let fits = self.early_bytes + bytes <= window || sequence == self.next;
+        if sequence < self.next || !fits || self.early.contains_key(&sequence) {
             return;
         }
         self.early_bytes += bytes;
-        self.early.insert(place, content);
+        self.early.insert(sequence, content);
     }
 
-    /// Feeds the builder with what is next.
+    /// Feeds the next parts to the builder, in order.
     fn feed(&mut self) {
         while self.builder.is_hungry() {
             let Some(content) = self.early.remove(&self.next) else {
                 return;
             };
             self.next += 1;
-            self.owes_receipt = true;
+            self.needs_ack = true;
             self.early_bytes -= weight(&content);
             match content {
                 Content::First(_) => {}
@@ -128,20 +128,21 @@ impl Incoming {
     pub(crate) fn tick(&mut self) {
         self.tick += 1;
         if let Some(receiving) = &mut self.receiving {
-            // So that the sender knows that this member is there, however slow its disk is.
-            receiving.owes_receipt |= !receiving.is_leaving();
+            // Acknowledge on every tick, so that the sender does not time out on a slow disk.
+            receiving.needs_ack |= !receiving.is_aborting();
         }
     }
 
-    /// The disk has finished something for the file being built.
+    /// Handles a completed disk operation of the builder.
     pub(crate) fn built(&mut self, completion: Completion) {
         let Some(receiving) = &mut self.receiving else {
-            unreachable!("a builder is kept until all it has submitted has ended")
+            unreachable!("a builder is kept until all its I/O has completed")
         };
         receiving.builder.on_completion(completion);
     }
 
-    /// Whether the core has taken a snapshot that is not in use yet: nothing may be applied, nor written to the page file.
+    /// Whether Raft has accepted a snapshot that is not in use yet. Until it is, nothing may be applied or written to the page
+    /// file.
     pub(crate) fn is_installing(&self) -> bool {
         let stage = self.receiving.as_ref().map(|receiving| &receiving.stage);
         matches!(stage, Some(Stage::Installing(..)))
@@ -155,60 +156,60 @@ impl Incoming {
         });
     }
 
-    fn tell(&mut self, to: MemberId, receipt: Receipt) {
+    fn send_ack(&mut self, to: MemberId, ack: Ack) {
         self.parcels.push(Parcel {
             to,
             bulk: false,
-            bytes: enclose(KIND_RECEIPT, &receipt.encode()),
+            bytes: encode_parcel(KIND_ACK, &ack.encode()),
         });
     }
 
-    /// A snapshot has come to its end here.
-    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: Standing) {
+    /// Records the final status of a transfer and sends it to the sender.
+    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: AckStatus) {
         self.last = Some((from, id, standing));
         let taken = 0;
-        let receipt = Receipt {
+        let ack = Ack {
             id,
             taken,
             standing,
         };
-        self.tell(from, receipt);
+        self.send_ack(from, ack);
     }
 
-    /// Receipts for what was taken since the last time.
+    /// Moves the due acknowledgements into `parcels`.
     fn collect(&mut self, parcels: &mut Vec<Parcel>) {
         if let Some(receiving) = &mut self.receiving
-            && std::mem::take(&mut receiving.owes_receipt)
-            && !receiving.is_leaving()
+            && std::mem::take(&mut receiving.needs_ack)
+            && !receiving.is_aborting()
         {
-            let receipt = Receipt {
+            let ack = Ack {
                 id: receiving.id,
                 taken: receiving.next,
-                standing: Standing::Receiving,
+                standing: AckStatus::Receiving,
             };
             let to = receiving.from;
-            self.tell(to, receipt);
+            self.send_ack(to, ack);
         }
         parcels.append(&mut self.parcels);
     }
 }
 
 impl<D: Disk> Node<D> {
-    /// Takes a part of a snapshot.
-    pub(crate) fn take_part(&mut self, from: MemberId, part: Part) {
+    /// Handles a snapshot part.
+    pub(crate) fn handle_snapshot_part(&mut self, from: MemberId, part: Part) {
         let Part {
             id,
             term,
-            place,
+            sequence,
             content,
         } = part;
         if let Some(receiving) = &mut self.incoming.receiving
             && (receiving.from, receiving.id) == (from, id)
-            && !receiving.is_leaving()
+            && !receiving.is_aborting()
         {
             receiving.heard = self.incoming.tick;
             let window = self.options.snapshots.window_bytes;
-            return receiving.take(place, content, window.saturating_mul(2));
+            return receiving.take(sequence, content, window.saturating_mul(2));
         }
         if let Some((whose, last, standing)) = self.incoming.last
             && (whose, last) == (from, id)
@@ -217,21 +218,21 @@ impl<D: Disk> Node<D> {
         }
         match content {
             Content::First(point) => self.begin_receiving(from, id, term, point),
-            // Whoever sends this has had a receipt for the first part.
+            // The sender sends later parts only after the first was acknowledged, so this member has lost the transfer's state.
             Content::Middle(_) | Content::Last(_) => {
-                let (taken, standing) = (0, Standing::Unknown);
-                let receipt = Receipt {
+                let (taken, standing) = (0, AckStatus::Unknown);
+                let ack = Ack {
                     id,
                     taken,
                     standing,
                 };
-                self.incoming.tell(from, receipt);
+                self.incoming.send_ack(from, ack);
             }
         }
     }
 
-    /// A part has come that cannot be read, of a later release perhaps: its sender is told that nothing comes of the snapshot.
-    pub(crate) fn part_is_unreadable(&mut self, from: MemberId, body: &[u8]) {
+    /// Fails the transfer of a part that cannot be decoded, for example one from a newer release.
+    pub(crate) fn handle_unreadable_part(&mut self, from: MemberId, body: &[u8]) {
         let Some(id) = SnapshotId::of_body(body) else {
             return;
         };
@@ -241,29 +242,29 @@ impl<D: Disk> Node<D> {
             if !matches!(receiving.stage, Stage::Building) {
                 return;
             }
-            receiving.leave();
+            receiving.abort();
         }
-        self.incoming.end(from, id, Standing::Failed);
+        self.incoming.end(from, id, AckStatus::Failed);
     }
 
-    /// Begins to receive a snapshot, if it is the leader's and of use.
+    /// Starts receiving a snapshot, if it comes from the leader and is needed.
     fn begin_receiving(&mut self, from: MemberId, id: SnapshotId, term: u64, point: SnapshotPoint) {
         let is_leader = self.raft.leader() == Some(from) && self.raft.term() == term;
         if !is_leader {
-            // Until its heartbeat has come it is not known to be; it sends the part again.
+            // The sender may be a new leader whose heartbeat has not arrived yet. It will resend the part.
             return;
         }
         if let Some(other) = &mut self.incoming.receiving {
-            // What this leader has to give now is what counts. The part comes again when the other one is gone.
+            // The leader's newest snapshot replaces the running transfer. Its first part is resent after the cleanup.
             if !matches!(other.stage, Stage::Installing(..) | Stage::Offered(_)) {
-                other.leave();
+                other.abort();
             }
             return;
         }
         if !self.raft.wants_snapshot(&point) {
-            // The core does not install it either, but tells the leader how far this member is.
+            // Raft does not install it, but tells the leader this member's position.
             let _ = self.offer(from, term, point);
-            return self.incoming.end(from, id, Standing::Unwanted);
+            return self.incoming.end(from, id, AckStatus::Unwanted);
         }
         let checkpoints = &self.options.checkpoints;
         let options = BuilderOptions {
@@ -285,23 +286,27 @@ impl<D: Disk> Node<D> {
             early: BTreeMap::new(),
             early_bytes: 0,
             next: 1,
-            owes_receipt: true,
+            needs_ack: true,
             heard: self.incoming.tick,
         });
         self.incoming.note(from, TransferStep::Begun);
     }
 
-    /// Goes on with the snapshot that arrives.
+    /// Advances the incoming snapshot.
     pub(crate) fn receive_snapshot(
         &mut self,
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
-        self.leave_if_overtaken();
-        let stage = self.incoming.receiving.as_ref().map(|it| &it.stage);
+        self.abort_if_superseded();
+        let stage = self
+            .incoming
+            .receiving
+            .as_ref()
+            .map(|receiving| &receiving.stage);
         match stage {
             None => {}
-            Some(Stage::Building | Stage::Leaving) => self.continue_building(turn),
+            Some(Stage::Building | Stage::Aborting) => self.continue_building(turn),
             Some(Stage::Leases(_)) => self.load_snapshot_leases(turn)?,
             Some(Stage::Offered(_)) => {}
             Some(Stage::Installing(..)) => self.continue_installing(now_ms, turn)?,
@@ -311,8 +316,8 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// A snapshot is of no use any more when another leads than its sender, or when that is silent.
-    fn leave_if_overtaken(&mut self) {
+    /// Aborts the transfer if the term has changed or the sender has timed out.
+    fn abort_if_superseded(&mut self) {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
@@ -324,7 +329,7 @@ impl<D: Disk> Node<D> {
         if receiving.term != self.raft.term()
             || is_building && silent > self.options.snapshots.patience_ticks
         {
-            receiving.leave();
+            receiving.abort();
         }
     }
 
@@ -332,7 +337,7 @@ impl<D: Disk> Node<D> {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
-        if !receiving.is_leaving() {
+        if !receiving.is_aborting() {
             receiving.feed();
         }
         let files = &self.page_files;
@@ -342,7 +347,7 @@ impl<D: Disk> Node<D> {
         match stepped {
             Ok(Building::Waiting) => {}
             Ok(Building::Hungry) => {
-                // What has arrived meanwhile may be fed now.
+                // The next part may already be buffered.
                 turn.work_left |= receiving.early.contains_key(&receiving.next);
             }
             Ok(Building::Busy) => turn.work_left = true,
@@ -368,12 +373,12 @@ impl<D: Disk> Node<D> {
         let Some(receiving) = &mut self.incoming.receiving else {
             return;
         };
-        receiving.leave();
+        receiving.abort();
         turn.work_left = true;
         let (from, id) = (receiving.from, receiving.id);
         let standing = match error {
-            BuildError::Disk(DiskError::NoSpace { .. }) => Standing::NoSpace,
-            _ => Standing::Failed,
+            BuildError::Disk(DiskError::NoSpace { .. }) => AckStatus::NoSpace,
+            _ => AckStatus::Failed,
         };
         turn.notices.push(format!(
             "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member keeps its current state, and the leader \
@@ -382,7 +387,7 @@ impl<D: Disk> Node<D> {
         self.incoming.end(from, id, standing);
     }
 
-    /// Reads the leases of the new store, so that installing it takes no time.
+    /// Loads the new store's leases in advance, so that the installation is quick.
     fn load_snapshot_leases(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let Some(Receiving {
             stage,
@@ -400,11 +405,11 @@ impl<D: Disk> Node<D> {
         };
         let (lessor, load) = &mut **leases;
         turn.work_left = true;
-        // Time begins at 0 for a lessor that is not primary.
+        // The time is irrelevant for a lessor that is not primary.
         match load.step(store, lessor, 0, &mut Budget::new(LEASES_PER_TURN)) {
             Ok(Step::Done(())) => {}
             Ok(_) => return Ok(()),
-            // Written moments ago.
+            // Blocking is acceptable, because these pages were just written.
             Err(Stop::NeedPages(faults)) => {
                 return store.space().bring_in(&faults).map_err(NodeError::Damage);
             }
@@ -419,7 +424,7 @@ impl<D: Disk> Node<D> {
         );
         let (from, term, point) = (*from, *term, point.clone());
         *stage = Stage::Offered(Box::new(lessor));
-        // Whether it is taken shows in what the core wants next.
+        // Raft's next output shows whether it accepted the snapshot.
         if self.offer(from, term, point).is_err() {
             self.snapshot_refused();
         }
@@ -437,14 +442,14 @@ impl<D: Disk> Node<D> {
         })
     }
 
-    /// The core has not taken the snapshot that it was offered: it knows of more by now.
+    /// Aborts a snapshot that Raft did not accept because its log has advanced.
     pub(crate) fn snapshot_refused(&mut self) {
         if let Some(receiving) = &mut self.incoming.receiving
             && matches!(receiving.stage, Stage::Offered(_))
         {
-            receiving.leave();
+            receiving.abort();
             let (from, id) = (receiving.from, receiving.id);
-            self.incoming.end(from, id, Standing::Unwanted);
+            self.incoming.end(from, id, AckStatus::Unwanted);
         }
     }
 }
@@ -481,19 +486,22 @@ mod tests {
             early: BTreeMap::new(),
             early_bytes: 0,
             next: 1,
-            owes_receipt: false,
+            needs_ack: false,
             heard: 0,
         }
     }
 
     #[test]
-    fn parts_without_bytes_do_not_wait_without_number() {
+    fn empty_parts_count_towards_the_buffer_limit() {
         let mut receiving = receiving();
-        for place in 2..100_000 {
-            receiving.take(place, Content::Middle(Bytes::new()), 1 << 16);
+        for sequence in 2..100_000 {
+            receiving.take(sequence, Content::Middle(Bytes::new()), 1 << 16);
         }
         assert_eq!(receiving.early.len(), (1 << 16) / PART_OVERHEAD);
         receiving.take(1, Content::Middle(Bytes::new()), 1 << 16);
-        assert!(receiving.early.contains_key(&1), "what is next always fits");
+        assert!(
+            receiving.early.contains_key(&1),
+            "the next part always fits"
+        );
     }
 }

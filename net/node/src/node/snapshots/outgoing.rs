@@ -1,15 +1,14 @@
-//! The leader's side: a pinned root on its way to a member that lags.
+//! The sending side of a snapshot transfer: streams a pinned root to a lagging member.
 //!
-//! Parts are numbered. Some may be on their way at the same time, as many bytes as the window allows; those that are
-//! not acknowledged stay in memory and are sent again when no receipt has come for some ticks. The first part travels
-//! alone: only a member that has taken it can say of a later one that it knows nothing of it.
+//! Parts are numbered and pipelined within a byte window. Unacknowledged parts stay in memory and are resent after a few ticks.
+//! Later parts wait until the first is acknowledged, so a receiver that reports an unknown transfer has certainly lost its state.
 
 use super::SnapshotOptions;
-use super::part::{Content, KIND_PART, Part, Receipt, SnapshotId, Standing};
+use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, enclose};
+use crate::parcel::{Parcel, encode_parcel};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
 use reeve_engine::disk::Disk;
@@ -18,41 +17,41 @@ use reeve_engine::snapshot::SnapshotReader;
 use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, SnapshotPoint};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Members that receive a snapshot at the same time; others wait for their turn.
-const AT_ONCE: usize = 2;
+/// Maximum number of concurrent transfers. Other members wait.
+const MAX_CONCURRENT: usize = 2;
 /// Parts that are read and sent in one turn.
 const PARTS_PER_TURN: usize = 4;
-/// Parts that are sent again at once.
-const PARTS_AGAIN: usize = 16;
+/// Maximum number of parts in one resend.
+const PARTS_PER_RESEND: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     tick: u64,
-    /// Snapshots begun so far.
+    /// The number of transfers started so far.
     begun: u64,
     /// Members that need a snapshot.
     waiting: BTreeSet<MemberId>,
-    /// Members to which sending has failed.
+    /// The backoff state of members whose transfer failed.
     paused: BTreeMap<MemberId, Pause>,
-    sendings: Vec<Sending>,
-    /// Bytes that may still leave before the next tick.
+    active: Vec<OutgoingSnapshot>,
+    /// Bytes that may still be sent before the next tick.
     allowance: u64,
-    /// Pages were asked for and have not arrived.
+    /// Requested pages have not been loaded yet.
     waits_for_pages: bool,
-    /// Parcels that leave with the next turn.
+    /// Parcels to send in the next turn.
     parcels: Vec<Parcel>,
-    /// Sendings that have failed, and why.
-    failed: Vec<(MemberId, SnapshotId, Setback)>,
-    /// Members that have installed a snapshot and still need the log behind it: how far they were when they last
-    /// moved, and when that was.
+    /// Transfers that the receiver reported as failed.
+    failed: Vec<(MemberId, SnapshotId, AbortReason)>,
+    /// Members that have installed a snapshot and still need the entries after it: their match index, and the tick at which it last
+    /// advanced.
     following: BTreeMap<MemberId, (u64, u64)>,
-    /// What has become of sendings, until the host is told.
+    /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
 
-/// One snapshot on its way to one member.
+/// One snapshot transfer to one member.
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     peer: MemberId,
     id: SnapshotId,
     term: u64,
@@ -60,35 +59,35 @@ struct Sending {
     reader: Reader,
     pin: Pinned,
     stream: SnapshotReader,
-    /// The stream is read to its end.
+    /// The whole stream has been read.
     is_read: bool,
-    /// Read and not yet in any part.
+    /// Bytes that were read but not yet sent.
     rest: Bytes,
-    /// Place of the next part.
+    /// The sequence number of the next part.
     next: u64,
-    /// The last part was made.
+    /// The last part was sent.
     is_whole: bool,
-    /// Parcels that were sent and not acknowledged, with their places.
+    /// Unacknowledged parcels, with their sequence numbers.
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
     begun: u64,
     heard: u64,
-    /// When a part was sent again or one was acknowledged last.
+    /// The tick of the last resend or acknowledged part.
     moved: u64,
 }
 
-/// What follows from attempts that have failed.
+/// The backoff after failed transfers.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pause {
-    /// The tick from which on it is tried again.
+    /// The tick of the next attempt.
     until: u64,
-    /// How often in a row the receiver could not store it.
+    /// Consecutive attempts in which the receiver could not store the snapshot.
     refusals: u32,
 }
 
-/// Why a sending is given up.
+/// Why a transfer is aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Setback {
+enum AbortReason {
     NoSpace,
     NotStored,
     Forgotten,
@@ -97,55 +96,55 @@ enum Setback {
     Unpinned,
 }
 
-impl Setback {
+impl AbortReason {
     fn text(self) -> &'static str {
         match self {
-            Setback::NoSpace => "its disk is full",
-            Setback::NotStored => "it failed to store the snapshot; see its log",
-            Setback::Forgotten => "it lost the transfer state, probably in a restart",
-            Setback::Silent => "it does not respond",
-            Setback::TooLong => {
+            AbortReason::NoSpace => "its disk is full",
+            AbortReason::NotStored => "it failed to store the snapshot; see its log",
+            AbortReason::Forgotten => "it lost the transfer state, probably in a restart",
+            AbortReason::Silent => "it does not respond",
+            AbortReason::TooLong => {
                 "the transfer took too long, and its pinned pages could not be reused"
             }
-            Setback::Unpinned => "its pinned pages were released",
+            AbortReason::Unpinned => "its pinned pages were released",
         }
     }
 
-    /// Whether the next attempt meets the same, most likely, and does harm until then: a disk that is filled to its end
-    /// each time lacks room for all else.
-    fn is_of_its_disk(self) -> bool {
-        matches!(self, Setback::NoSpace | Setback::NotStored)
+    /// Whether the receiver's disk is the cause. A retry would probably fail too, and would fill that disk again meanwhile.
+    fn is_storage_failure(self) -> bool {
+        matches!(self, AbortReason::NoSpace | AbortReason::NotStored)
     }
 }
 
-/// How a turn of a sending ends.
+/// Why a transfer stopped sending in this turn.
 enum Sent {
-    /// Until a receipt, or the next tick.
+    /// It waits for an acknowledgement or the next tick.
     Enough,
     /// There is more to send.
     More,
-    /// Pages are needed.
+    /// These pages must be loaded first.
     Pages(Vec<reeve_engine::pages::PageFault>),
-    /// The pin was ended.
+    /// Its pin was released.
     Unpinned,
 }
 
-impl Sending {
-    fn part(&self, place: u64, content: Content) -> Part {
+impl OutgoingSnapshot {
+    fn part(&self, sequence: u64, content: Content) -> Part {
         let (id, term) = (self.id, self.term);
         Part {
             id,
             term,
-            place,
+            sequence,
             content,
         }
     }
 
     fn send(&mut self, content: Content, parcels: &mut Vec<Parcel>) -> u64 {
         let part = self.part(self.next, content);
-        let bytes = enclose(KIND_PART, &part.encode());
+        let bytes = encode_parcel(KIND_PART, &part.encode());
         self.next += 1;
-        self.unacknowledged.push_back((part.place, bytes.clone()));
+        self.unacknowledged
+            .push_back((part.sequence, bytes.clone()));
         self.unacknowledged_bytes += bytes.len();
         let length = bytes.len() as u64;
         parcels.push(Parcel {
@@ -156,8 +155,8 @@ impl Sending {
         length
     }
 
-    /// Sends what the window and the allowance let go.
-    fn go_on(
+    /// Sends as many parts as the window and the rate limit allow.
+    fn send_next(
         &mut self,
         options: &SnapshotOptions,
         allowance: &mut u64,
@@ -166,7 +165,7 @@ impl Sending {
         let is_first_under_way = self
             .unacknowledged
             .front()
-            .is_some_and(|(place, _)| *place == 0);
+            .is_some_and(|(sequence, _)| *sequence == 0);
         for _ in 0..PARTS_PER_TURN {
             let is_full = self.unacknowledged_bytes >= options.window_bytes;
             if self.is_whole || is_first_under_way || is_full || *allowance == 0 {
@@ -182,7 +181,7 @@ impl Sending {
                     Err(Stop::NeedPages(faults)) if bytes.is_empty() => {
                         return Ok(Sent::Pages(faults));
                     }
-                    // What was read before goes first.
+                    // Send the bytes already read before waiting for pages.
                     Err(Stop::NeedPages(_)) => {}
                     Err(stop) => return Err(stop),
                 }
@@ -200,8 +199,8 @@ impl Sending {
         Ok(Sent::More)
     }
 
-    fn send_again(&mut self, parcels: &mut Vec<Parcel>) {
-        for (_, bytes) in self.unacknowledged.iter().take(PARTS_AGAIN) {
+    fn resend(&mut self, parcels: &mut Vec<Parcel>) {
+        for (_, bytes) in self.unacknowledged.iter().take(PARTS_PER_RESEND) {
             parcels.push(Parcel {
                 to: self.peer,
                 bulk: true,
@@ -211,8 +210,8 @@ impl Sending {
     }
 
     fn acknowledge(&mut self, taken: u64, tick: u64) {
-        while let Some((place, bytes)) = self.unacknowledged.front() {
-            if *place >= taken {
+        while let Some((sequence, bytes)) = self.unacknowledged.front() {
+            if *sequence >= taken {
                 break;
             }
             self.unacknowledged_bytes -= bytes.len();
@@ -228,16 +227,16 @@ impl Outgoing {
         self.allowance = options.bytes_per_tick;
     }
 
-    /// Has the next attempt wait after one that has failed.
-    fn pause(&mut self, peer: MemberId, setback: Setback, options: &SnapshotOptions) {
+    /// Delays the next attempt after a failed transfer.
+    fn pause(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
         let longest = options.longest_pause_ticks;
         let pause = self.paused.entry(peer).or_default();
         if self.tick > pause.until + longest {
-            // What was has nothing to do with it.
+            // The last failure is too old to count.
             pause.refusals = 0;
         }
         let mut ticks = options.pause_ticks;
-        if setback.is_of_its_disk() {
+        if reason.is_storage_failure() {
             let doubled = ticks.saturating_mul(1 << pause.refusals.min(30));
             ticks = doubled.min(longest).max(ticks);
             pause.refusals += 1;
@@ -245,7 +244,7 @@ impl Outgoing {
         pause.until = self.tick + ticks;
     }
 
-    /// The link to a member was lost. It may come back as another process, with room on its disk.
+    /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
     pub(crate) fn link_lost(&mut self, peer: MemberId, options: &SnapshotOptions) {
         if let Some(pause) = self.paused.get_mut(&peer) {
             pause.refusals = 0;
@@ -253,21 +252,21 @@ impl Outgoing {
         }
     }
 
-    /// Whether sending to a member has to wait.
+    /// Whether a member is in its backoff period.
     fn is_paused(&self, peer: MemberId) -> bool {
         let pause = self.paused.get(&peer);
         pause.is_some_and(|pause| pause.until > self.tick)
     }
 
-    /// The core says that this member needs a snapshot.
+    /// Queues a member for which Raft has requested a snapshot.
     pub(crate) fn need(&mut self, peer: MemberId) {
         self.waiting.insert(peer);
     }
 
-    /// This member leads no more, or its store is another one.
+    /// Aborts all transfers, because this member lost leadership or its store was replaced.
     pub(crate) fn clear(&mut self) {
         self.waiting.clear();
-        while let Some(sending) = self.sendings.pop() {
+        while let Some(sending) = self.active.pop() {
             self.note(sending.peer, TransferStep::Failed);
         }
         self.following.clear();
@@ -284,30 +283,29 @@ impl Outgoing {
         });
     }
 
-    /// The pages that were asked for are there.
+    /// Resumes the transfers after their pages were loaded.
     pub(crate) fn pages_arrived(&mut self) {
         self.waits_for_pages = false;
     }
 
     fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.sendings.is_empty() && self.following.is_empty()
+        self.waiting.is_empty() && self.active.is_empty() && self.following.is_empty()
     }
 
-    /// The lowest index behind which members need the log that receive a snapshot or have lately done so.
+    /// The lowest index after which current and recent snapshot receivers need the log.
     fn needed_log(&self) -> Option<u64> {
-        let sent = self.sendings.iter().map(|sending| sending.point.index);
+        let sent = self.active.iter().map(|sending| sending.point.index);
         let followed = self.following.values().map(|(matched, _)| *matched);
         sent.chain(followed).min()
     }
 
     fn sending(&mut self, peer: MemberId, id: SnapshotId) -> Option<usize> {
-        let mut all = self.sendings.iter();
+        let mut all = self.active.iter();
         all.position(|sending| sending.peer == peer && sending.id == id)
     }
 
-    /// Looks after those that have installed their snapshot: they are no longer followed when they have caught up, or
-    /// have not moved for long.
-    fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, patience: u64) {
+    /// Tracks members that have installed a snapshot, until they have caught up or stopped advancing.
+    fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, timeout_ticks: u64) {
         let tick = self.tick;
         self.following.retain(|peer, (matched, since)| {
             let Some(status) = status.get(peer) else {
@@ -316,13 +314,13 @@ impl Outgoing {
             if status.matched > *matched {
                 (*matched, *since) = (status.matched, tick);
             }
-            *matched < commit && tick - *since <= patience
+            *matched < commit && tick - *since <= timeout_ticks
         });
     }
 }
 
 impl<D: Disk> Node<D> {
-    /// Goes on with the snapshots that this member sends.
+    /// Advances the outgoing snapshots.
     pub(crate) fn send_snapshots(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         turn.measured.note_transfers(&mut self.outgoing.transfers);
         if !self.raft.is_leader() {
@@ -333,21 +331,21 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         turn.parcels.append(&mut self.outgoing.parcels);
-        self.end_sendings(turn);
-        while self.begin_sending(turn) {}
+        self.end_transfers(turn);
+        while self.begin_transfer(turn) {}
         if self.outgoing.waits_for_pages {
             return Ok(());
         }
         let mut unpinned = Vec::new();
         let Outgoing {
-            sendings,
+            active,
             allowance,
             waits_for_pages,
             ..
         } = &mut self.outgoing;
         let options = &self.options.snapshots;
-        for sending in sendings {
-            match sending.go_on(options, allowance, &mut turn.parcels) {
+        for sending in active {
+            match sending.send_next(options, allowance, &mut turn.parcels) {
                 Ok(Sent::Enough) => {}
                 Ok(Sent::More) => turn.work_left = true,
                 Ok(Sent::Pages(faults)) => {
@@ -360,17 +358,17 @@ impl<D: Disk> Node<D> {
             }
         }
         for (peer, id) in unpinned {
-            self.give_up(peer, id, Setback::Unpinned, turn);
+            self.abort_transfer(peer, id, AbortReason::Unpinned, turn);
         }
         Ok(())
     }
 
-    /// Ends what has reached its goal, and what lasts too long.
-    fn end_sendings(&mut self, turn: &mut Turn) {
+    /// Removes the transfers that have finished, failed or timed out.
+    fn end_transfers(&mut self, turn: &mut Turn) {
         let status: BTreeMap<_, _> = self.raft.peers().map(|peer| (peer.member, peer)).collect();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
-        let mut sendings = std::mem::take(&mut self.outgoing.sendings);
-        sendings.retain(|sending| {
+        let mut active = std::mem::take(&mut self.outgoing.active);
+        active.retain(|sending| {
             let phase = status.get(&sending.peer).map(|peer| peer.phase);
             let index = Some(sending.point.index);
             if sending.term == term && phase == Some(PeerPhase::Snapshot { index }) {
@@ -396,7 +394,7 @@ impl<D: Disk> Node<D> {
             self.outgoing.note(sending.peer, step);
             false
         });
-        self.outgoing.sendings = sendings;
+        self.outgoing.active = active;
         let options = self.options.snapshots;
         let commit = self.raft.commit_index();
         self.outgoing
@@ -406,30 +404,30 @@ impl<D: Disk> Node<D> {
             .retain(|peer| status.contains_key(peer));
         let late: Vec<_> = self
             .outgoing
-            .sendings
+            .active
             .iter()
             .filter_map(|sending| {
-                let setback = if tick - sending.heard > options.patience_ticks {
-                    Setback::Silent
+                let reason = if tick - sending.heard > options.patience_ticks {
+                    AbortReason::Silent
                 } else if tick - sending.begun > options.age_ticks {
-                    Setback::TooLong
+                    AbortReason::TooLong
                 } else {
                     return None;
                 };
-                Some((sending.peer, sending.id, setback))
+                Some((sending.peer, sending.id, reason))
             })
             .collect();
         let failed = std::mem::take(&mut self.outgoing.failed);
-        for (peer, id, setback) in failed.into_iter().chain(late) {
-            self.give_up(peer, id, setback, turn);
+        for (peer, id, reason) in failed.into_iter().chain(late) {
+            self.abort_transfer(peer, id, reason, turn);
         }
     }
 
-    /// Begins to send to the next member that waits. Answers whether there was one.
-    fn begin_sending(&mut self, turn: &mut Turn) -> bool {
-        // Only then the published root is that of the applied index, and the members are as of it.
+    /// Starts a transfer to the next waiting member. Returns whether there was one.
+    fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
+        // Only then do the published root and the configuration match the applied index.
         let is_settled = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
-        if self.outgoing.sendings.len() >= AT_ONCE || !is_settled {
+        if self.outgoing.active.len() >= MAX_CONCURRENT || !is_settled {
             return false;
         }
         let mut waiting = self.outgoing.waiting.iter().copied();
@@ -447,14 +445,14 @@ impl<D: Disk> Node<D> {
             point,
             configuration: self.raft.configuration().clone(),
         };
-        // The message that this makes stays here (see `exchange`): the first part says the same.
+        // `exchange` drops the resulting Raft message, because the first part carries the same information.
         if !self.raft.send_snapshot(peer, snapshot.clone()) {
             return true;
         }
         let reader = self.store.reader();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
         self.outgoing.begun += 1;
-        let mut sending = Sending {
+        let mut sending = OutgoingSnapshot {
             peer,
             id: SnapshotId {
                 incarnation: self.options.incarnation,
@@ -476,7 +474,7 @@ impl<D: Disk> Node<D> {
             moved: tick,
         };
         sending.send(Content::First(snapshot), &mut turn.parcels);
-        self.outgoing.sendings.push(sending);
+        self.outgoing.active.push(sending);
         self.outgoing.note(peer, TransferStep::Begun);
         turn.reports.push(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
@@ -485,38 +483,44 @@ impl<D: Disk> Node<D> {
         true
     }
 
-    /// Ends a sending that has failed.
-    fn give_up(&mut self, peer: MemberId, id: SnapshotId, setback: Setback, turn: &mut Turn) {
-        let Some(place) = self.outgoing.sending(peer, id) else {
+    /// Aborts a transfer and starts the backoff.
+    fn abort_transfer(
+        &mut self,
+        peer: MemberId,
+        id: SnapshotId,
+        reason: AbortReason,
+        turn: &mut Turn,
+    ) {
+        let Some(sequence) = self.outgoing.sending(peer, id) else {
             return;
         };
-        let sending = self.outgoing.sendings.swap_remove(place);
+        let sending = self.outgoing.active.swap_remove(sequence);
         self.outgoing.note(peer, TransferStep::Failed);
-        self.outgoing.pause(peer, setback, &self.options.snapshots);
+        self.outgoing.pause(peer, reason, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
         turn.reports.push(format!(
             "the snapshot of entry {} for member {peer:x} was aborted: {}",
             sending.point.index,
-            setback.text()
+            reason.text()
         ));
     }
 
-    /// Sends again what was not acknowledged, and ends what keeps too many pages. Once a tick.
-    pub(crate) fn tick_sendings(&mut self) {
+    /// Resends unacknowledged parts, and releases pins that hold too many pages. Call once per tick.
+    pub(crate) fn tick_outgoing(&mut self) {
         let options = self.options.snapshots;
         self.outgoing.tick(&options);
         let tick = self.outgoing.tick;
-        if self.outgoing.sendings.is_empty() {
+        if self.outgoing.active.is_empty() {
             return;
         }
         let pins = self.store.pins();
         let Outgoing {
-            sendings, parcels, ..
+            active, parcels, ..
         } = &mut self.outgoing;
-        for sending in sendings {
+        for sending in active {
             if tick - sending.moved >= options.resend_ticks {
                 sending.moved = tick;
-                sending.send_again(parcels);
+                sending.resend(parcels);
             }
             let pin = pins.iter().find(|pin| pin.id == sending.pin.id());
             if pin.is_some_and(|pin| pin.held_bytes > options.pinned_bytes) {
@@ -525,27 +529,26 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Takes what a receiver says.
-    pub(crate) fn take_receipt(&mut self, from: MemberId, receipt: Receipt) {
+    /// Handles a receiver's acknowledgement.
+    pub(crate) fn handle_snapshot_ack(&mut self, from: MemberId, ack: Ack) {
         let tick = self.outgoing.tick;
-        let Some(place) = self.outgoing.sending(from, receipt.id) else {
+        let Some(sequence) = self.outgoing.sending(from, ack.id) else {
             return;
         };
-        let sending = &mut self.outgoing.sendings[place];
+        let sending = &mut self.outgoing.active[sequence];
         sending.heard = tick;
-        let setback = match receipt.standing {
-            Standing::Receiving => return sending.acknowledge(receipt.taken, tick),
-            // Either way it has everything up to there.
-            Standing::Installed | Standing::Unwanted => return self.raft.snapshot_finished(from),
-            Standing::NoSpace => Setback::NoSpace,
-            Standing::Failed => Setback::NotStored,
-            Standing::Unknown => Setback::Forgotten,
+        let reason = match ack.standing {
+            AckStatus::Receiving => return sending.acknowledge(ack.taken, tick),
+            // In both cases the receiver has everything up to the snapshot's index.
+            AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
+            AckStatus::NoSpace => AbortReason::NoSpace,
+            AckStatus::Failed => AbortReason::NotStored,
+            AckStatus::Unknown => AbortReason::Forgotten,
         };
-        self.outgoing.failed.push((from, receipt.id, setback));
+        self.outgoing.failed.push((from, ack.id, reason));
     }
 
-    /// Up to where the log may end behind a checkpoint, if members that receive a snapshot need more of it than
-    /// `floor` leaves.
+    /// Lowers the truncation index `floor` to retain the entries that snapshot receivers need, within the WAL's size limit.
     pub(crate) fn floor_for_snapshots(&self, floor: u64) -> u64 {
         let options = &self.options;
         let bound = options

@@ -1,4 +1,4 @@
-//! Members compare their states: those that agree go on, one that differs is named and stops.
+//! The corruption check: members that agree keep running, and a diverged member is reported and fenced.
 
 use super::{Cluster, cut_log};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ fn differing<D: reeve_engine::disk::Disk>(node: &Node<D>) -> Vec<MemberId> {
 }
 
 #[test]
-fn members_that_agree_are_left_in_peace() {
+fn members_that_agree_raise_no_alarm() {
     let mut cluster = Cluster::new(3, 1, 16);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
@@ -36,7 +36,7 @@ fn members_that_agree_are_left_in_peace() {
         }),
     );
     cluster.settle();
-    // One goes on from a snapshot, one from its disk, and all from a checkpoint and a piece of the log.
+    // One member resumes from a snapshot, one from its disk, and then all from a checkpoint and a replay.
     cluster.cut.insert(follower);
     cut_log(&mut cluster, leader);
     cluster.cut.clear();
@@ -52,7 +52,7 @@ fn members_that_agree_are_left_in_peace() {
     let told = cluster
         .reports
         .iter()
-        .filter(|it| it.contains("installed a snapshot"));
+        .filter(|line| line.contains("installed a snapshot"));
     assert!(told.count() >= 1, "{:?}", cluster.reports);
     assert_eq!(cluster.notices, Vec::<String>::new());
     let state = cluster.node(leader).state();
@@ -62,7 +62,7 @@ fn members_that_agree_are_left_in_peace() {
     }
 }
 
-/// Has every member told what it reads, and waits until all know that all read it.
+/// Publishes every member's command format, and waits until the cluster version is raised.
 fn agree_on_format(cluster: &mut Cluster) {
     for id in cluster.voters.clone() {
         cluster.publish(id, COMMAND_FORMAT);
@@ -73,7 +73,7 @@ fn agree_on_format(cluster: &mut Cluster) {
     });
 }
 
-/// A parcel as a member makes it: `kind`, and numbers.
+/// Encodes a parcel of `kind` whose body consists of `numbers`.
 fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
@@ -81,14 +81,14 @@ fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
     bytes.into()
 }
 
-/// The answer to a question for a digest.
+/// The parcel kind of a digest response.
 const REPLY: u8 = 33;
-/// What the release before this one says of members that differ, and what this one says.
+/// The parcel kinds of the legacy report and the current report.
 const VERDICT: u8 = 34;
 const FINDING: u8 = 35;
 
 #[test]
-fn a_false_finding_stops_nobody() {
+fn a_false_report_fences_no_member() {
     for kind in [VERDICT, FINDING] {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         let leader = cluster.leader().unwrap();
@@ -97,7 +97,7 @@ fn a_false_finding_stops_nobody() {
         let voters = cluster.voters.clone();
         for &accused in voters.iter().filter(|id| **id != leader) {
             let others: Vec<u64> = voters.iter().copied().filter(|id| *id != accused).collect();
-            // The entry, and where the digest begins, are right; its value is not.
+            // The index and the digest's start are correct, but its value is not.
             let mut numbers = vec![index, 0, 0xbad];
             if kind == FINDING {
                 numbers.push(others.len() as u64);
@@ -112,7 +112,7 @@ fn a_false_finding_stops_nobody() {
         for _ in 0..50 {
             cluster.tick();
         }
-        let contradicted = format!("member {leader:x} says that this member differs");
+        let contradicted = format!("member {leader:x} reported that this member differs");
         let told = cluster.notices.iter();
         let told = told.filter(|line| line.starts_with(&contradicted));
         assert_eq!(told.count(), 2, "{:?}", cluster.notices);
@@ -121,7 +121,7 @@ fn a_false_finding_stops_nobody() {
 }
 
 #[test]
-fn a_finding_that_names_no_majority_or_comes_from_no_leader_is_not_heard() {
+fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
     let mut cluster = Cluster::new(5, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
@@ -134,7 +134,8 @@ fn a_finding_that_names_no_majority_or_comes_from_no_leader_is_not_heard() {
         numbers.push(follower);
         enclosed(FINDING, &numbers)
     };
-    // Two of five, some of them named twice; strangers; those who also differ; and a finding that is fine, from elsewhere.
+    // Invalid reports: two of five members with duplicates, non-members, members listed on both sides, and a valid report from a
+    // follower.
     let too_few = told(&[others[0], others[1], others[1], others[0]]);
     let strangers = told(&[others[0], 77, 78, 79]);
     let contradiction = told(&[others[0], others[1], follower]);
@@ -155,7 +156,7 @@ fn a_finding_that_names_no_majority_or_comes_from_no_leader_is_not_heard() {
 }
 
 #[test]
-fn whom_the_last_leader_has_named_the_next_one_raises_the_alarm_for() {
+fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     let mut cluster = Cluster::new(5, 0, 1 << 20);
     agree_on_format(&mut cluster);
     let leader = cluster.leader().unwrap();
@@ -171,7 +172,7 @@ fn whom_the_last_leader_has_named_the_next_one_raises_the_alarm_for() {
     for id in &heard {
         cluster.node(*id).take_parcel(leader, &finding).unwrap();
     }
-    // Neither the one that has found it nor the one that it is about can say so any more.
+    // Partition both the leader that found the divergence and the diverged member.
     cluster.cut.extend([leader, named]);
     cluster.wait_until(|cluster| {
         heard.iter().all(|id| {
@@ -183,7 +184,7 @@ fn whom_the_last_leader_has_named_the_next_one_raises_the_alarm_for() {
     cluster.put(next, b"after", b"v");
 }
 
-/// Members that differ, because one of them has a defect.
+/// Tests in which a planted bug makes a member diverge.
 mod planted {
     use super::*;
     use reeve_engine::alarms::{Alarm, AlarmCause, CORRUPT, NOSPACE};
@@ -191,12 +192,12 @@ mod planted {
     use reeve_engine::command::{AlarmChange, Put, Refusal};
     use reeve_node::Planted;
 
-    /// A cluster of which one member does not carry out every entry. Its members know nothing of each other's release.
+    /// A cluster in which one member skips some entries. The members have not published their command formats.
     fn cluster(voters: u64, defective: impl Fn(&Cluster) -> MemberId) -> (Cluster, MemberId) {
         plant(Cluster::new(voters, 0, 1 << 20), defective)
     }
 
-    /// The same, and its members have agreed on this release.
+    /// The same, after the cluster version was raised to this release's.
     fn agreed_cluster(voters: u64) -> (Cluster, MemberId) {
         let mut cluster = Cluster::new(voters, 0, 1 << 20);
         agree_on_format(&mut cluster);
@@ -223,14 +224,17 @@ mod planted {
     }
 
     #[test]
-    fn a_follower_that_differs_is_named_to_all_and_stops() {
+    fn a_diverged_follower_is_reported_to_all_and_stops() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         cluster.mortal = Some(defective);
         let leader = cluster.leader().unwrap();
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = format!("member {defective:x} differs from the majority of the members");
-        let told = cluster.notices.iter().filter(|it| it.starts_with(&named));
+        let told = cluster
+            .notices
+            .iter()
+            .filter(|line| line.starts_with(&named));
         assert_eq!(told.count(), 2, "{:?}", cluster.notices);
         cluster.put(leader, b"after", b"v");
         for (id, member) in &cluster.members {
@@ -238,16 +242,16 @@ mod planted {
                 assert_eq!(differing(&member.node), [defective], "{id}");
             }
         }
-        // Once it has left the cluster, all is well.
+        // Removing the member clears the report.
         cluster.change(ChangeKind::Remove, defective);
         cluster.tick();
         assert_eq!(differing(cluster.node(leader)), []);
     }
 
     #[test]
-    fn a_leader_that_differs_stops_and_another_goes_on() {
+    fn a_diverged_leader_stops_and_another_takes_over() {
         let (mut cluster, defective) = cluster(3, |cluster| cluster.leader().unwrap());
-        // The restart has cost it its leadership.
+        // It lost leadership in the restart.
         for _ in 0..100 {
             match cluster.leader() {
                 Some(leader) if leader == defective => break,
@@ -265,7 +269,7 @@ mod planted {
             .copied()
             .filter(|id| *id != defective)
             .collect();
-        // Answers of a leader that loses entries may not come: the commands are there all the same.
+        // A leader that skips entries may not respond, but the commands are still committed.
         for number in 0..20_u8 {
             let key = [b'k', number];
             let put = Body::Put(Put {
@@ -288,7 +292,7 @@ mod planted {
         }
     }
 
-    /// What a member answers to a command, if it answers at once.
+    /// A member's result for a command, if it responds immediately.
     fn answer(
         cluster: &mut Cluster,
         id: MemberId,
@@ -322,7 +326,7 @@ mod planted {
     }
 
     #[test]
-    fn a_member_that_differs_is_fenced_though_parcels_are_lost_and_repeated() {
+    fn a_diverged_member_is_fenced_despite_lost_and_duplicated_parcels() {
         for lose_one_in in [2, 3, 5] {
             let (mut cluster, defective) = agreed_cluster(5);
             cluster.mortal = Some(defective);
@@ -335,12 +339,12 @@ mod planted {
     }
 
     #[test]
-    fn a_member_that_differs_is_fenced_once_enough_others_can_tell_it_so() {
+    fn a_diverged_member_is_fenced_only_after_a_quorum_confirms() {
         let (mut cluster, defective) = agreed_cluster(3);
         let leader = cluster.leader().unwrap();
         cluster.mortal = Some(defective);
         write(&mut cluster);
-        // The leader has just found it, and now the third member is gone: one voice is not enough.
+        // The leader has just reported it, and now the third member is unreachable. One digest is not a quorum.
         let differing_from = |cluster: &Cluster| {
             let mut members = cluster.members[&leader].node.differing_members();
             members.any(|id| id == defective)
@@ -362,7 +366,7 @@ mod planted {
     }
 
     #[test]
-    fn who_was_named_is_an_alarm_of_all_members_until_it_is_ended() {
+    fn the_alarm_stays_on_all_members_until_disarmed() {
         let (mut cluster, defective) = agreed_cluster(3);
         cluster.mortal = Some(defective);
         write(&mut cluster);
@@ -396,7 +400,7 @@ mod planted {
     }
 
     #[test]
-    fn nothing_is_written_while_members_differ_without_a_majority() {
+    fn writes_are_rejected_while_members_differ_without_a_majority() {
         let (mut cluster, defective) = agreed_cluster(3);
         let leader = cluster.leader().unwrap();
         let third = *cluster
@@ -410,7 +414,7 @@ mod planted {
         cluster.wait_until(|cluster| raised(cluster, leader) == [unknown]);
         let refused = answer(&mut cluster, leader, &write_to(b"no"));
         assert_eq!(refused, Some(Err(Refusal::Corrupt)));
-        // The third member knows who is right: the alarm is taken back, and the other one is named.
+        // The third member breaks the tie: the alarm with ID 0 is disarmed, and the diverged member is reported.
         cluster.mortal = Some(defective);
         cluster.cut.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
@@ -422,7 +426,8 @@ mod planted {
         cluster.put(leader, b"after", b"v");
     }
 
-    /// Two of three that differ, the third cut off, and the alarm that names nobody raised; the third.
+    /// A cluster in which two members differ, the third is partitioned, and the alarm with ID 0 is raised. Also returns the members
+    /// involved.
     fn undecided(comparison_ticks: u64) -> (Cluster, MemberId, MemberId) {
         let (mut cluster, defective) = agreed_cluster(3);
         cluster.comparison_ticks = comparison_ticks;
@@ -441,7 +446,7 @@ mod planted {
         }
         cluster.cut.insert(third);
         write(&mut cluster);
-        // Whoever leads now begins with a comparison.
+        // A new leader starts with a check.
         let leader = cluster.leader().unwrap();
         cluster.restart(leader);
         cluster.wait_until(|cluster| cluster.leader().is_some());
@@ -454,7 +459,7 @@ mod planted {
     }
 
     #[test]
-    fn what_a_comparison_could_not_settle_is_looked_at_again_soon() {
+    fn an_inconclusive_check_is_repeated_soon() {
         let (mut cluster, defective, _) = undecided(1 << 40);
         cluster.mortal = Some(defective);
         cluster.cut.clear();
@@ -470,7 +475,7 @@ mod planted {
     }
 
     #[test]
-    fn an_alarm_that_names_nobody_can_be_ended() {
+    fn an_alarm_without_a_member_can_be_disarmed() {
         let (mut cluster, ..) = undecided(10);
         let leader = cluster.leader().unwrap();
         let ended = answer(&mut cluster, leader, &change(CORRUPT, 0, true));
@@ -482,13 +487,13 @@ mod planted {
         assert_eq!(raised(&cluster, leader), []);
         for _ in 0..10 {
             let written = answer(&mut cluster, leader, &write_to(b"after"));
-            // One that loses entries may not answer.
+            // A member that skips entries may not respond.
             assert!(!matches!(written, Some(Err(_))), "{written:?}");
         }
     }
 
     #[test]
-    fn a_lost_finding_is_made_good_though_nobody_writes() {
+    fn a_lost_report_is_resent_without_new_writes() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         let leader = cluster.leader().unwrap();
         cluster.losing = BTreeSet::from([(leader, VERDICT)]);
@@ -503,7 +508,7 @@ mod planted {
     }
 
     #[test]
-    fn a_learner_that_differs_casts_no_doubt_on_the_voters() {
+    fn a_diverged_learner_does_not_affect_the_voters() {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let leader = cluster.leader().unwrap();
         cluster.change(ChangeKind::AddLearner, 4);
@@ -522,7 +527,7 @@ mod planted {
     }
 
     #[test]
-    fn what_a_client_has_raised_holds_everywhere_until_it_is_ended() {
+    fn an_alarm_raised_by_a_client_stays_until_disarmed() {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         agree_on_format(&mut cluster);
         let leader = cluster.leader().unwrap();
@@ -532,7 +537,7 @@ mod planted {
             let alarm = Alarm { kind, member: 77 };
             let done = answer(&mut cluster, follower, &change(kind, 77, false));
             assert_eq!(done, Some(Ok(Applied::AlarmRaised(alarm))));
-            // A comparison that finds nothing takes nothing back.
+            // A successful check does not disarm an alarm that a client raised.
             for _ in 0..30 {
                 cluster.tick();
             }
@@ -547,7 +552,7 @@ mod planted {
     }
 
     #[test]
-    fn without_a_majority_nobody_is_stopped_and_all_is_told() {
+    fn without_a_majority_no_member_is_fenced_and_the_digests_are_logged() {
         let (mut cluster, defective) = cluster(2, Cluster::follower);
         write(&mut cluster);
         cluster.wait_until(|cluster| !cluster.notices.is_empty());

@@ -1,4 +1,4 @@
-//! How much the log is given at once, and how much of it a start has to apply.
+//! WAL back-pressure, and the length of the replay at startup.
 
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
@@ -14,7 +14,7 @@ fn put(value: &[u8]) -> Body<'_> {
     })
 }
 
-/// A member whose page file has room for much, and that makes no checkpoint by itself.
+/// Options with a high dirty-page threshold, so that dirty pages trigger no checkpoint.
 fn roomy() -> NodeOptions {
     let mut roomy = options();
     roomy.checkpoints.dirty_bytes = 64 << 20;
@@ -24,11 +24,11 @@ fn roomy() -> NodeOptions {
 }
 
 #[test]
-fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
+fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
     let mut member = Member::start_with(&fresh(), roomy());
     member.settle();
     let value = vec![7; 400 << 10];
-    // The page file is to have room for all of it.
+    // Let the page file grow enough for the whole burst.
     for _ in 0..100 {
         member.put(b"room", &value);
     }
@@ -45,7 +45,7 @@ fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
         }
     };
     assert_eq!((taken, refusal), (16, ProposalRefusal::AwaitsRoom));
-    // Leases end all the same.
+    // Leases still expire.
     member.now_ms += 10_000;
     member.turn.room_settled = false;
     member.node.turn(member.now_ms, &mut member.turn).unwrap();
@@ -59,7 +59,7 @@ fn a_burst_waits_before_the_log_and_is_told_when_it_may_go_on() {
 }
 
 #[test]
-fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() {
+fn a_write_that_exceeds_the_last_segment_is_rejected() {
     let medium = fresh();
     let mut options = roomy();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
@@ -72,7 +72,7 @@ fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() 
         member.settle();
         assert!(
             member.answer_to(sequence).is_some(),
-            "{taken} waits for room"
+            "put {taken} is waiting for space"
         );
         taken += 1;
     }
@@ -85,7 +85,7 @@ fn what_the_last_segment_cannot_hold_is_refused_though_the_page_file_has_room() 
 }
 
 #[test]
-fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
+fn repeated_kills_do_not_lengthen_the_replay() {
     let medium = fresh();
     for _ in 0..8 {
         let mut member = Member::start_with(&medium, roomy());
@@ -99,19 +99,20 @@ fn a_member_that_is_killed_again_and_again_has_no_more_to_apply_each_time() {
 }
 
 #[test]
-fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
+fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
     let medium = fresh();
     let mut options = roomy();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
     let mut member = Member::start_with(&medium, options);
     member.settle();
     medium.set_host(|request: &Request<'_>| {
-        match request.action == Action::Allocate && request.path.starts_with("/wal") {
-            true => Verdict {
+        if request.action == Action::Allocate && request.path.starts_with("/wal") {
+            Verdict {
                 delay: Delay::Held,
                 fault: Some(Fault::NoSpace),
-            },
-            false => Verdict::PROMPT,
+            }
+        } else {
+            Verdict::PROMPT
         }
     });
     let value = vec![7; 100 << 10];
@@ -120,9 +121,12 @@ fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
             Ok(sequence) => sequence,
             Err(refusal) => break refusal,
         };
-        // It does not settle while the disk keeps silent.
+        // The member does not become idle while the allocation is pending.
         (0..200).for_each(|_| _ = member.take_turn());
-        assert!(member.answer_to(sequence).is_some(), "it waits for room");
+        assert!(
+            member.answer_to(sequence).is_some(),
+            "the proposal is waiting for space"
+        );
     };
     assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
     member.turn.room_settled = false;
@@ -138,7 +142,7 @@ fn nothing_is_taken_for_a_segment_that_the_disk_has_not_granted_yet() {
 }
 
 #[test]
-fn a_lone_client_has_fewer_checkpoints_as_far_as_padding_is_let_pass() {
+fn exempt_padding_reduces_checkpoints_for_a_single_client() {
     let replayed = |padding_bytes, puts, value: &[u8]| {
         let medium = fresh();
         let mut options = roomy();
@@ -149,10 +153,10 @@ fn a_lone_client_has_fewer_checkpoints_as_far_as_padding_is_let_pass() {
         drop(member);
         Member::start_with(&medium, roomy()).replayed
     };
-    // Each takes a block, and 256 blocks are a checkpoint's worth.
+    // Each put takes one block, and 256 blocks trigger a checkpoint.
     assert!(replayed(0, 700, b"small") < 256);
     assert!(replayed(2 << 20, 700, b"small") >= 700);
     assert!(replayed(2 << 20, 1000, b"small") < 256);
-    // What a start has to apply counts in full.
+    // Bytes that have to be replayed count in full.
     assert!(replayed(2 << 20, 15, &[7; 100 << 10]) < 10);
 }

@@ -1,0 +1,91 @@
+//! Turns the results of corruption checks into CORRUPT alarms, which are replicated and stay until an operator disarms them.
+//!
+//! Each diverged member gets an alarm with its ID. That alarm does not block writes, because the member has fenced itself and the
+//! others agree. If no digest has a majority, an alarm with member ID 0 blocks all writes; the leader disarms it when a later check
+//! finds a majority. [`AlarmTable`](reeve_engine::alarms::AlarmTable) enforces these rules.
+
+use super::{CHECK_TIMEOUT_TICKS, CheckResult, UNKNOWN_MEMBER};
+use crate::node::{Node, Turn};
+use reeve_engine::alarms::{Alarm, AlarmCause, AlarmTable, CORRUPT};
+use reeve_engine::command::{ALARM_FORMAT, AlarmChange, Body, Header};
+use reeve_engine::disk::Disk;
+use reeve_raft::MemberId;
+
+fn corrupt(member: MemberId) -> Alarm {
+    let kind = CORRUPT;
+    Alarm { kind, member }
+}
+
+impl<D: Disk> Node<D> {
+    /// The active alarms, as of the applied index.
+    #[must_use]
+    pub fn alarms(&self) -> &AlarmTable {
+        self.pipeline.applier().alarms()
+    }
+
+    /// Keeps disarmed alarms from being raised again for earlier results. This leader also does not raise the alarm with ID 0 again
+    /// for the same members, because the operator has chosen to continue with them.
+    pub(super) fn note_ended_alarms(&mut self) {
+        for alarm in self.pipeline.take_ended_alarms() {
+            if alarm.kind != CORRUPT {
+                continue;
+            }
+            self.corruption_checks.differing.remove(&alarm.member);
+            if alarm.member == UNKNOWN_MEMBER
+                && self.corruption_checks.result == CheckResult::Undecided
+            {
+                self.corruption_checks.result = CheckResult::Unknown;
+                self.corruption_checks.accepted = std::mem::take(&mut self.corruption_checks.split);
+            }
+        }
+    }
+
+    /// Proposes alarms for the leader's results. If a proposal is lost in a leader change, the next leader knows the reported
+    /// members and proposes the missing alarms.
+    pub(super) fn propose_alarms(&mut self, turn: &mut Turn) {
+        let corruption_checks = &self.corruption_checks;
+        let may_have_news = !corruption_checks.differing.is_empty()
+            || corruption_checks.result != CheckResult::Unknown;
+        if !may_have_news
+            || corruption_checks.tick < corruption_checks.alarms_due
+            || self.agreed_format() < ALARM_FORMAT
+        {
+            return;
+        }
+        let changes = self.missing_alarms();
+        if changes.is_empty() {
+            return;
+        }
+        self.corruption_checks.alarms_due = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
+        for change in changes {
+            let body = Body::Alarm(change);
+            let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
+                unreachable!("an alarm is not nested");
+            };
+            // If the proposal is rejected, the alarm is still missing later and is proposed again.
+            if self.raft.propose(command).is_ok() {
+                turn.work_left = true;
+            }
+        }
+    }
+
+    /// The alarm changes needed to match the results of the checks.
+    fn missing_alarms(&self) -> Vec<AlarmChange> {
+        let alarms = self.alarms();
+        let cause = AlarmCause::Comparison;
+        let change = |member, ends| {
+            let alarm = corrupt(member);
+            AlarmChange { alarm, cause, ends }
+        };
+        let mut changes: Vec<AlarmChange> = self
+            .differing_members()
+            .filter(|member| alarms.cause(corrupt(*member)).is_none())
+            .map(|member| change(member, false))
+            .collect();
+        let is_clear = self.corruption_checks.result == CheckResult::Majority;
+        if is_clear && alarms.cause(corrupt(UNKNOWN_MEMBER)) == Some(cause) {
+            changes.push(change(UNKNOWN_MEMBER, true));
+        }
+        changes
+    }
+}

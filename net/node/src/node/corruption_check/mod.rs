@@ -1,0 +1,462 @@
+//! The periodic corruption check: detects members whose state has diverged, and fences them.
+//!
+//! Every applied entry updates a running [`Digest`]. The leader periodically requests all members' digests at its applied index; a
+//! lagging member responds when it reaches that index. The digest of a majority of voters is correct. The leader reports members
+//! with another digest to everyone. A reported member does not trust the report: it fences itself only after a majority of voters
+//! has sent it a different digest directly ([`confirmation`]). So only a quorum can fence a member.
+//!
+//! An alarm records each reported member ([`alarm`]). If no digest has a majority, no member is fenced, but an alarm blocks writes
+//! until it is clear which members are correct.
+//!
+//! Messages may be lost, duplicated or delayed. That is safe, because a member's digest at an index never changes.
+
+mod alarm;
+mod confirmation;
+mod replies;
+mod wire;
+
+pub(super) use wire::{
+    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_LEGACY_REPORT,
+    KIND_REPORT, Report,
+};
+
+use crate::node::{Node, Turn};
+use crate::parcel::encode_parcel;
+use crate::{NodeError, Parcel};
+use confirmation::Confirmation;
+use reeve_engine::command::ALARM_FORMAT;
+use reeve_engine::disk::Disk;
+use reeve_engine::mvcc::{Digest, State};
+use reeve_raft::MemberId;
+use replies::RecentReplies;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Ticks after which a check ends without the members that have not responded.
+const CHECK_TIMEOUT_TICKS: u64 = 20;
+
+/// Ticks after which unanswered requests are resent.
+const RETRY_TICKS: u64 = 2;
+
+/// The member ID that etcd uses when members differ and there is no majority.
+const UNKNOWN_MEMBER: MemberId = 0;
+
+/// The result of this leader's last check.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum CheckResult {
+    /// No check has finished, or too few members responded.
+    #[default]
+    Unknown,
+    /// A majority of voters has the same digest.
+    Majority,
+    /// Members differ, and no digest has a majority.
+    Undecided,
+}
+
+/// This member's state in the corruption checks.
+#[derive(Debug, Default)]
+pub(crate) struct CorruptionChecks {
+    tick: u64,
+    /// The tick of the next check.
+    due: u64,
+    /// The check that this leader is running.
+    check: Option<Check>,
+    /// The result of the last check.
+    result: CheckResult,
+    /// Voters that differed from each other without a majority.
+    split: BTreeSet<MemberId>,
+    /// Voters of an earlier `split` whose alarm an operator has disarmed.
+    accepted: BTreeSet<MemberId>,
+    /// The index at which each requesting member wants this member's digest.
+    asked: BTreeMap<MemberId, u64>,
+    /// The digests that this member has sent.
+    answers: RecentReplies,
+    /// Members that differ from the majority.
+    differing: BTreeSet<MemberId>,
+    /// Set while this member verifies a report that it has diverged.
+    confirmation: Option<Confirmation>,
+    /// The tick from which missing alarms may be proposed again.
+    alarms_due: u64,
+    /// Set once this member must stop.
+    fence: Option<Fence>,
+    /// Warnings to log.
+    warnings: Vec<String>,
+}
+
+/// The evidence that this member has diverged.
+#[derive(Clone, Copy, Debug)]
+struct Fence {
+    index: u64,
+    /// The majority's digest.
+    digest: Digest,
+}
+
+#[derive(Debug)]
+struct Check {
+    index: u64,
+    begun: u64,
+    /// The tick at which unanswered requests are resent.
+    due: u64,
+    digests: BTreeMap<MemberId, Digest>,
+    /// The members reported so far in this check.
+    named: BTreeSet<MemberId>,
+}
+
+/// The digest of a majority of voters, if there is one.
+fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option<Digest> {
+    let of_voters = || voters.iter().filter_map(|voter| digests.get(voter));
+    let has_majority =
+        |digest: &&Digest| of_voters().filter(|other| other == digest).count() > voters.len() / 2;
+    of_voters().find(has_majority).copied()
+}
+
+/// Whether two digests are comparable and unequal.
+fn differ(one: Digest, other: Digest) -> bool {
+    one.since == other.since && one.value != other.value
+}
+
+impl Check {
+    /// The voters that differ from each other, provided that a majority of voters has responded. Learners or a minority are not
+    /// enough to cast doubt on the rest.
+    fn split(&self, voters: &[MemberId]) -> BTreeSet<MemberId> {
+        let known = |voter: &MemberId| Some((*voter, *self.digests.get(voter)?));
+        let answered: Vec<(MemberId, Digest)> = voters.iter().filter_map(known).collect();
+        if answered.len() <= voters.len() / 2 {
+            return BTreeSet::new();
+        }
+        let differs = |(_, one): &&(MemberId, Digest)| {
+            let mut others = answered.iter();
+            others.any(|(_, other)| differ(*one, *other))
+        };
+        let differing = answered.iter().filter(differs);
+        differing.map(|(voter, _)| *voter).collect()
+    }
+
+    /// The members that have this digest, and those that have a different one.
+    fn sides(&self, digest: Digest) -> (Vec<MemberId>, Vec<MemberId>) {
+        let which = |wanted: fn(Digest, Digest) -> bool| {
+            let members = self.digests.iter();
+            let members = members.filter(|(_, other)| wanted(**other, digest));
+            members.map(|(member, _)| *member).collect()
+        };
+        (which(|one, other| one == other), which(differ))
+    }
+}
+
+impl CorruptionChecks {
+    pub(crate) fn tick(&mut self) {
+        self.tick += 1;
+    }
+
+    /// Discards all digests and reports after a snapshot has replaced this member's state.
+    pub(crate) fn forget(&mut self) {
+        self.asked.clear();
+        self.answers = RecentReplies::default();
+        self.confirmation = None;
+        self.differing.clear();
+    }
+}
+
+impl<D: Disk> Node<D> {
+    /// The members known to differ from the majority; normally empty. ID 0 means that members differ and there is no majority. This
+    /// is in-memory state; the replicated result is in [`alarms`](Self::alarms).
+    pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let is_undecided = self.corruption_checks.result == CheckResult::Undecided;
+        let unknown = is_undecided.then_some(UNKNOWN_MEMBER);
+        let named = self.corruption_checks.differing.iter().copied();
+        unknown.into_iter().chain(named)
+    }
+
+    /// Fails if this member is fenced.
+    pub(crate) fn check_fence(&self) -> Result<(), NodeError> {
+        let Some(Fence { index, digest }) = self.corruption_checks.fence else {
+            return Ok(());
+        };
+        Err(NodeError::Differs {
+            member: self.options.member_id,
+            index,
+            majority: digest.value,
+        })
+    }
+
+    /// Responds to digest requests, and starts or continues a check.
+    pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
+        self.answer_digest_requests(turn);
+        self.note_ended_alarms();
+        turn.notices.append(&mut self.corruption_checks.warnings);
+        let corruption_checks = &mut self.corruption_checks;
+        if !corruption_checks.differing.is_empty() {
+            let members = self.raft.configuration();
+            corruption_checks
+                .differing
+                .retain(|member| members.contains(*member));
+        }
+        if !self.raft.is_leader() {
+            corruption_checks.check = None;
+            corruption_checks.result = CheckResult::Unknown;
+            corruption_checks.accepted.clear();
+            self.advance_confirmation(turn);
+            return;
+        }
+        // A leader needs no confirmation, because its own check asks all members.
+        corruption_checks.confirmation = None;
+        if corruption_checks.check.is_some() {
+            self.evaluate_check(turn);
+        } else if self.options.comparison_ticks > 0
+            && corruption_checks.tick >= corruption_checks.due
+        {
+            corruption_checks.due = corruption_checks.tick + self.options.comparison_ticks;
+            self.start_check(turn);
+        }
+        self.propose_alarms(turn);
+    }
+
+    fn answer_digest_requests(&mut self, turn: &mut Turn) {
+        if self.corruption_checks.asked.is_empty() {
+            return;
+        }
+        let applied = self.pipeline.applier().state().applied_index;
+        let ready = |index: &u64| *index <= applied;
+        let mut asked = std::mem::take(&mut self.corruption_checks.asked);
+        for (from, index) in asked.extract_if(.., |_, index| ready(index)) {
+            // If the index is too old, there is no response. The next check uses a newer index.
+            if let Some(digest) = self.own_digest(index) {
+                let reply = DigestResponse { index, digest };
+                turn.parcels
+                    .push(parcel(from, KIND_DIGEST_RESPONSE, &reply.encode()));
+                self.corruption_checks.answers.note(reply);
+            }
+        }
+        self.corruption_checks.asked = asked;
+    }
+
+    /// This member's digest at `index`, if it was sent before or is recent.
+    fn own_digest(&self, index: u64) -> Option<Digest> {
+        let sent = self.corruption_checks.answers.at(index);
+        sent.or_else(|| self.pipeline.digest_at(index))
+    }
+
+    /// Requests the digests of all other members at the applied index.
+    fn start_check(&mut self, turn: &mut Turn) {
+        let own = self.options.member_id;
+        let State {
+            applied_index: index,
+            digest,
+            ..
+        } = self.pipeline.applier().state();
+        let request = DigestRequest { index }.encode();
+        let before = turn.parcels.len();
+        turn.parcels.extend(
+            self.other_members()
+                .map(|member| parcel(member, KIND_DIGEST_REQUEST, &request)),
+        );
+        if turn.parcels.len() == before {
+            // A single member is its own majority.
+            self.corruption_checks.result = CheckResult::Majority;
+            return;
+        }
+        self.corruption_checks
+            .answers
+            .note(DigestResponse { index, digest });
+        self.corruption_checks.check = Some(Check {
+            index,
+            begun: self.corruption_checks.tick,
+            due: self.corruption_checks.tick + RETRY_TICKS,
+            digests: BTreeMap::from([(own, digest)]),
+            named: BTreeSet::new(),
+        });
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let own = self.options.member_id;
+        let members = self.raft.configuration().members();
+        members.filter(move |member| *member != own)
+    }
+
+    /// Evaluates the responses received so far, and resends unanswered requests.
+    fn evaluate_check(&mut self, turn: &mut Turn) {
+        let Some(mut check) = self.corruption_checks.check.take() else {
+            return;
+        };
+        let configuration = self.raft.configuration();
+        let all_have_answered = configuration
+            .members()
+            .all(|member| check.digests.contains_key(&member));
+        let is_over =
+            all_have_answered || self.corruption_checks.tick - check.begun >= CHECK_TIMEOUT_TICKS;
+        let voters = configuration.voters();
+        match majority(&check.digests, voters) {
+            Some(digest) => {
+                self.corruption_checks.result = CheckResult::Majority;
+                self.corruption_checks.accepted.clear();
+                self.report_differing(&mut check, digest, turn);
+            }
+            None if is_over => {
+                let split = check.split(voters);
+                self.note_split(&check, split, turn);
+            }
+            None => {}
+        }
+        if is_over {
+            let is_settled =
+                self.corruption_checks.result != CheckResult::Undecided && check.named.is_empty();
+            if !is_settled {
+                // Check again soon: a silent member may come back, and a report may have been lost.
+                let soon = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
+                self.corruption_checks.due = self.corruption_checks.due.min(soon);
+            }
+            return;
+        }
+        if self.corruption_checks.tick >= check.due {
+            check.due = self.corruption_checks.tick + RETRY_TICKS;
+            let index = check.index;
+            let request = DigestRequest { index }.encode();
+            let silent = self
+                .other_members()
+                .filter(|member| !check.digests.contains_key(member));
+            turn.parcels
+                .extend(silent.map(|member| parcel(member, KIND_DIGEST_REQUEST, &request)));
+        }
+        self.corruption_checks.check = Some(check);
+    }
+
+    /// Records voters that differ without a majority.
+    fn note_split(&mut self, check: &Check, split: BTreeSet<MemberId>, turn: &mut Turn) {
+        let corruption_checks = &mut self.corruption_checks;
+        if split.is_subset(&corruption_checks.accepted) {
+            return;
+        }
+        corruption_checks.split = split;
+        let was = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
+        // Log only once, although every check finds it again.
+        if was != CheckResult::Undecided {
+            turn.notices.push(format!(
+                "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
+                 unknown: {}",
+                check.index,
+                format_digests(&check.digests)
+            ));
+        }
+    }
+
+    /// Reports the members whose digest differs from the majority's.
+    fn report_differing(&mut self, check: &mut Check, digest: Digest, turn: &mut Turn) {
+        let (agreeing, differing) = check.sides(digest);
+        // Report again in every check, because a report may not reach the diverged member.
+        let is_reported = differing.iter().all(|member| check.named.contains(member));
+        if is_reported {
+            return;
+        }
+        check.named.extend(differing.iter().copied());
+        let report = Report {
+            index: check.index,
+            digest,
+            agreeing: Some(agreeing),
+            differing,
+        };
+        self.broadcast_report(&report, turn);
+        let own = self.options.member_id;
+        self.note_differing(own, &report);
+        if report.differing.contains(&own) {
+            // The leader has received the digests directly, so it needs no confirmation.
+            let index = report.index;
+            self.corruption_checks.fence = Some(Fence { index, digest });
+        }
+        turn.work_left = true;
+    }
+
+    /// Sends a report to all other members, each in the encoding that it supports.
+    fn broadcast_report(&self, report: &Report, turn: &mut Turn) {
+        let (with_names, verdict) = (report.encode(), report.encode_legacy());
+        let records = &self.member_records().members;
+        let others = self.other_members().map(|member| {
+            let format = records.get(&member).map_or(0, |record| record.format);
+            if format >= ALARM_FORMAT {
+                parcel(member, KIND_REPORT, &with_names)
+            } else {
+                parcel(member, KIND_LEGACY_REPORT, &verdict)
+            }
+        });
+        turn.parcels.extend(others);
+    }
+
+    /// Queues another member's digest request.
+    pub(crate) fn handle_digest_request(&mut self, from: MemberId, request: &DigestRequest) {
+        if self.raft.configuration().contains(from) {
+            self.corruption_checks.asked.insert(from, request.index);
+        }
+    }
+
+    /// Records another member's digest.
+    pub(crate) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
+        if !self.raft.configuration().contains(from) {
+            return;
+        }
+        if let Some(check) = &mut self.corruption_checks.check
+            && check.index == reply.index
+        {
+            check.digests.insert(from, reply.digest);
+        }
+        if let Some(confirmation) = &mut self.corruption_checks.confirmation {
+            confirmation.handle_digest_response(from, reply);
+        }
+    }
+
+    /// Handles a report of diverged members.
+    pub(crate) fn handle_report(&mut self, from: MemberId, report: &Report) {
+        // Accept reports only from the leader, and only if the agreeing members that they list are a majority.
+        if self.raft.leader() != Some(from) || !self.names_majority(report) {
+            return;
+        }
+        self.note_differing(from, report);
+        if report.differing.contains(&self.options.member_id) {
+            self.begin_confirmation(from, report);
+        }
+    }
+
+    /// Whether a report is consistent and its agreeing members are a majority of the voters known here. A legacy report does not
+    /// list them and always passes.
+    fn names_majority(&self, report: &Report) -> bool {
+        let Some(agreeing) = &report.agreeing else {
+            return true;
+        };
+        let own = self.options.member_id;
+        let voters = self.raft.configuration().voters();
+        let named = voters.iter().filter(|voter| agreeing.contains(voter));
+        let contradicts = agreeing
+            .iter()
+            .any(|member| report.differing.contains(member));
+        let known = self.own_digest(report.index);
+        let is_misled =
+            agreeing.contains(&own) && known.is_some_and(|known| known != report.digest);
+        named.count() > voters.len() / 2 && !contradicts && !is_misled
+    }
+
+    /// Records and logs other members that a report lists as diverged.
+    fn note_differing(&mut self, from: MemberId, report: &Report) {
+        let own = self.options.member_id;
+        let members = self.raft.configuration();
+        for member in &report.differing {
+            let is_other = *member != own && members.contains(*member);
+            if is_other && self.corruption_checks.differing.insert(*member) {
+                self.corruption_checks.warnings.push(format!(
+                    "member {member:x} differs from the majority of the members at entry {}, as reported by member {from:x}: it \
+                     must be rebuilt",
+                    report.index
+                ));
+            }
+        }
+    }
+}
+
+fn parcel(to: MemberId, kind: u8, body: &[u8]) -> Parcel {
+    Parcel {
+        to,
+        bulk: false,
+        bytes: encode_parcel(kind, body),
+    }
+}
+
+fn format_digests(digests: &BTreeMap<MemberId, Digest>) -> String {
+    let one = |(member, digest): (&MemberId, &Digest)| format!("{member:x}: {:016x}", digest.value);
+    digests.iter().map(one).collect::<Vec<_>>().join(", ")
+}

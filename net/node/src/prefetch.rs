@@ -1,0 +1,90 @@
+//! Prefetches the pages that upcoming commands need, in batches.
+//!
+//! In a store larger than memory, nearly every command touches a page that is not resident. Without prefetching, applying would
+//! wait for one disk read per command.
+
+use crate::NodeError;
+use bytes::Bytes;
+use reeve_engine::btree::Store;
+use reeve_engine::mvcc::missing_pages;
+use reeve_engine::pages::{Outcome, PageFault, PageSpace};
+use reeve_raft::{Entry, EntryKind};
+
+/// Approximate number of pages per batch: few enough to be still resident when they are needed.
+const MAX_PAGES: usize = 64;
+
+/// Maximum number of commands that are inspected for one batch.
+const MAX_COMMANDS: usize = 512;
+
+/// Inspection stops after this many consecutive commands without a missing page.
+const MAX_CONSECUTIVE_HITS: usize = 32;
+
+/// The prefetcher turns off after this many consecutive entries without a missing page, so a store that fits in memory pays
+/// nothing.
+const ACTIVE_ENTRIES: u32 = 1024;
+
+/// Finds the missing pages of entries as they are appended, so that loading them overlaps with the WAL fsync.
+#[derive(Debug, Default)]
+pub(crate) struct Prefetcher {
+    /// Entries left to inspect before the prefetcher turns off. A missing page resets it.
+    remaining: u32,
+    /// Missing pages found since the last turn.
+    found: Vec<PageFault>,
+}
+
+impl Prefetcher {
+    /// Turns the prefetcher on, because applying had to wait for a page.
+    pub(crate) fn activate(&mut self) {
+        self.remaining = ACTIVE_ENTRIES;
+    }
+
+    /// Looks for the missing pages of an entry that was just appended.
+    pub(crate) fn inspect(&mut self, store: &Store, entry: &Entry) {
+        if self.remaining == 0 || entry.kind != EntryKind::Command || self.found.len() >= MAX_PAGES
+        {
+            return;
+        }
+        let before = self.found.len();
+        missing_pages(store, &entry.data, &mut self.found);
+        self.remaining = if self.found.len() > before {
+            ACTIVE_ENTRIES
+        } else {
+            self.remaining - 1
+        };
+    }
+
+    /// Adds pages that another part of the node will need soon.
+    pub(crate) fn add(&mut self, faults: Vec<PageFault>) {
+        self.found.extend(faults);
+    }
+
+    /// Takes the pages to prefetch.
+    pub(crate) fn take(&mut self) -> Vec<PageFault> {
+        std::mem::take(&mut self.found)
+    }
+}
+
+/// Extends `faults` with the missing pages of the current and the following commands.
+pub(crate) fn add_upcoming<'a>(
+    store: &Store,
+    commands: impl Iterator<Item = &'a Bytes>,
+    faults: &mut Vec<PageFault>,
+) {
+    let mut hits = 0;
+    for command in commands.take(MAX_COMMANDS) {
+        if faults.len() >= MAX_PAGES || hits == MAX_CONSECUTIVE_HITS {
+            return;
+        }
+        let before = faults.len();
+        missing_pages(store, command, faults);
+        hits = if faults.len() > before { 0 } else { hits + 1 };
+    }
+}
+
+/// Runs an operation to completion, blocking on each missing page.
+pub(crate) fn with_pages<T>(
+    space: &PageSpace,
+    operation: impl FnMut() -> Outcome<T>,
+) -> Result<T, NodeError> {
+    space.with_pages(operation).map_err(NodeError::from_stop)
+}
