@@ -1,12 +1,12 @@
-//! Compiles the `.proto` texts to Rust without a protobuf compiler on the machine.
+//! Compiles the `.proto` files to Rust, without needing `protoc`.
 
 #[path = "build/schema.rs"]
 mod schema;
 
 use std::fmt::Write as _;
 
-/// Every text that is compiled, below `proto/`.
-const TEXTS: &[&str] = &[
+/// The files to compile, relative to `proto/`.
+const PROTO_FILES: &[&str] = &[
     "authpb/auth.proto",
     "mvccpb/kv.proto",
     "membershippb/membership.proto",
@@ -23,8 +23,8 @@ const TEXTS: &[&str] = &[
     "leasepb/lease.proto",
 ];
 
-/// Writes, for each service, a module with the path of each of its methods, and all of them as an enumeration: whoever has
-/// to say something of each method matches over it, and cannot forget one.
+/// Generates a module for each service with its method paths and an enum of its methods. Code that must handle every method matches
+/// on the enum, so it cannot miss one.
 struct MethodPaths;
 
 impl prost_build::ServiceGenerator for MethodPaths {
@@ -83,7 +83,7 @@ fn snake_case(name: &str) -> String {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     println!("cargo:rerun-if-changed=build");
-    let descriptors = protox::compile(TEXTS, ["proto"])?;
+    let descriptors = protox::compile(PROTO_FILES, ["proto"])?;
     let tables = std::path::Path::new(&std::env::var("OUT_DIR")?).join("schema.rs");
     std::fs::write(tables, schema::tables(&descriptors)?)?;
     prost_build::Config::new()

@@ -1,12 +1,14 @@
-//! The wire alone, without a store: to measure what a call costs and to check the protocol.
+//! The network layer without a store, for measuring the cost of an RPC and testing the protocol.
 //!
-//! `cargo run --release -p reeve-net --example wire -- [PORT] [REACTORS]` serves on 127.0.0.1: `/wire.Wire/Empty` answers
-//! with an empty message, `/wire.Wire/Echo` with the request, `/wire.Wire/Later` with the request on the next turn, and
-//! `/wire.Wire/Stream` sends every request back as it comes.
+//! `cargo run --release -p reeve-net --example wire -- [PORT] [REACTORS]` serves on 127.0.0.1. `/wire.Wire/Empty` returns an empty
+//! message, `/wire.Wire/Echo` returns the request, `/wire.Wire/Later` returns it on the next turn, and `/wire.Wire/Stream` echoes
+//! every request as it arrives.
 
 use bytes::Bytes;
 use reeve_net::client_port::{Server, ServerOptions};
-use reeve_net::endpoints::{Check, Endpoints, Health, HealthRequest, Later, Source, Versions};
+use reeve_net::endpoints::{
+    Check, Endpoints, Health, HealthRequest, Source, SourceFuture, Versions,
+};
 use reeve_net::grpc::Router;
 use reeve_net::http2::Limits;
 use reeve_net::reactor::{self, Capacity, MailboxReceiver, Reactors, mailbox};
@@ -45,11 +47,11 @@ fn router() -> Router {
     router
 }
 
-/// Always well.
-struct Well;
+/// A source that is always healthy.
+struct Healthy;
 
-impl Source for Well {
-    fn health(&self, _: HealthRequest) -> Later<Health> {
+impl Source for Healthy {
+    fn health(&self, _: HealthRequest) -> SourceFuture<Health> {
         Box::pin(ready(Health {
             healthy: true,
             reason: String::new(),
@@ -69,11 +71,11 @@ impl Source for Well {
         false
     }
 
-    fn check(&self, _: Check) -> Later<Result<(), String>> {
+    fn check(&self, _: Check) -> SourceFuture<Result<(), String>> {
         Box::pin(ready(Ok(())))
     }
 
-    fn readings(&self) -> Later<String> {
+    fn readings(&self) -> SourceFuture<String> {
         Box::pin(ready(String::new()))
     }
 
@@ -87,7 +89,7 @@ async fn run(index: usize, arrivals: MailboxReceiver<Arrival>) {
         reactor: index,
         limits: Limits::default(),
         router: router(),
-        endpoints: Endpoints::new(Rc::new(Well)),
+        endpoints: Endpoints::new(Rc::new(Healthy)),
         credentials: None,
     };
     Server::new(options).run(arrivals).await;

@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A [`Charge`] follows its owner in steps of this many bytes, so small requests never write to a shared cache line.
+/// A [`Charge`] is updated in steps of this many bytes, so small requests never write to a shared cache line.
 const STEP_BYTES: usize = 16 * 1024;
 
-/// The limit of [`MemoryBudget::serving`] on large hosts. Twice this much may be in use, which must stay below the bytes of
-/// proposals at which a reactor refuses more.
+/// The limit of [`MemoryBudget::serving`] on large hosts. Twice this much may be in use, which must stay below a reactor's limit on
+/// pending proposal bytes.
 const MAX_SERVING_BYTES: usize = 48 << 20;
 
 /// The memory that is assumed if the limit is unknown.
@@ -24,7 +24,7 @@ pub(crate) fn budget() -> &'static MemoryBudget {
     &BUDGET
 }
 
-/// The pools.
+/// The memory pools of the budget.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     /// Requests that are partly received, or complete and not yet started.
@@ -100,7 +100,7 @@ impl Pool {
         self.used() >= self.limit()
     }
 
-    /// A charge of no bytes yet.
+    /// Creates an empty charge against this pool.
     pub(crate) fn charge(&'static self) -> Charge {
         Charge {
             pool: self,

@@ -1,5 +1,5 @@
-//! What a member asks of others as their client: when it finds its companions through another cluster, when it is rebuilt, and when
-//! it sends traces. It blocks, and its connections end with it.
+//! A blocking etcd client for the server's own outgoing requests: discovery, `reeve rebuild` and trace export. Its connections
+//! close when it is dropped.
 
 use prost::Message;
 use reeve_client::ConnectError;
@@ -9,36 +9,36 @@ use tonic::{Code, Status};
 
 pub(crate) use reeve_client::Connection;
 
-/// Bytes that an answer may have. The longest are lists of members.
-const LARGEST_ANSWER: usize = 4 << 20;
+/// The maximum response size. The largest responses are member lists.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Without files and names. If nobody can be reached, the caller hears of it at once.
+/// Connection settings without TLS or a login. Requests fail immediately if no endpoint is reachable.
 pub(crate) fn plain_connection() -> Connection {
     Connection {
         waits_for_server: false,
         largest_request: usize::MAX,
-        largest_answer: LARGEST_ANSWER,
+        largest_answer: MAX_RESPONSE_BYTES,
         ..Connection::default()
     }
 }
 
-/// Why a request was not answered.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
-    /// The settings cannot be used.
+    /// The connection settings are invalid.
     #[error(transparent)]
     Connection(#[from] ConnectError),
-    /// The client cannot run.
+    /// The async runtime cannot be started.
     #[error("cannot start a client: {0}")]
     Runtime(#[from] io::Error),
-    /// The server's answer, or what became of the connection.
+    /// The server's error status, or a transport error.
     #[error("rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
     Refused(Box<Status>),
 }
 
 impl ClientError {
-    /// Whether the same request may be carried out a little later: nobody answers, or the cluster is not well.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Whether the error is temporary: no server responded, or the cluster is unavailable.
+    pub(crate) fn is_retryable(&self) -> bool {
         match self {
             ClientError::Refused(status) => {
                 matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
@@ -47,28 +47,29 @@ impl ClientError {
         }
     }
 
-    /// Whether the server says that the cluster is not well enough for a change, which it has not made then.
+    /// Whether the server rejected a membership change, without applying it, because the cluster is unhealthy.
     pub(crate) fn is_unhealthy(&self) -> bool {
         matches!(self, ClientError::Refused(status) if status.message() == "etcdserver: unhealthy cluster")
     }
 
-    /// Whether the server says that what the request is about does not exist.
+    /// Whether the server responded with `NotFound`.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, ClientError::Refused(status) if status.code() == Code::NotFound)
     }
 }
 
-/// A client whose caller waits.
+/// A blocking client.
 pub(crate) struct Client {
     runtime: Runtime,
     client: reeve_client::Client,
 }
 
 impl Client {
-    /// A client of these endpoints: `host:port`, or the same behind `http://` or `https://`. One that answers is enough.
+    /// Creates a client for endpoints of the form `host:port`, optionally prefixed with `http://` or `https://`. One reachable
+    /// endpoint is enough.
     ///
     /// # Errors
-    /// [`ClientError`]; that nobody answers is not among them.
+    /// [`ClientError`]. Unreachable endpoints are not an error here.
     pub(crate) fn new(connection: &Connection, endpoints: &[String]) -> Result<Self, ClientError> {
         Ok(Client {
             runtime: Builder::new_current_thread().enable_all().build()?,
@@ -76,16 +77,16 @@ impl Client {
         })
     }
 
-    /// Sends one request to a method, and waits for the answer.
+    /// Sends a unary request and waits for the response.
     ///
     /// # Errors
-    /// [`ClientError`]; whether the request had its effect is open, unless the server says so.
-    pub(crate) fn call<Answer: Message + Default>(
+    /// [`ClientError`]. The request may still have taken effect, unless the server's status says otherwise.
+    pub(crate) fn call<Response: Message + Default>(
         &self,
         path: &'static str,
         request: &impl Message,
-    ) -> Result<Answer, ClientError> {
-        let answered = self.runtime.block_on(self.client.ask(path, request));
-        answered.map_err(|status| ClientError::Refused(Box::new(status)))
+    ) -> Result<Response, ClientError> {
+        let result = self.runtime.block_on(self.client.ask(path, request));
+        result.map_err(|status| ClientError::Refused(Box::new(status)))
     }
 }

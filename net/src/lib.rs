@@ -7,6 +7,7 @@ mod client;
 pub mod client_port;
 pub mod config;
 mod console;
+mod deprecated;
 mod duration;
 pub mod endpoints;
 mod gateway;

@@ -3,7 +3,7 @@
 use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
-    Member, OpenError, Opened, STOP_DAMAGED, STOP_FAILED, STOP_REMOVED, bind_peers,
+    Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
     fit_into_memory, launch, lock_memory, open, reactor_count,
 };
 use reeve_net::{log, reactor};
@@ -15,11 +15,12 @@ use std::sync::Arc;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A bad flag or value.
+/// The exit code for an unknown flag or an invalid value.
 const USAGE_ERROR: u8 = 2;
 
-/// The member's data has to be looked after before it can start again (EX_DATAERR of sysexits.h). The systemd unit knows it.
-const DAMAGED: u8 = 65;
+/// The exit code when the member's data needs repair before it can start (EX_DATAERR in sysexits.h). The systemd unit does not
+/// restart on it.
+const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().collect();
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
     match loaded {
         Ok(Outcome::Run(loaded)) => run(&loaded, &arguments, rebuild.as_ref()),
         Ok(Outcome::Print { stderr, stdout }) => {
-            // A closed pipe is the reader's choice.
+            // Ignore errors, such as a pipe that the reader has closed.
             let _ = std::io::stderr().write_all(stderr.as_bytes());
             let _ = std::io::stdout().write_all(stdout.as_bytes());
             ExitCode::SUCCESS
@@ -52,7 +53,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Says what is wrong with the configuration, as etcd does.
+/// Reports an invalid configuration in the same way as etcd.
 fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
     match error {
         ConfigError::Usage(_) => {
@@ -70,10 +71,10 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs a server until it is told to stop, or rebuilds its member.
+/// Runs the server until it is stopped, or runs `reeve rebuild`.
 fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOptions>) -> ExitCode {
     let options = loaded.config.log_options();
-    // Before any other thread exists, so that all of them leave the signals to the one that waits.
+    // Block the signals before any other thread exists, so that only the waiting thread receives them.
     let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));
     reactor::end_with_reactors();
     reeve_net::info!("Running: ", "args" => arguments);
@@ -98,7 +99,7 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             Ok(done) => {
                 reeve_net::info!("rebuilt", "done" => done);
                 log::flush();
-                // A closed pipe is the reader's choice.
+                // Ignore errors, such as a pipe that the reader has closed.
                 let _ = std::io::stdout().write_all(format!("{done}\n").as_bytes());
                 return ExitCode::SUCCESS;
             }
@@ -112,20 +113,20 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             log::flush();
             ExitCode::SUCCESS
         }
-        // It has logged why.
+        // The cause has already been logged.
         Ok(STOP_FAILED) => {
             log::flush();
             ExitCode::FAILURE
         }
-        Ok(STOP_DAMAGED) => {
+        Ok(STOP_CORRUPT) => {
             log::flush();
-            ExitCode::from(DAMAGED)
+            ExitCode::from(DATA_ERROR)
         }
         Ok(signal) | Err(OpenError::Stopped(signal)) => {
             log::flush();
             reactor::end_by_signal(signal)
         }
-        Err(OpenError::NeedsRepair(reason)) => fail(&reason, ExitCode::from(DAMAGED)),
+        Err(OpenError::NeedsRepair(reason)) => fail(&reason, ExitCode::from(DATA_ERROR)),
         Err(OpenError::Refused(reason)) => fail(&reason, ExitCode::FAILURE),
     }
 }
@@ -137,7 +138,7 @@ fn fail(reason: &str, code: ExitCode) -> ExitCode {
     code
 }
 
-/// Locks the data directory and serves. Answers the signal that ended it.
+/// Locks the data directory and serves. Returns the signal or other reason that stopped the server.
 fn serve(config: &Config) -> Result<i32, OpenError> {
     fit_into_memory(reactor_count(config));
     if config.memory_mlock {
@@ -153,7 +154,7 @@ fn serve(config: &Config) -> Result<i32, OpenError> {
     let fields = described.iter().map(|(name, value)| (*name, &**value));
     let fields: Vec<(&str, &dyn log::LogValue)> = fields.collect();
     let caller = concat!(file!(), ":", line!());
-    // Tools look for these words.
+    // Tools search the log for this exact message.
     log::write(log::Level::Info, caller, "starting an etcd server", &fields);
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(|error| error.to_string())?;

@@ -1,4 +1,5 @@
-//! The atomics and locks behind what reactors share and `net/tests/interleavings` explores: there, this module is another.
+//! The atomics and locks of the data structures that reactors share. `net/tests/interleavings` substitutes an instrumented version
+//! of this module.
 
 pub(crate) use std::sync::Mutex;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};

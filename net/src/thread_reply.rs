@@ -1,11 +1,11 @@
-//! Waiting for what another thread works out.
+//! Lets a task wait for a result from another thread.
 
 use atomic_waker::AtomicWaker;
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
-/// A value on its way from a thread to the one task that waits for it.
+/// A slot for one value, sent by a thread to the single task that waits for it.
 pub(crate) struct ThreadReply<T> {
     value: Mutex<Option<T>>,
     waker: AtomicWaker,
@@ -21,7 +21,7 @@ impl<T> Default for ThreadReply<T> {
 }
 
 impl<T> ThreadReply<T> {
-    /// Hands the value over.
+    /// Stores the value and wakes the task.
     pub(crate) fn give(&self, value: T) {
         *self.lock() = Some(value);
         self.waker.wake();
@@ -36,7 +36,7 @@ impl<T> ThreadReply<T> {
         .await
     }
 
-    /// It is never left half changed.
+    /// Ignores poisoning, because the slot is never left partly modified.
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
         self.value.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -49,11 +49,11 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_value_arrives_whoever_comes_first() {
+    fn the_value_arrives_whether_it_is_sent_before_or_after_the_wait() {
         for is_early in [true, false] {
             let reply = Arc::new(ThreadReply::default());
-            let theirs = Arc::clone(&reply);
-            let thread = std::thread::spawn(move || theirs.give(7));
+            let sender = Arc::clone(&reply);
+            let thread = std::thread::spawn(move || sender.give(7));
             if is_early {
                 thread.join().unwrap();
             }

@@ -1,4 +1,4 @@
-//! Writes the shapes of all messages and methods as tables, for those who speak of them in another form than protobuf.
+//! Generates the schema of all messages and methods as static tables, for code that maps them to formats other than protobuf.
 
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
@@ -6,7 +6,7 @@ use prost_types::{
 };
 use std::fmt::Write as _;
 
-/// The text of a Rust module with a static for each type, and the list of all methods.
+/// The source of a Rust module with a static for each type, and the list of all methods.
 pub(crate) fn tables(
     descriptors: &FileDescriptorSet,
 ) -> Result<String, Box<dyn std::error::Error>> {
@@ -115,6 +115,6 @@ fn kind_of(field: &FieldDescriptorProto) -> Result<String, Box<dyn std::error::E
         Type::Bytes => "Kind::Bytes".to_owned(),
         Type::Enum => format!("Kind::Enum(&{})", identifier(field.type_name())),
         Type::Message => format!("Kind::Message(&{})", identifier(field.type_name())),
-        other => return Err(format!("{}: no table knows {other:?} yet", field.name()).into()),
+        other => return Err(format!("{}: unsupported field type {other:?}", field.name()).into()),
     })
 }

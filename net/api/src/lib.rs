@@ -1,13 +1,13 @@
 //! The etcd v3 API as protobuf messages.
 //!
-//! Package names, field names and numbers are etcd's; the texts under `proto/` are Reeve's own. Every `bytes` field is a
-//! [`bytes::Bytes`], so that decoding from a `Bytes` borrows the request's memory instead of copying it. For each service
-//! there is a module with its method paths, for example [`etcdserverpb::kv_methods::PUT`].
+//! Package names, field names and field numbers are etcd's; the files under `proto/` are Reeve's own. Every `bytes` field is a
+//! [`bytes::Bytes`], so decoding from a `Bytes` shares the request's memory instead of copying it. Each service has a module with
+//! its method paths, for example [`etcdserverpb::kv_methods::PUT`].
 
-/// Declares a module with the messages that were generated for one package.
+/// Declares a module with the generated messages of one package.
 ///
-/// Their code finds the messages of another package, such as etcd's header, by going up once for each part of its own name. So a
-/// package with dots needs as many modules, as [`grpc`] has them.
+/// The generated code refers to other packages, such as etcd's header, with one `super` per component of its own package name. A
+/// dotted package therefore needs that many nested modules, as in [`grpc`].
 macro_rules! generated {
     ($(#[$doc:meta])* $name:ident, $package:literal) => {
         $(#[$doc])*
@@ -28,9 +28,9 @@ generated!(
     etcdserverpb,
     "etcdserverpb"
 );
-/// What gRPC itself defines.
+/// The packages that gRPC itself defines.
 pub mod grpc {
-    /// Whether a server is well.
+    /// The gRPC health checking protocol.
     pub mod health {
         generated!(
             /// The health service of gRPC.
@@ -42,7 +42,7 @@ pub mod grpc {
 pub use grpc::health::v1 as health;
 
 generated!(
-    /// Leases as they are stored.
+    /// The stored form of leases.
     leasepb,
     "leasepb"
 );

@@ -1,4 +1,4 @@
-//! Checks of what the generator made of the texts.
+//! Tests of the generated code.
 
 use crate::{etcdserverpb, mvccpb};
 use bytes::Bytes;

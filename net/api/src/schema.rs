@@ -1,11 +1,11 @@
-//! The shapes of all messages and methods, as tables made of the texts: for translations between protobuf and other forms.
+//! The schema of all messages and methods, generated from the `.proto` files, for translating between protobuf and other formats.
 
-/// A message.
+/// A message type.
 #[derive(Debug)]
 pub struct Message {
     /// Its full name, such as `etcdserverpb.PutRequest`.
     pub name: &'static str,
-    /// Its fields in the order of the text.
+    /// Its fields, in declaration order.
     pub fields: &'static [Field],
 }
 
@@ -14,19 +14,19 @@ pub struct Message {
 pub struct Field {
     /// Its number on the wire.
     pub number: u32,
-    /// Its name in the text.
+    /// Its name in the `.proto` file.
     pub name: &'static str,
     /// Its name in lowerCamelCase.
     pub json_name: &'static str,
-    /// What it holds.
+    /// Its type.
     pub kind: Kind,
-    /// Whether it may stand several times.
+    /// Whether it is `repeated`.
     pub is_list: bool,
-    /// The full name of the group of fields of which only one may stand.
+    /// The full name of the `oneof` that it belongs to, if any.
     pub oneof: Option<&'static str>,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// `bool`
@@ -43,13 +43,13 @@ pub enum Kind {
     Text,
     /// `bytes`
     Bytes,
-    /// One of some names.
+    /// An enum value.
     Enum(&'static Enum),
-    /// A message.
+    /// A nested message.
     Message(&'static Message),
 }
 
-/// Names for numbers.
+/// An enum type.
 #[derive(Debug)]
 pub struct Enum {
     /// Each name with its number.
@@ -61,13 +61,13 @@ pub struct Enum {
 pub struct Method {
     /// Its path, such as `/etcdserverpb.KV/Put`.
     pub path: &'static str,
-    /// What it takes.
+    /// The request type.
     pub request: &'static Message,
-    /// What it answers.
+    /// The response type.
     pub response: &'static Message,
-    /// Whether it takes any number of requests.
+    /// Whether it is client-streaming.
     pub streams_requests: bool,
-    /// Whether it answers with any number of responses.
+    /// Whether it is server-streaming.
     pub streams_responses: bool,
 }
 
@@ -75,14 +75,14 @@ impl Message {
     /// The field with this number.
     #[must_use]
     pub fn field(&self, number: u32) -> Option<&'static Field> {
-        // Most fields stand where their number says.
+        // Most fields are numbered consecutively, so try that position first.
         let guess = self.fields.get(number.wrapping_sub(1) as usize);
         guess
             .filter(|field| field.number == number)
             .or_else(|| self.fields.iter().find(|field| field.number == number))
     }
 
-    /// The field with this name, in either form.
+    /// The field with this protobuf name or JSON name.
     #[must_use]
     pub fn field_named(&self, name: &str) -> Option<&'static Field> {
         let by_json_name = self.fields.iter().find(|field| field.json_name == name);

@@ -1,19 +1,18 @@
-//! Where clients reach the cluster of a domain: `_etcd-client-ssl._tcp` names the servers that speak TLS, `_etcd-client._tcp` the
-//! others.
+//! Discovers a cluster's client endpoints from SRV records: `_etcd-client-ssl._tcp` for TLS and `_etcd-client._tcp` for plaintext.
 
 use crate::{Lookup, Service};
 
-/// A server that a record names.
+/// A client endpoint from an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientEndpoint {
-    /// Whether it speaks TLS.
+    /// Whether the endpoint uses TLS.
     pub is_secure: bool,
-    /// The record.
+    /// The SRV record.
     pub service: Service,
 }
 
 impl ClientEndpoint {
-    /// As clients write it.
+    /// The endpoint as a URL.
     #[must_use]
     pub fn url(&self) -> String {
         let scheme = if self.is_secure { "https" } else { "http" };
@@ -22,20 +21,21 @@ impl ClientEndpoint {
     }
 }
 
-/// A host with its port, as URLs have them.
+/// Formats `host:port` for a URL, with brackets around an IPv6 address.
 #[must_use]
 pub fn authority(host: &str, port: u16) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 
-/// The servers of a domain's cluster. `suffix` tells several clusters apart; it is empty for one without a name. Blocks as `lookup`
-/// does.
+/// The client endpoints of a domain's cluster. `suffix` selects one of several clusters, and is empty for the unnamed one. Blocks
+/// if `lookup` does.
 ///
 /// # Errors
-/// There are no records of either kind; the text is that of etcd.
+/// Both lookups failed. The message is etcd's.
 pub fn client_endpoints(
     domain: &str,
     suffix: &str,

@@ -11,13 +11,13 @@ pub use reverse::host_names;
 
 use resolver::Resolver;
 
-/// Finds the services of a name, or says why there are none. It may block.
+/// A function that looks up the SRV records of a name. It may block.
 pub type Lookup = fn(&str) -> Result<Vec<Service>, String>;
 
-/// The services that the records of a name tell of, as the system's resolver is configured. Blocks.
+/// Looks up the SRV records of a name, using the system's resolver configuration. Blocks.
 ///
 /// # Errors
-/// Why there are none, in the words of Go.
+/// Why the lookup failed, with Go's message.
 pub fn services(name: &str) -> Result<Vec<Service>, String> {
     let found = Resolver::of_system().services(name);
     found.map_err(|error| error.to_string())

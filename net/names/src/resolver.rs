@@ -13,22 +13,22 @@ use std::time::{Duration, Instant};
 const PORT: u16 = 53;
 const CONFIGURATION: &str = "/etc/resolv.conf";
 
-/// No answer by UDP is larger than this, whatever its sender thinks.
+/// The maximum size of a UDP response.
 const MAX_DATAGRAM: usize = 64 << 10;
 
-/// Names of the search list that are tried.
+/// The maximum number of search domains that are tried.
 const MAX_SEARCHED: usize = 6;
 
-/// One service at one place.
+/// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The host's name, without the dot at its end.
+    /// The host name, without the trailing dot.
     pub target: String,
-    /// Its port.
+    /// The port.
     pub port: u16,
-    /// Those with the lowest number come first.
+    /// Records with a lower priority value are preferred.
     pub priority: u16,
-    /// Its share among those with the same priority.
+    /// The relative weight among records of the same priority.
     pub weight: u16,
 }
 
@@ -70,30 +70,23 @@ impl Record for Pointer {
     }
 }
 
-/// Why there are no records.
+/// Why a lookup failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LookupError {
-    /// The name is none.
+    /// The name is invalid, or there is no server to query.
     #[error("lookup {name}: {why}")]
-    Name {
-        /// As it was asked for.
-        name: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A server said, or did not say, something.
+    Name { name: String, why: String },
+    /// A name server returned an error or did not respond.
     #[error("lookup {name} on {server}: {why}")]
     Server {
-        /// The name that was asked for.
         name: String,
-        /// Who was asked.
         server: SocketAddr,
-        /// What came of it, in Go's words where it has some.
+        /// The cause, with Go's message where Go has one.
         why: Failure,
     },
 }
 
-/// What can go wrong with one server.
+/// Why a query to one server failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     #[error("no such host")]
@@ -115,33 +108,33 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Whom to ask, and how patiently.
+/// The resolver settings from resolv.conf.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Resolver {
     pub(super) servers: Vec<SocketAddr>,
-    /// What may follow a name that is not whole.
+    /// The search domains for relative names.
     pub(super) search: Vec<String>,
-    /// Dots from which on a name is first taken as whole.
+    /// `ndots`: a name with at least this many dots is tried as an absolute name first.
     pub(super) dots: usize,
-    /// For one attempt with one server.
+    /// The timeout of one attempt with one server.
     pub(super) timeout: Duration,
     pub(super) attempts: u32,
-    /// Ask by TCP from the start.
+    /// Use TCP instead of UDP.
     pub(super) by_tcp: bool,
 }
 
 impl Resolver {
-    /// As the system is configured; without a configuration, the server of this machine.
+    /// The system's settings. Without a resolv.conf, the local name server is used.
     pub(super) fn of_system() -> Self {
         Self::configured(&std::fs::read(CONFIGURATION).unwrap_or_default())
     }
 
-    /// As this text of a resolv.conf says. Lines that make no sense are passed over, as the system's resolver does.
+    /// Parses a resolv.conf. Invalid lines are ignored, as in the system's resolver.
     fn configured(text: &[u8]) -> Self {
         let (config, _) = resolv_conf::Config::parse_with_errors(text);
         let servers = config.get_nameservers_or_local();
         Resolver {
-            servers: servers.into_iter().map(place_of).collect(),
+            servers: servers.into_iter().map(server_address).collect(),
             search: config
                 .get_last_search_or_domain()
                 .take(MAX_SEARCHED)
@@ -154,16 +147,16 @@ impl Resolver {
         }
     }
 
-    /// The services of this name, as the records order them: by priority, then by weight.
+    /// The SRV records of a name, sorted by priority and then by weight.
     ///
     /// # Errors
-    /// [`LookupError`], that of the first form of the name if all forms fail.
+    /// The [`LookupError`] of the first candidate name, if all candidates fail.
     pub(super) fn services(&self, name: &str) -> Result<Vec<Service>, LookupError> {
         let mut first = None;
-        for name in self.forms(name) {
-            match self.ask_all::<Service>(&name) {
+        for name in self.candidates(name) {
+            match self.query_all::<Service>(&name) {
                 Ok(mut services) => {
-                    services.sort_by_key(|it| (it.priority, u16::MAX - it.weight));
+                    services.sort_by_key(|service| (service.priority, u16::MAX - service.weight));
                     return Ok(services);
                 }
                 Err(error) => {
@@ -179,30 +172,31 @@ impl Resolver {
 
     /// The host names in the PTR records of an absolute name.
     pub(super) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
-        let records = self.ask_all::<Pointer>(name)?;
+        let records = self.query_all::<Pointer>(name)?;
         Ok(records.into_iter().map(|pointer| pointer.0).collect())
     }
 
-    /// The name itself and the name with what is searched, in the order in which they are tried.
-    fn forms(&self, name: &str) -> Vec<String> {
-        let Some(whole) = name.strip_suffix('.') else {
-            let mut forms: Vec<String> = self
+    /// The names to query, in order: the name itself and the name with each search domain.
+    fn candidates(&self, name: &str) -> Vec<String> {
+        let Some(absolute) = name.strip_suffix('.') else {
+            let mut candidates: Vec<String> = self
                 .search
                 .iter()
                 .map(|suffix| format!("{name}.{}", suffix.trim_end_matches('.')))
                 .collect();
-            let itself = match name.matches('.').count() >= self.dots {
-                true => 0,
-                false => forms.len(),
+            let itself = if name.matches('.').count() >= self.dots {
+                0
+            } else {
+                candidates.len()
             };
-            forms.insert(itself, name.to_owned());
-            return forms;
+            candidates.insert(itself, name.to_owned());
+            return candidates;
         };
-        vec![whole.to_owned()]
+        vec![absolute.to_owned()]
     }
 
-    /// Asks one server after the other, and all of them again.
-    fn ask_all<R: Record>(&self, name: &str) -> Result<Vec<R>, LookupError> {
+    /// Queries each server in turn, for the configured number of attempts.
+    fn query_all<R: Record>(&self, name: &str) -> Result<Vec<R>, LookupError> {
         let unusable = |why: simple_dns::SimpleDnsError| LookupError::Name {
             name: name.to_owned(),
             why: why.to_string(),
@@ -211,7 +205,7 @@ impl Resolver {
         let mut last = None;
         for _ in 0..self.attempts {
             for &server in &self.servers {
-                let why = match self.ask(server, &asked) {
+                let why = match self.query(server, &asked) {
                     Ok(records) => return Ok(records),
                     Err(why) => why,
                 };
@@ -229,7 +223,7 @@ impl Resolver {
         }))
     }
 
-    fn ask<R: Record>(&self, server: SocketAddr, name: &Name<'_>) -> Result<Vec<R>, Failure> {
+    fn query<R: Record>(&self, server: SocketAddr, name: &Name<'_>) -> Result<Vec<R>, Failure> {
         let id = random_id();
         let other = |error: simple_dns::SimpleDnsError| Failure::Other(error.to_string());
         let mut query = Packet::new_query(id);
@@ -245,7 +239,7 @@ impl Resolver {
             }
         }
         let answer = self.exchange_by_tcp(server, &query)?;
-        let is_answer = answers::<R>(&answer, id, name);
+        let is_answer = is_response_to::<R>(&answer, id, name);
         let records = is_answer.then(|| read_answer(&answer)).transpose()?;
         records.flatten().ok_or(Failure::Misbehaving)
     }
@@ -262,7 +256,7 @@ impl Resolver {
             SocketAddr::V6(_) => ([0_u16; 8], 0).into(),
         };
         let socket = UdpSocket::bind(any)?;
-        // From here on the kernel drops what comes from elsewhere.
+        // After `connect`, the kernel drops datagrams from other addresses.
         socket.connect(server)?;
         socket.send(query)?;
         let deadline = Instant::now() + self.timeout;
@@ -270,10 +264,10 @@ impl Resolver {
         loop {
             socket.set_read_timeout(Some(left(deadline)?))?;
             let length = socket.recv(&mut buffer)?;
-            // What does not answer this question was sent by somebody else, or for an earlier one.
+            // Skip datagrams that are spoofed or that respond to an earlier query.
             if let Some(answer) = buffer
                 .get(..length)
-                .filter(|bytes| answers::<R>(bytes, id, name))
+                .filter(|bytes| is_response_to::<R>(bytes, id, name))
             {
                 return Ok(answer.to_vec());
             }
@@ -290,25 +284,25 @@ impl Resolver {
         stream.set_write_timeout(Some(left(deadline)?))?;
         stream.write_all(&framed)?;
         let mut length = [0; 2];
-        read_by(&mut stream, &mut length, deadline)?;
+        read_with_deadline(&mut stream, &mut length, deadline)?;
         let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-        read_by(&mut stream, &mut answer, deadline)?;
+        read_with_deadline(&mut stream, &mut answer, deadline)?;
         Ok(answer)
     }
 }
 
-/// Where a server of names is asked. An address of one link only means something together with its zone.
-fn place_of(server: ScopedIp) -> SocketAddr {
+/// The socket address of a name server. A link-local address needs its zone.
+fn server_address(server: ScopedIp) -> SocketAddr {
     match server {
         ScopedIp::V6(address, Some(zone)) => {
-            SocketAddrV6::new(address, PORT, 0, number_of(&zone)).into()
+            SocketAddrV6::new(address, PORT, 0, zone_index(&zone)).into()
         }
         server => SocketAddr::new(server.into(), PORT),
     }
 }
 
-/// The number of a zone, which is written as that or as the name of an interface; 0 for one that there is not.
-fn number_of(zone: &str) -> u32 {
+/// The index of a zone that is given as a number or an interface name; 0 if there is no such interface.
+fn zone_index(zone: &str) -> u32 {
     let named = || {
         let any = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).ok()?;
         name_to_index(&any, zone).ok()
@@ -316,7 +310,11 @@ fn number_of(zone: &str) -> u32 {
     zone.parse().ok().or_else(named).unwrap_or_default()
 }
 
-fn read_by(stream: &mut TcpStream, into: &mut [u8], deadline: Instant) -> Result<(), Failure> {
+fn read_with_deadline(
+    stream: &mut TcpStream,
+    into: &mut [u8],
+    deadline: Instant,
+) -> Result<(), Failure> {
     let mut filled = 0;
     while filled < into.len() {
         stream.set_read_timeout(Some(left(deadline)?))?;
@@ -339,14 +337,14 @@ fn left(deadline: Instant) -> Result<Duration, Failure> {
     Ok(left)
 }
 
-/// A number that cannot be foretold, so that nobody answers in the server's place.
+/// An unpredictable query ID, which makes spoofing a response harder.
 fn random_id() -> u16 {
     let random = RandomState::new().build_hasher().finish();
     (random & 0xffff) as u16
 }
 
-/// Whether these bytes answer this very question.
-fn answers<R: Record>(bytes: &[u8], id: u16, name: &Name<'_>) -> bool {
+/// Whether these bytes are the response to this query.
+fn is_response_to<R: Record>(bytes: &[u8], id: u16, name: &Name<'_>) -> bool {
     let Ok(packet) = Packet::parse(bytes) else {
         return false;
     };

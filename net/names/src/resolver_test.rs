@@ -1,4 +1,4 @@
-//! The resolver against a server of this process, and what it reads from configurations and answers.
+//! Tests of the resolver against an in-process name server, and of parsing configurations and responses.
 
 use super::*;
 use crate::fuzz;
@@ -11,37 +11,37 @@ use std::sync::{Arc, Mutex};
 /// A record: name, priority, weight, port, target.
 type Record = (&'static str, u16, u16, u16, &'static str);
 
-/// How a server answers.
+/// How the test server behaves.
 #[derive(Clone, Copy, Default)]
-struct Manners {
-    /// By UDP it only says that there is more.
-    cuts_off: bool,
-    /// It sends answers to other questions first.
-    confuses: bool,
-    /// It says that it is broken.
+struct Behavior {
+    /// It sends only truncated responses over UDP.
+    truncates: bool,
+    /// It first sends garbage and a response to another query.
+    sends_decoys: bool,
+    /// It responds with SERVFAIL.
     fails: bool,
 }
 
-/// A server of names on the loopback, until it is dropped.
+/// A name server on the loopback interface, which runs until it is dropped.
 struct NameServer {
     address: SocketAddr,
-    /// Questions so far.
-    asked: Arc<AtomicU32>,
+    /// The number of UDP queries received.
+    queries: Arc<AtomicU32>,
     ends: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 impl NameServer {
-    fn start(records: &[Record], manners: Manners) -> Self {
+    fn start(records: &[Record], behavior: Behavior) -> Self {
         let (udp, tcp) = sockets();
         let address = udp.local_addr().unwrap();
-        let (asked, ends) = (
+        let (queries, ends) = (
             Arc::new(AtomicU32::new(0)),
             Arc::new(AtomicBool::new(false)),
         );
         let records = Arc::new(Mutex::new(records.to_vec()));
         let by_udp = {
-            let (asked, ends) = (Arc::clone(&asked), Arc::clone(&ends));
+            let (queries, ends) = (Arc::clone(&queries), Arc::clone(&ends));
             let records = Arc::clone(&records);
             std::thread::spawn(move || {
                 let mut buffer = [0; 1500];
@@ -49,16 +49,16 @@ impl NameServer {
                     let Ok((length, from)) = udp.recv_from(&mut buffer) else {
                         continue;
                     };
-                    asked.fetch_add(1, Ordering::Relaxed);
+                    queries.fetch_add(1, Ordering::Relaxed);
                     let query = &buffer[..length];
-                    if manners.confuses {
+                    if behavior.sends_decoys {
                         udp.send_to(b"nonsense", from).unwrap();
                         let mut other = query.to_vec();
                         other[0] ^= 0xff;
-                        let other = answer(&other, &records.lock().unwrap(), Manners::default());
+                        let other = answer(&other, &records.lock().unwrap(), Behavior::default());
                         udp.send_to(&other, from).unwrap();
                     }
-                    let answer = answer(query, &records.lock().unwrap(), manners);
+                    let answer = answer(query, &records.lock().unwrap(), behavior);
                     udp.send_to(&answer, from).unwrap();
                 }
             })
@@ -76,13 +76,13 @@ impl NameServer {
                     stream.read_exact(&mut length).unwrap();
                     let mut query = vec![0; usize::from(u16::from_be_bytes(length))];
                     stream.read_exact(&mut query).unwrap();
-                    let manners = Manners {
-                        cuts_off: false,
-                        ..manners
+                    let behavior = Behavior {
+                        truncates: false,
+                        ..behavior
                     };
-                    let answer = answer(&query, &records.lock().unwrap(), manners);
+                    let answer = answer(&query, &records.lock().unwrap(), behavior);
                     let length = u16::try_from(answer.len()).unwrap();
-                    // In two pieces, as networks do.
+                    // Write in two pieces, as a network may deliver them.
                     stream.write_all(&length.to_be_bytes()).unwrap();
                     stream.write_all(&answer).unwrap();
                 }
@@ -90,7 +90,7 @@ impl NameServer {
         };
         NameServer {
             address,
-            asked,
+            queries,
             ends,
             threads: vec![by_udp, by_tcp],
         }
@@ -118,7 +118,7 @@ impl Drop for NameServer {
     }
 }
 
-/// One port for both kinds of questions.
+/// A UDP socket and a TCP listener on the same port.
 fn sockets() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -131,13 +131,13 @@ fn sockets() -> (UdpSocket, TcpListener) {
     }
 }
 
-fn answer(query: &[u8], records: &[Record], manners: Manners) -> Vec<u8> {
+fn answer(query: &[u8], records: &[Record], behavior: Behavior) -> Vec<u8> {
     let query = Packet::parse(query).unwrap();
     let question = query.questions[0].clone();
     let mut answer = Packet::new_reply(query.id());
-    if manners.fails {
+    if behavior.fails {
         *answer.rcode_mut() = RCODE::ServerFailure;
-    } else if manners.cuts_off {
+    } else if behavior.truncates {
         answer.set_flags(PacketFlag::TRUNCATION);
     } else {
         for (_, priority, weight, port, target) in records
@@ -173,7 +173,7 @@ const RECORDS: [Record; 3] = [
 
 fn hosts(found: Result<Vec<Service>, LookupError>) -> Vec<String> {
     let found = found.unwrap();
-    let host = |it: &Service| format!("{}:{}", it.target, it.port);
+    let host = |service: &Service| format!("{}:{}", service.target, service.port);
     found.iter().map(host).collect()
 }
 
@@ -184,70 +184,78 @@ const ORDERED: [&str; 3] = [
 ];
 
 #[test]
-fn services_come_by_priority_and_weight() {
-    let server = NameServer::start(&RECORDS, Manners::default());
+fn records_are_sorted_by_priority_and_weight() {
+    let server = NameServer::start(&RECORDS, Behavior::default());
     assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
     let whole = format!("{NAME}.");
     assert_eq!(hosts(server.resolver().services(&whole)), ORDERED);
 }
 
 #[test]
-fn an_answer_that_is_cut_off_is_asked_for_by_tcp() {
-    let cuts_off = Manners {
-        cuts_off: true,
-        ..Manners::default()
+fn a_truncated_response_is_retried_over_tcp() {
+    let truncates = Behavior {
+        truncates: true,
+        ..Behavior::default()
     };
-    let server = NameServer::start(&RECORDS, cuts_off);
+    let server = NameServer::start(&RECORDS, truncates);
     assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
     let by_tcp = Resolver {
         by_tcp: true,
         ..server.resolver()
     };
     assert_eq!(hosts(by_tcp.services(NAME)), ORDERED);
-    assert_eq!(server.asked.load(Ordering::Relaxed), 1);
+    assert_eq!(server.queries.load(Ordering::Relaxed), 1);
 }
 
 #[test]
-fn answers_to_other_questions_are_passed_over() {
-    let confuses = Manners {
-        confuses: true,
-        ..Manners::default()
+fn responses_to_other_queries_are_ignored() {
+    let sends_decoys = Behavior {
+        sends_decoys: true,
+        ..Behavior::default()
     };
-    let server = NameServer::start(&RECORDS, confuses);
+    let server = NameServer::start(&RECORDS, sends_decoys);
     assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
 }
 
 #[test]
-fn failures_have_the_words_of_go() {
-    let server = NameServer::start(&RECORDS, Manners::default());
+fn errors_have_gos_messages() {
+    let server = NameServer::start(&RECORDS, Behavior::default());
     let address = server.address;
     let resolver = server.resolver();
     let refused = resolver.services("_none._tcp.example.org").unwrap_err();
     let expected = format!("lookup _none._tcp.example.org on {address}: no such host");
     assert_eq!(refused.to_string(), expected);
-    assert_eq!(server.asked.load(Ordering::Relaxed), 1, "that is final");
-    let fails = Manners {
+    assert_eq!(
+        server.queries.load(Ordering::Relaxed),
+        1,
+        "NXDOMAIN is not retried"
+    );
+    let fails = Behavior {
         fails: true,
-        ..Manners::default()
+        ..Behavior::default()
     };
     let broken = NameServer::start(&RECORDS, fails);
     let refused = broken.resolver().services(NAME).unwrap_err();
     let expected = format!("lookup {NAME} on {}: server misbehaving", broken.address);
     assert_eq!(refused.to_string(), expected);
-    assert_eq!(broken.asked.load(Ordering::Relaxed), 2, "it is asked again");
-    // The next server is asked.
+    assert_eq!(
+        broken.queries.load(Ordering::Relaxed),
+        2,
+        "SERVFAIL is retried"
+    );
+    // After a failure, the next server is queried.
     let both = Resolver {
         servers: vec![broken.address, address],
         ..resolver
     };
     assert_eq!(hosts(both.services(NAME)), ORDERED);
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let patient = Resolver {
+    let short_timeout = Resolver {
         servers: vec![silent.local_addr().unwrap()],
         timeout: Duration::from_millis(20),
         ..both
     };
-    let refused = patient.services(NAME).unwrap_err().to_string();
+    let refused = short_timeout.services(NAME).unwrap_err().to_string();
     assert!(refused.ends_with(": i/o timeout"), "{refused}");
 }
 
@@ -267,32 +275,32 @@ fn the_systems_configuration_is_followed() {
     };
     assert_eq!(resolver, expected);
     assert_eq!(
-        resolver.forms("x.y.z"),
+        resolver.candidates("x.y.z"),
         ["x.y.z.a.example", "x.y.z.b.example", "x.y.z"]
     );
     assert_eq!(
-        resolver.forms("w.x.y.z"),
+        resolver.candidates("w.x.y.z"),
         ["w.x.y.z", "w.x.y.z.a.example", "w.x.y.z.b.example"]
     );
-    assert_eq!(resolver.forms("x.y."), ["x.y"]);
+    assert_eq!(resolver.candidates("x.y."), ["x.y"]);
     let without = Resolver::configured(b"");
     assert_eq!(without.servers[0], "127.0.0.1:53".parse().unwrap());
 }
 
-/// Without its zone, an address of one link cannot be reached.
+/// A link-local address is unreachable without its zone.
 #[test]
 fn the_zone_of_a_name_server_is_kept() {
     let text = b"nameserver fe80::1%7\nnameserver fe80::2%lo\nnameserver fe80::3%nosuch\n";
     let servers = Resolver::configured(text).servers;
     let at = |address: &str, zone| SocketAddrV6::new(address.parse().unwrap(), PORT, 0, zone);
-    // The loopback is the first interface of every Linux.
+    // On Linux, the loopback interface always has index 1.
     let expected = [at("fe80::1", 7), at("fe80::2", 1), at("fe80::3", 0)];
     assert_eq!(servers, expected.map(SocketAddr::V6));
 }
 
 #[test]
-fn a_name_that_is_none_is_refused() {
-    let server = NameServer::start(&[], Manners::default());
+fn an_invalid_name_is_rejected() {
+    let server = NameServer::start(&[], Behavior::default());
     let long = "x".repeat(64);
     let refused = server.resolver().services(&long).unwrap_err();
     assert!(refused.to_string().starts_with("lookup xxx"), "{refused}");
@@ -309,10 +317,10 @@ fn fuzz_answers() {
             .push(Question::new(name, kind, class, false));
         query.build_bytes_vec().unwrap()
     };
-    let seed = answer(&query, &RECORDS, Manners::default());
+    let seed = answer(&query, &RECORDS, Behavior::default());
     fuzz::run("answer of a name server", &[seed], |bytes| {
         let name = Name::new(NAME).unwrap();
-        let is_answer = answers::<Service>(bytes, 7, &name);
+        let is_answer = is_response_to::<Service>(bytes, 7, &name);
         let read = match read_answer::<Service>(bytes) {
             Ok(None) => 1,
             Ok(Some(services)) => 2 + services.len() as u64,

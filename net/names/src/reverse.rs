@@ -9,7 +9,7 @@ const HOSTS: &str = "/etc/hosts";
 /// All names of an address, without trailing dots: those in `/etc/hosts` or, if it has none, the PTR records. Blocks.
 ///
 /// # Errors
-/// Why there are none, in Go's words.
+/// Why the lookup failed, with Go's message.
 pub fn host_names(address: IpAddr) -> Result<Vec<String>, String> {
     let hosts = std::fs::read(HOSTS).unwrap_or_default();
     let listed = listed_names(&String::from_utf8_lossy(&hosts), address);

@@ -1,24 +1,24 @@
-//! Frames: what is sent as a whole and checked as a whole.
+//! Framing: each frame is sent and checksummed as a unit.
 //!
-//! A header of [`HEADER_BYTES`], all little-endian: length of the content (4), version (1), kind (1), bits that must be
-//! understood (2), and the checksum (8): XXH3 of the content, seeded with the 8 bytes before it.
+//! The header has [`HEADER_BYTES`] bytes, all little-endian: content length (4), version (1), kind (1), must-understand bits (2)
+//! and checksum (8). The checksum is the XXH3 of the content, seeded with the preceding 8 header bytes.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Bytes before the content of a frame.
+/// The size of a frame header.
 pub const HEADER_BYTES: usize = 16;
 
-/// The version of the frames that this build writes.
+/// The frame version that this build writes.
 pub(crate) const VERSION: u8 = 1;
 
-/// Content of a frame may have so many bytes until the handshake is done.
+/// The maximum content size of a frame during the handshake.
 pub const HANDSHAKE_BYTES: usize = 1 << 10;
 
-/// A reader that waits for the rest of a frame makes room for so many bytes at a time, whatever the frame announces.
+/// While a frame is incomplete, the reader grows its buffer by at least this much, regardless of the announced length.
 const STEP_BYTES: usize = 256 << 10;
 
-/// What a frame holds.
+/// The type of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameKind {
     /// A [`Hello`](crate::Hello).
@@ -27,13 +27,13 @@ pub enum FrameKind {
     Welcome,
     /// A [`Refusal`](crate::Refusal).
     Refusal,
-    /// A message of Raft.
+    /// A Raft message.
     Message,
-    /// Bytes that only the node understands.
+    /// An opaque message for the node.
     Parcel,
-    /// The dialler asks for a sign of life; the content comes back.
+    /// A liveness probe from the dialer. Its content is echoed.
     Ping,
-    /// The answer to a ping.
+    /// The response to a ping.
     Pong,
 }
 
@@ -67,39 +67,39 @@ impl FrameKind {
     }
 }
 
-/// A frame that has arrived whole.
+/// A complete, verified frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it holds.
+    /// The type of the content.
     pub kind: FrameKind,
     /// The content.
     pub content: Bytes,
 }
 
-/// Why the bytes of a connection make no sense any more. It has to end: nobody knows where the next frame begins.
+/// A framing error. The connection must be closed, because the start of the next frame is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The peer speaks a version that was not agreed on.
+    /// The frame version was not negotiated.
     #[error("frame of version {0}, which this release does not know")]
     Version(u8),
-    /// A later version wrote something that must not be overlooked.
+    /// A later version has set must-understand bits that this one does not know.
     #[error("frame of a later version: must-understand bits {0:#x}")]
     MustUnderstand(u16),
-    /// No such kind.
+    /// The frame kind is unknown.
     #[error("frame of kind {0}, which this release does not know")]
     Kind(u8),
     /// The frame is too large.
     #[error("frame of {length} bytes, {limit} are allowed")]
     TooLarge {
-        /// What it announces.
+        /// The announced length.
         length: usize,
-        /// What is allowed.
+        /// The maximum length.
         limit: usize,
     },
-    /// The content is not what was sent.
+    /// The content does not match its checksum.
     #[error("wrong checksum of a frame of {length} bytes")]
     Checksum {
-        /// Its length.
+        /// The length of the content.
         length: usize,
     },
 }
@@ -155,11 +155,11 @@ impl Header {
     }
 }
 
-/// Cuts the bytes of a connection into frames. It holds at most one frame, and of that only what has arrived, about.
+/// Splits a byte stream into frames. It buffers at most one frame, and allocates roughly in proportion to the bytes received.
 #[derive(Debug)]
 pub struct FrameReader {
     limit: usize,
-    /// The beginning of a header.
+    /// An incomplete header.
     head: Vec<u8>,
     header: Option<Header>,
     content: Vec<u8>,
@@ -177,15 +177,15 @@ impl FrameReader {
         }
     }
 
-    /// Allows frames of up to so many bytes from the next one on.
+    /// Changes the content size limit, starting with the next frame.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Takes bytes off the front of `bytes` until a frame is complete; `None` if all are taken before.
+    /// Consumes bytes from the front of `bytes` until a frame is complete. Returns `None` if the bytes run out first.
     ///
     /// # Errors
-    /// [`FrameError`]; the connection is of no use any more.
+    /// [`FrameError`]; the connection must then be closed.
     pub fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
         let header = match self.header {
             Some(header) => header,
@@ -197,7 +197,7 @@ impl FrameReader {
         if self.content.is_empty()
             && let Some((content, rest)) = bytes.split_at_checked(header.length)
         {
-            // A copy of its own: a small frame must not keep a large buffer alive.
+            // Copy the content, so that a small frame does not keep a large buffer alive.
             self.header = None;
             let content = Bytes::copy_from_slice(content);
             *bytes = rest;
@@ -205,7 +205,7 @@ impl FrameReader {
         }
         let missing = header.length - self.content.len();
         let (now, rest) = bytes.split_at(missing.min(bytes.len()));
-        self.make_room(now.len(), missing);
+        self.grow(now.len(), missing);
         self.content.extend_from_slice(now);
         *bytes = rest;
         if self.content.len() < header.length {
@@ -232,15 +232,16 @@ impl FrameReader {
         Ok(Some(header))
     }
 
-    /// Room for what is here, and for as much again as has arrived: whoever announces much and sends little gets little.
-    fn make_room(&mut self, now: usize, missing: usize) {
+    /// Grows the buffer in proportion to the bytes received, so that a peer cannot force a large allocation just by announcing a
+    /// large frame.
+    fn grow(&mut self, now: usize, missing: usize) {
         if self.content.capacity() - self.content.len() < now {
             let ahead = (self.content.len() + now).max(STEP_BYTES);
             self.content.reserve_exact(missing.min(ahead));
         }
     }
 
-    /// Bytes that the reader holds.
+    /// The capacity of the reader's buffer.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.content.capacity()

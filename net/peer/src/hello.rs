@@ -1,4 +1,4 @@
-//! The handshake: who dials, who answers, and whether they belong together.
+//! The handshake, in which two members identify themselves and check that they belong to the same cluster.
 
 use crate::MAGIC;
 use crate::frame::FrameKind;
@@ -10,22 +10,22 @@ use bytes::Bytes;
 use flatbuffers::FlatBufferBuilder;
 use reeve_raft::MemberId;
 
-/// The oldest version of frames and messages that this build speaks.
+/// The oldest protocol version that this build supports.
 pub const PROTOCOL_OLDEST: u16 = 1;
 
-/// The newest version of frames and messages that this build speaks.
+/// The newest protocol version that this build supports.
 pub const PROTOCOL_NEWEST: u16 = 1;
 
 const HELLO: &str = "RVH1";
 const WELCOME: &str = "RVW1";
 
-/// Bytes of a release's name that are taken from a peer.
+/// The maximum length of a peer's release name.
 const RELEASE_BYTES: usize = 64;
 
-/// Bytes of all peer URLs together: a hello has to fit into what an earlier build takes before the handshake is done.
+/// The maximum total length of the peer URLs. A hello must fit into the handshake frame limit of earlier builds.
 const URLS_BYTES: usize = 600;
 
-mod greeting {
+mod hello_field {
     use super::Slot;
     pub(super) const PROTOCOL_OLDEST: Slot = 1;
     pub(super) const PROTOCOL_NEWEST: Slot = 2;
@@ -39,7 +39,7 @@ mod greeting {
     pub(super) const PEER_URLS: Slot = 10;
 }
 
-mod answer {
+mod welcome_field {
     use super::Slot;
     pub(super) const PROTOCOL: Slot = 1;
     pub(super) const FROM: Slot = 2;
@@ -48,68 +48,69 @@ mod answer {
     pub(super) const RELEASE: Slot = 5;
 }
 
-/// This side, in every handshake.
+/// A member's identity, as sent in every handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Local {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: u64,
-    /// This member.
+    /// The member ID.
     pub member: MemberId,
-    /// A number drawn when the process started: it tells a restarted member from a second process of the same member.
+    /// A random number chosen at process start, which distinguishes a reconnecting process from a second process with the same
+    /// member ID.
     pub process: u64,
-    /// The version of what this build writes to logs and pages.
+    /// The version of the WAL and page formats that this build writes.
     pub format: u32,
-    /// The version text of this build.
+    /// The release name of this build.
     pub release: String,
 }
 
-/// What the dialling side says.
+/// The dialer's handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The oldest version that it speaks.
+    /// The oldest protocol version that the dialer supports.
     pub protocol_oldest: u16,
-    /// The newest version that it speaks.
+    /// The newest protocol version that the dialer supports.
     pub protocol_newest: u16,
-    /// Who it is.
+    /// The dialer's identity.
     pub from: Local,
-    /// Whom it means to reach.
+    /// The member that the dialer expects to reach.
     pub to: MemberId,
-    /// What the connection is for.
+    /// The lane that the connection carries.
     pub lane: Lane,
-    /// Where it is found by others: for a member that has not heard of it yet. Empty from a build that does not say.
+    /// The dialer's peer URLs, for an acceptor that does not know it yet. Older builds send none.
     pub peer_urls: Vec<String>,
 }
 
-/// What the answering side says if it takes the link.
+/// The acceptor's response if it accepts the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// The version spoken from now on.
+    /// The negotiated protocol version.
     pub protocol: u16,
-    /// Who it is; the cluster is the dialler's.
+    /// The acceptor's identity. Its cluster is the same as the dialer's.
     pub from: Local,
 }
 
-/// What is known here about a member that dials.
+/// The dialer's status in the acceptor's view of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// It belongs to the cluster.
+pub enum DialerStatus {
+    /// It is a member of the cluster.
     Member,
-    /// It is not known, or not yet; but it says where it is found, and there is nobody else who could tell who belongs to the
-    /// cluster.
+    /// It is unknown, but accepted provisionally: it has sent its URLs, and the acceptor has no leader from which to learn the
+    /// membership.
     Remote,
-    /// It is not known, or not yet.
+    /// It is unknown, possibly because its addition has not been applied yet.
     Unknown,
-    /// It was removed.
+    /// It was removed from the cluster.
     Removed,
-    /// It belongs to the cluster, but another process with its id is connected and lives.
+    /// It is a member, but another live process is connected with the same ID.
     Doubled,
 }
 
-/// Decides about a hello.
+/// Decides whether to accept a hello.
 ///
 /// # Errors
-/// Why the link is not taken.
-pub fn judge(hello: &Hello, local: &Local, standing: Standing) -> Result<Welcome, Refusal> {
+/// Why the link is rejected.
+pub fn check_hello(hello: &Hello, local: &Local, status: DialerStatus) -> Result<Welcome, Refusal> {
     let from = &hello.from;
     let protocol = hello.protocol_newest.min(PROTOCOL_NEWEST);
     if protocol < hello.protocol_oldest.max(PROTOCOL_OLDEST) {
@@ -134,14 +135,14 @@ pub fn judge(hello: &Hello, local: &Local, standing: Standing) -> Result<Welcome
     if member == local.member {
         return Err(Refusal::SameMember { member });
     }
-    match standing {
-        Standing::Member | Standing::Remote => Ok(Welcome {
+    match status {
+        DialerStatus::Member | DialerStatus::Remote => Ok(Welcome {
             protocol,
             from: local.clone(),
         }),
-        Standing::Unknown => Err(Refusal::UnknownMember { member }),
-        Standing::Removed => Err(Refusal::RemovedMember { member }),
-        Standing::Doubled => Err(Refusal::SameMember { member }),
+        DialerStatus::Unknown => Err(Refusal::UnknownMember { member }),
+        DialerStatus::Removed => Err(Refusal::RemovedMember { member }),
+        DialerStatus::Doubled => Err(Refusal::SameMember { member }),
     }
 }
 
@@ -151,19 +152,25 @@ fn release(local: &Local) -> &[u8] {
 }
 
 fn release_text(bytes: &[u8]) -> String {
-    shown(bytes.get(..RELEASE_BYTES).unwrap_or(bytes))
+    sanitize(bytes.get(..RELEASE_BYTES).unwrap_or(bytes))
 }
 
-/// A text of a peer, fit for logs.
-fn shown(bytes: &[u8]) -> String {
-    let shown = |character: char| match character.is_control() {
-        true => '?',
-        false => character,
+/// Sanitizes text from a peer for logging.
+fn sanitize(bytes: &[u8]) -> String {
+    let sanitize = |character: char| {
+        if character.is_control() {
+            '?'
+        } else {
+            character
+        }
     };
-    String::from_utf8_lossy(bytes).chars().map(shown).collect()
+    String::from_utf8_lossy(bytes)
+        .chars()
+        .map(sanitize)
+        .collect()
 }
 
-/// As many URLs as there is room for, with commas, which no URL of a member has.
+/// Joins as many URLs as fit, separated by commas, which valid peer URLs never contain.
 fn urls_text(urls: &[String]) -> String {
     let mut text = String::new();
     for url in urls {
@@ -178,13 +185,13 @@ fn urls_text(urls: &[String]) -> String {
 }
 
 fn urls(bytes: &[u8]) -> Vec<String> {
-    let text = shown(bytes.get(..URLS_BYTES).unwrap_or(bytes));
+    let text = sanitize(bytes.get(..URLS_BYTES).unwrap_or(bytes));
     let urls = text.split(',').filter(|url| !url.is_empty());
     urls.map(str::to_owned).collect()
 }
 
 impl Hello {
-    /// A hello of this build.
+    /// Creates a hello with this build's protocol versions.
     #[must_use]
     pub fn new(from: &Local, to: MemberId, lane: Lane) -> Self {
         Hello {
@@ -197,14 +204,14 @@ impl Hello {
         }
     }
 
-    /// With what others find the sender by. Of very many URLs only the first are said.
+    /// Sets the sender's peer URLs. URLs beyond the size limit are not sent.
     #[must_use]
     pub fn with_peer_urls(mut self, peer_urls: Vec<String>) -> Self {
         self.peer_urls = peer_urls;
         self
     }
 
-    /// Appends what a connection begins with.
+    /// Appends the magic and the hello frame, which start a connection.
     pub fn push(&self, output: &mut Output) {
         let mut builder = FlatBufferBuilder::new();
         let release = builder.create_vector(release(&self.from));
@@ -212,17 +219,17 @@ impl Hello {
         let urls = (!urls.is_empty()).then(|| builder.create_vector(urls.as_bytes()));
         let start = builder.start_table();
         if let Some(urls) = urls {
-            builder.push_slot_always(entry(greeting::PEER_URLS), urls);
+            builder.push_slot_always(entry(hello_field::PEER_URLS), urls);
         }
-        builder.push_slot(entry(greeting::CLUSTER), self.from.cluster, 0);
-        builder.push_slot(entry(greeting::FROM), self.from.member, 0);
-        builder.push_slot(entry(greeting::TO), self.to, 0);
-        builder.push_slot(entry(greeting::PROCESS), self.from.process, 0);
-        builder.push_slot(entry(greeting::FORMAT), self.from.format, 0);
-        builder.push_slot_always(entry(greeting::RELEASE), release);
-        builder.push_slot(entry(greeting::PROTOCOL_OLDEST), self.protocol_oldest, 0);
-        builder.push_slot(entry(greeting::PROTOCOL_NEWEST), self.protocol_newest, 0);
-        builder.push_slot(entry(greeting::LANE), self.lane.to_byte(), 0);
+        builder.push_slot(entry(hello_field::CLUSTER), self.from.cluster, 0);
+        builder.push_slot(entry(hello_field::FROM), self.from.member, 0);
+        builder.push_slot(entry(hello_field::TO), self.to, 0);
+        builder.push_slot(entry(hello_field::PROCESS), self.from.process, 0);
+        builder.push_slot(entry(hello_field::FORMAT), self.from.format, 0);
+        builder.push_slot_always(entry(hello_field::RELEASE), release);
+        builder.push_slot(entry(hello_field::PROTOCOL_OLDEST), self.protocol_oldest, 0);
+        builder.push_slot(entry(hello_field::PROTOCOL_NEWEST), self.protocol_newest, 0);
+        builder.push_slot(entry(hello_field::LANE), self.lane.to_byte(), 0);
         let root = builder.end_table(start);
         builder.finish(root, Some(HELLO));
         output.push_bytes(MAGIC);
@@ -236,52 +243,52 @@ impl Hello {
     /// [`Malformed`].
     pub fn read(content: &[u8]) -> Result<Hello, Malformed> {
         let table = Table::root(content, HELLO)?;
-        let lane = Lane::from_byte(table.byte(greeting::LANE)?);
+        let lane = Lane::from_byte(table.u8(hello_field::LANE)?);
         Ok(Hello {
-            protocol_oldest: table.half(greeting::PROTOCOL_OLDEST)?,
-            protocol_newest: table.half(greeting::PROTOCOL_NEWEST)?,
+            protocol_oldest: table.u16(hello_field::PROTOCOL_OLDEST)?,
+            protocol_newest: table.u16(hello_field::PROTOCOL_NEWEST)?,
             from: Local {
-                cluster: table.number(greeting::CLUSTER)?,
-                member: table.number(greeting::FROM)?,
-                process: table.number(greeting::PROCESS)?,
-                format: table.word(greeting::FORMAT)?,
-                release: release_text(table.vector(greeting::RELEASE, 1)?),
+                cluster: table.u64(hello_field::CLUSTER)?,
+                member: table.u64(hello_field::FROM)?,
+                process: table.u64(hello_field::PROCESS)?,
+                format: table.u32(hello_field::FORMAT)?,
+                release: release_text(table.vector(hello_field::RELEASE, 1)?),
             },
-            to: table.number(greeting::TO)?,
+            to: table.u64(hello_field::TO)?,
             lane: lane.ok_or(Malformed::Field("lane"))?,
-            peer_urls: urls(table.vector(greeting::PEER_URLS, 1)?),
+            peer_urls: urls(table.vector(hello_field::PEER_URLS, 1)?),
         })
     }
 }
 
 impl Welcome {
-    /// Appends it as a frame.
+    /// Appends the welcome frame.
     pub fn push(&self, output: &mut Output) {
         let mut builder = FlatBufferBuilder::new();
         let release = builder.create_vector(release(&self.from));
         let start = builder.start_table();
-        builder.push_slot(entry(answer::FROM), self.from.member, 0);
-        builder.push_slot(entry(answer::PROCESS), self.from.process, 0);
-        builder.push_slot(entry(answer::FORMAT), self.from.format, 0);
-        builder.push_slot_always(entry(answer::RELEASE), release);
-        builder.push_slot(entry(answer::PROTOCOL), self.protocol, 0);
+        builder.push_slot(entry(welcome_field::FROM), self.from.member, 0);
+        builder.push_slot(entry(welcome_field::PROCESS), self.from.process, 0);
+        builder.push_slot(entry(welcome_field::FORMAT), self.from.format, 0);
+        builder.push_slot_always(entry(welcome_field::RELEASE), release);
+        builder.push_slot(entry(welcome_field::PROTOCOL), self.protocol, 0);
         let root = builder.end_table(start);
         builder.finish(root, Some(WELCOME));
         let content = Bytes::copy_from_slice(builder.finished_data());
         output.push_frame(FrameKind::Welcome, &content);
     }
 
-    /// Reads the content of a frame of kind [`FrameKind::Welcome`], the answer to `hello`.
+    /// Reads the content of a frame of kind [`FrameKind::Welcome`], sent in response to `hello`.
     ///
     /// # Errors
-    /// [`Malformed`], also if the answer does not fit the question.
+    /// [`Malformed`], also if the response does not match the hello.
     pub fn read(content: &[u8], hello: &Hello) -> Result<Welcome, Malformed> {
         let table = Table::root(content, WELCOME)?;
-        let protocol = table.half(answer::PROTOCOL)?;
+        let protocol = table.u16(welcome_field::PROTOCOL)?;
         if !(hello.protocol_oldest..=hello.protocol_newest).contains(&protocol) {
             return Err(Malformed::Field("protocol"));
         }
-        let member = table.number(answer::FROM)?;
+        let member = table.u64(welcome_field::FROM)?;
         if member != hello.to {
             return Err(Malformed::Field("from"));
         }
@@ -290,9 +297,9 @@ impl Welcome {
             from: Local {
                 cluster: hello.from.cluster,
                 member,
-                process: table.number(answer::PROCESS)?,
-                format: table.word(answer::FORMAT)?,
-                release: release_text(table.vector(answer::RELEASE, 1)?),
+                process: table.u64(welcome_field::PROCESS)?,
+                format: table.u32(welcome_field::FORMAT)?,
+                release: release_text(table.vector(welcome_field::RELEASE, 1)?),
             },
         })
     }

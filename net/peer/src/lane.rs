@@ -1,41 +1,42 @@
-//! Which way a message goes.
+//! Assigns each message to one of the two connections to a peer.
 
 use reeve_raft::{Body, Message};
 
-/// Proposals above so many bytes do not travel with what must not wait.
+/// Proposals larger than this use the bulk lane.
 const PROMPT_PROPOSAL_BYTES: usize = 64 << 10;
 
-/// A connection carries one lane, so that what is urgent never waits behind what is large.
+/// Each connection carries one lane, so that urgent messages never wait behind large ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// Heartbeats, votes, acknowledgements, reads, small proposals.
     Prompt,
-    /// Entries, and whatever must keep its order with them; large proposals; parts of snapshots.
+    /// Entries and the messages that must stay ordered with them, large proposals, and snapshot chunks.
     Bulk,
 }
 
 impl Lane {
-    /// Both.
+    /// Both lanes.
     pub const ALL: [Lane; 2] = [Lane::Prompt, Lane::Bulk];
 
-    /// The lane of a message. Commit points follow the entries that they speak of: one that overtook them would be
-    /// ignored, and its entries applied only after the next heartbeat.
+    /// The lane of a message. Commit messages use the same lane as the entries that they refer to. One that overtook its entries
+    /// would be ignored, and they would be applied only after the next heartbeat.
     #[must_use]
     pub fn of(message: &Message) -> Lane {
         match &message.body {
             Body::Append { .. } | Body::Commit { .. } | Body::Snapshot { .. } => Lane::Bulk,
             Body::Propose { data, .. } => {
                 let bytes: usize = data.iter().map(bytes::Bytes::len).sum();
-                match bytes > PROMPT_PROPOSAL_BYTES {
-                    true => Lane::Bulk,
-                    false => Lane::Prompt,
+                if bytes > PROMPT_PROPOSAL_BYTES {
+                    Lane::Bulk
+                } else {
+                    Lane::Prompt
                 }
             }
             _ => Lane::Prompt,
         }
     }
 
-    /// A stable number for the wire.
+    /// The lane's stable wire encoding.
     #[must_use]
     pub const fn to_byte(self) -> u8 {
         match self {
@@ -44,7 +45,7 @@ impl Lane {
         }
     }
 
-    /// The lane of a number made by [`to_byte`](Self::to_byte).
+    /// Decodes a value from [`to_byte`](Self::to_byte).
     #[must_use]
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {

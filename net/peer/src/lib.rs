@@ -1,17 +1,18 @@
-//! What members say to each other, as bytes; without a socket, a clock or a thread.
+//! The wire protocol between members, without sockets, clocks or threads.
 //!
-//! A member dials every other member, once for each [`Lane`], and speaks on what it has dialled; the other side only
-//! answers there. A connection begins with [`MAGIC`] and a [`Hello`]; the answer is [`MAGIC`] and a [`Welcome`], or a
-//! [`Refusal`] that says why not. From then on [frames](FrameReader) with messages and parcels follow, and pings that are
-//! echoed, so that both sides know that the other lives.
+//! A member dials every other member once per [`Lane`] and sends on those connections; the acceptor only responds on them. A
+//! connection starts with [`MAGIC`] and a [`Hello`]. The response is [`MAGIC`] and either a [`Welcome`] or a [`Refusal`] with the
+//! reason. After that, [frames](FrameReader) carry messages, parcels and pings. Pings are echoed, so that each side knows that the
+//! other is alive.
 //!
-//! Every frame has a version, bits that must be understood, a length and a checksum; every table is a flatbuffer
-//! (`peer.fbs`). What an entry carries travels as the bytes that the log holds.
+//! Every frame has a version, must-understand bits, a length and a checksum. Every table is a flatbuffer (`peer.fbs`). Entry
+//! payloads are sent as the same bytes that the log stores.
 //!
-//! Everything that arrives is checked: arbitrary bytes give an error and never more memory than a frame may have.
+//! All input is validated: arbitrary bytes produce an error, and never allocate more than the frame size limit.
 
 #![forbid(unsafe_code)]
 
+mod deprecated;
 mod frame;
 mod hello;
 mod lane;
@@ -20,13 +21,17 @@ mod output;
 mod refusal;
 mod table;
 
+#[allow(deprecated, reason = "kept for programs that use the old names")]
+pub use deprecated::{Standing, judge};
 pub use frame::{Frame, FrameError, FrameKind, FrameReader, HANDSHAKE_BYTES, HEADER_BYTES};
-pub use hello::{Hello, Local, PROTOCOL_NEWEST, PROTOCOL_OLDEST, Standing, Welcome, judge};
+pub use hello::{
+    DialerStatus, Hello, Local, PROTOCOL_NEWEST, PROTOCOL_OLDEST, Welcome, check_hello,
+};
 pub use lane::Lane;
 pub use message::{Encoder, decode_message, refused_proposal};
 pub use output::Output;
 pub use refusal::Refusal;
 pub use table::Malformed;
 
-/// The first bytes of either side of a link. No HTTP request begins so.
+/// The first bytes that each side of a link sends. No HTTP request starts with them.
 pub const MAGIC: &[u8; 8] = b"\0REEVE\r\n";

@@ -1,7 +1,7 @@
-//! The messages of Raft as frames.
+//! The encoding of Raft messages as frames.
 //!
-//! A frame holds the length of the table (4 bytes, little-endian), the table (`Message` in `peer.fbs`), and then the data
-//! of the entries or proposals, one after the other.
+//! A frame holds the length of the table (4 bytes, little-endian), the table (`Message` in `peer.fbs`), and then the concatenated
+//! payloads of the entries or proposals.
 
 use crate::frame::FrameKind;
 use crate::output::Output;
@@ -13,10 +13,10 @@ use reeve_raft::{
 };
 use std::sync::Arc;
 
-/// Stands in every table of a message.
+/// The flatbuffer identifier of a message table.
 const IDENTIFIER: &str = "RVM1";
 
-/// Bytes of an entry's description: term, length, kind.
+/// The size of an entry's descriptor: term, length and kind.
 const ENTRY_BYTES: usize = 13;
 
 /// Fields of the table.
@@ -60,7 +60,7 @@ mod kind {
     pub(super) const NEWER_TERM: u8 = 17;
 }
 
-/// What the table says besides who speaks to whom. What a kind does not use is zero and is not written.
+/// The table's fields other than sender, recipient and term. Fields that a kind does not use are zero and are omitted.
 #[derive(Default)]
 struct Fields {
     kind: u8,
@@ -108,9 +108,9 @@ impl Fields {
             Body::Commit { point } => fields(kind::COMMIT).at(*point),
             Body::Snapshot { point } => fields(kind::SNAPSHOT).at(point.point),
             Body::TimeoutNow => fields(kind::TIMEOUT_NOW),
-            Body::ReadIndex { context } => fields(kind::READ_INDEX).asking(*context),
+            Body::ReadIndex { context } => fields(kind::READ_INDEX).with_context(*context),
             Body::ReadIndexResponse { context, index } => fields(kind::READ_INDEX_RESPONSE)
-                .asking(*context)
+                .with_context(*context)
                 .indexed(*index),
             Body::Propose { id, kind, .. } => Fields {
                 entry_kind: kind.to_byte(),
@@ -141,7 +141,7 @@ impl Fields {
         Fields { flag, ..self }
     }
 
-    fn asking(self, context: ReadContext) -> Self {
+    fn with_context(self, context: ReadContext) -> Self {
         Fields {
             number: context.number,
             incarnation: context.incarnation,
@@ -150,7 +150,7 @@ impl Fields {
     }
 }
 
-/// Encodes messages, one after the other, with buffers that it keeps.
+/// Encodes messages, reusing its buffers.
 #[derive(Default)]
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
@@ -166,7 +166,8 @@ impl std::fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// Appends a message as a frame. The entries of an append follow its `previous` without a gap, as they always do.
+    /// Appends a message as a frame. Entry indexes are not encoded, because an append's entries always follow its `previous`
+    /// without gaps.
     pub fn push_message(&mut self, message: &Message, output: &mut Output) {
         self.descriptions.clear();
         self.lengths.clear();
@@ -243,15 +244,15 @@ impl Encoder {
     }
 }
 
-/// The length of data; longer than a frame can be is as good as that.
+/// The length of a payload, saturated at a value that no frame can hold.
 fn length(data: &Bytes) -> u32 {
     u32::try_from(data.len()).unwrap_or(u32::MAX)
 }
 
-/// Reads the content of a frame of kind [`FrameKind::Message`]. The data of entries share its memory.
+/// Reads the content of a frame of kind [`FrameKind::Message`]. Entry payloads share its memory.
 ///
 /// # Errors
-/// [`Malformed`]. What the numbers mean together is for Raft to judge.
+/// [`Malformed`]. Raft checks whether the values are consistent with each other.
 pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
     let (head, _) = content.split_first_chunk::<4>().ok_or(Malformed::Bounds)?;
     let length = u32::from_le_bytes(*head) as usize;
@@ -263,35 +264,36 @@ pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
         position: end,
     };
     let message = Message {
-        from: table.number(field::FROM)?,
-        to: table.number(field::TO)?,
-        term: table.number(field::TERM)?,
+        from: table.u64(field::FROM)?,
+        to: table.u64(field::TO)?,
+        term: table.u64(field::TERM)?,
         body: body(&table, &mut data)?,
     };
-    match data.position == content.len() {
-        true => Ok(message),
-        false => Err(Malformed::Field("data: more than the lengths say")),
+    if data.position == content.len() {
+        Ok(message)
+    } else {
+        Err(Malformed::Field("data: more than the lengths say"))
     }
 }
 
 fn body(table: &Table<'_>, data: &mut Data<'_>) -> Result<Body, Malformed> {
-    let index = || table.number(field::INDEX);
-    let commit = || table.number(field::COMMIT);
-    let number = || table.number(field::NUMBER);
-    let flag = || table.byte(field::FLAG).map(|flag| flag != 0);
+    let index = || table.u64(field::INDEX);
+    let commit = || table.u64(field::COMMIT);
+    let number = || table.u64(field::NUMBER);
+    let flag = || table.u8(field::FLAG).map(|flag| flag != 0);
     let point = || {
         Ok(LogPoint {
-            index: table.number(field::POINT_INDEX)?,
-            term: table.number(field::POINT_TERM)?,
+            index: table.u64(field::POINT_INDEX)?,
+            term: table.u64(field::POINT_TERM)?,
         })
     };
     let context = || {
         Ok(ReadContext {
-            incarnation: table.number(field::INCARNATION)?,
+            incarnation: table.u64(field::INCARNATION)?,
             number: number()?,
         })
     };
-    Ok(match table.byte(field::KIND)? {
+    Ok(match table.u8(field::KIND)? {
         kind::PRE_VOTE => Body::PreVote { last: point()? },
         kind::PRE_VOTE_RESPONSE => Body::PreVoteResponse {
             campaign_term: number()?,
@@ -335,7 +337,7 @@ fn body(table: &Table<'_>, data: &mut Data<'_>) -> Result<Body, Malformed> {
         },
         kind::PROPOSE => Body::Propose {
             id: number()?,
-            kind: entry_kind(table.byte(field::ENTRY_KIND)?)?,
+            kind: entry_kind(table.u8(field::ENTRY_KIND)?)?,
             data: proposals(table, data)?,
         },
         kind::PROPOSE_REFUSED => Body::ProposeRefused { id: number()? },
@@ -362,9 +364,9 @@ fn entries(
     if !rest.is_empty() {
         return Err(Malformed::Field("entries"));
     }
-    let entry = |(place, description): (u64, &[u8; ENTRY_BYTES])| {
+    let entry = |(offset, description): (u64, &[u8; ENTRY_BYTES])| {
         let [t0, t1, t2, t3, t4, t5, t6, t7, l0, l1, l2, l3, kind] = *description;
-        let index = previous.index.checked_add(1 + place);
+        let index = previous.index.checked_add(1 + offset);
         Ok(Entry {
             term: u64::from_le_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
             index: index.ok_or(Malformed::Field("point_index"))?,
@@ -384,7 +386,7 @@ fn proposals(table: &Table<'_>, data: &mut Data<'_>) -> Result<Vec<Bytes>, Malfo
         .collect()
 }
 
-/// The data behind the table.
+/// The payloads after the table.
 struct Data<'a> {
     content: &'a Bytes,
     position: usize,
@@ -404,8 +406,8 @@ impl Data<'_> {
     }
 }
 
-/// What the addressee would answer if it refused this message, provided that it is a proposal: for a link that knows for
-/// certain that it has not sent it.
+/// For a proposal, the rejection that its recipient would send; `None` for other messages. A link uses it when it knows for certain
+/// that the proposal was not sent.
 #[must_use]
 pub fn refused_proposal(message: &Message) -> Option<Message> {
     match message.body {

@@ -1,4 +1,4 @@
-//! Bytes that wait for the socket.
+//! The send queue of a connection.
 
 use crate::frame::{FrameKind, HEADER_BYTES, checksum, header_start};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Data of at least so many bytes are not copied but written from where they lie.
-const TAKEN_OVER_BYTES: usize = 8 << 10;
+/// Payloads of at least this size are referenced instead of copied.
+const ZERO_COPY_BYTES: usize = 8 << 10;
 
-/// Frames that wait to be written, in order. Small ones lie together; large data are the shared bytes they came as.
+/// Frames waiting to be written, in order. Small frames are copied into one buffer, and large payloads are shared without copying.
 #[derive(Debug, Default)]
 pub struct Output {
     pieces: VecDeque<Bytes>,
@@ -18,19 +18,19 @@ pub struct Output {
 }
 
 impl Output {
-    /// Bytes that wait.
+    /// The number of queued bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.length
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
 
-    /// Appends bytes that are no frame.
+    /// Appends raw bytes without a frame header.
     pub fn push_bytes(&mut self, bytes: &[u8]) {
         self.tail.extend_from_slice(bytes);
         self.length += bytes.len();
@@ -41,8 +41,8 @@ impl Output {
         self.push_gathered(kind, &[], std::slice::from_ref(content).iter());
     }
 
-    /// Appends a frame whose content is `head` and then all `data`. One that no reader could take, because its length does
-    /// not fit, is left out.
+    /// Appends a frame whose content is `head` followed by all of `data`. A frame whose length does not fit into the header is
+    /// dropped.
     pub(crate) fn push_gathered<'a>(
         &mut self,
         kind: FrameKind,
@@ -51,7 +51,7 @@ impl Output {
     ) {
         let mut large = false;
         let length = data.clone().fold(head.len(), |length, data| {
-            large |= data.len() >= TAKEN_OVER_BYTES;
+            large |= data.len() >= ZERO_COPY_BYTES;
             length + data.len()
         });
         let Ok(announced) = u32::try_from(length) else {
@@ -74,8 +74,8 @@ impl Output {
         }
         let content = self.tail.get(sum_at + 8..).unwrap_or_default();
         let sum = checksum(start, content).to_le_bytes();
-        if let Some(place) = self.tail.get_mut(sum_at..sum_at + 8) {
-            place.copy_from_slice(&sum);
+        if let Some(slot) = self.tail.get_mut(sum_at..sum_at + 8) {
+            slot.copy_from_slice(&sum);
         }
     }
 
@@ -91,7 +91,7 @@ impl Output {
         self.tail.extend_from_slice(&sum.digest().to_le_bytes());
         self.tail.extend_from_slice(head);
         for data in data {
-            if data.len() < TAKEN_OVER_BYTES {
+            if data.len() < ZERO_COPY_BYTES {
                 self.tail.extend_from_slice(data);
             } else {
                 self.close_tail();
@@ -106,7 +106,7 @@ impl Output {
         }
     }
 
-    /// Points `slices` at what comes next, as far as there are any; answers how many are set.
+    /// Fills `slices` with the next queued buffers, and returns how many it has filled.
     pub fn slices<'a>(&'a mut self, slices: &mut [IoSlice<'a>]) -> usize {
         self.close_tail();
         let mut count = 0;
@@ -117,12 +117,15 @@ impl Output {
         count
     }
 
-    /// So many bytes are written.
+    /// Removes `written` bytes from the front of the queue.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If fewer bytes are queued.
     pub fn advance(&mut self, mut written: usize) {
-        assert!(written <= self.length, "only what is there is written");
+        assert!(
+            written <= self.length,
+            "cannot advance beyond the queued bytes"
+        );
         self.length -= written;
         self.close_tail();
         while written > 0 {
@@ -138,7 +141,7 @@ impl Output {
         }
     }
 
-    /// All that waits, as one piece: for tests and handshakes.
+    /// Copies all queued bytes into one buffer, for tests and handshakes.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::with_capacity(self.length);

@@ -1,4 +1,4 @@
-//! Why a member takes no link from another.
+//! The reasons for which a member rejects a link.
 
 use crate::frame::FrameKind;
 use crate::output::Output;
@@ -8,7 +8,7 @@ use flatbuffers::FlatBufferBuilder;
 
 const IDENTIFIER: &str = "RVX1";
 
-/// Bytes of a text that are taken from a peer.
+/// The maximum length of a peer's message text.
 const TEXT_BYTES: usize = 400;
 
 mod field {
@@ -19,69 +19,69 @@ mod field {
     pub(super) const TEXT: Slot = 4;
 }
 
-/// The text is for the logs of both sides: it names the two values that differ, and what to look at.
+/// Why a link was rejected. Both sides log the message, which names the values that differ and what to check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The two belong to different clusters.
     #[error(
         "cluster ID mismatch: the dialling member is of cluster {dialling:x}, the answering one of cluster {answering:x}; \
-         check --initial-cluster-token, --initial-cluster and --data-dir of both. Whoever was to join, and was started without \
-         --initial-cluster-state=existing, has founded a cluster of its own: remove its data directory, and start it with that flag"
+         check --initial-cluster-token, --initial-cluster and --data-dir of both. A member that was meant to join but was started without \
+         --initial-cluster-state=existing has created its own cluster: remove its data directory and start it with that flag"
     )]
     WrongCluster {
-        /// Cluster of the dialling member.
+        /// The dialer's cluster ID.
         dialling: u64,
-        /// Cluster of the answering member.
+        /// The acceptor's cluster ID.
         answering: u64,
     },
-    /// Another member answers at this address.
+    /// A different member listens at this address.
     #[error(
         "member ID mismatch: member {meant:x} was dialled, but member {answering:x} listens there; check the peer URLs of both"
     )]
     WrongMember {
-        /// Who was meant.
+        /// The member that was dialed.
         meant: u64,
-        /// Who answers.
+        /// The member that responded.
         answering: u64,
     },
-    /// The dialling member is not known here; it may be that its addition is not applied yet.
+    /// The dialer is unknown, possibly because its addition has not been applied yet.
     #[error("member {member:x} is not in the cluster, as far as the answering member knows")]
     UnknownMember {
-        /// The dialling member.
+        /// The dialer's ID.
         member: u64,
     },
-    /// The dialling member was removed.
+    /// The dialer was removed from the cluster.
     #[error(
         "member {member:x} has been permanently removed from the cluster; its data directory must be removed before its \
          machine joins again"
     )]
     RemovedMember {
-        /// The dialling member.
+        /// The dialer's ID.
         member: u64,
     },
-    /// Another process with the same id is connected, and lives.
+    /// Another live process is connected with the same ID.
     #[error(
         "another process is connected as member {member:x}: the same member runs twice, perhaps from a copied data directory"
     )]
     SameMember {
-        /// The id of both.
+        /// The ID that both processes use.
         member: u64,
     },
-    /// The two have no version in common.
+    /// The two members have no protocol version in common.
     #[error(
         "no common version of the peer protocol: the newest of the dialling member is {dialling}, of the answering one \
          {answering}; upgrade member by member, one minor release at a time"
     )]
     Version {
-        /// Newest version of the dialling member.
+        /// The dialer's newest version.
         dialling: u64,
-        /// Newest version of the answering member.
+        /// The acceptor's newest version.
         answering: u64,
     },
-    /// The greeting makes no sense, or was written by a later version.
-    #[error("the greeting cannot be read: {0}")]
+    /// The hello is malformed, or was written by a later version.
+    #[error("invalid handshake: {0}")]
     Greeting(String),
-    /// A reason that only the other side knows.
+    /// Any other reason, including one that only the sender's release knows.
     #[error("{0}")]
     Other(String),
 }
@@ -106,6 +106,7 @@ impl Refusal {
         }
     }
 
+    /// The text that is sent with the reason. `tests/released.rs` compares it with that of released builds.
     fn text(&self) -> String {
         let text = match self {
             Refusal::Greeting(text) | Refusal::Other(text) => text.clone(),
@@ -114,7 +115,7 @@ impl Refusal {
         text.chars().take(TEXT_BYTES / 4).collect()
     }
 
-    /// Appends it as a frame.
+    /// Appends the refusal frame.
     pub fn push(&self, output: &mut Output) {
         let mut builder = FlatBufferBuilder::new();
         let text = builder.create_vector(self.text().as_bytes());
@@ -130,17 +131,17 @@ impl Refusal {
         output.push_frame(FrameKind::Refusal, &content);
     }
 
-    /// Reads the content of a frame of kind [`FrameKind::Refusal`]. A reason that is not known here keeps its text.
+    /// Reads the content of a frame of kind [`FrameKind::Refusal`]. An unknown reason becomes [`Refusal::Other`] with its text.
     ///
     /// # Errors
     /// [`Malformed`].
     pub fn read(content: &[u8]) -> Result<Refusal, Malformed> {
         let table = Table::root(content, IDENTIFIER)?;
-        let (first, second) = (table.number(field::FIRST)?, table.number(field::SECOND)?);
+        let (first, second) = (table.u64(field::FIRST)?, table.u64(field::SECOND)?);
         let text = table.vector(field::TEXT, 1)?;
         let text = text.get(..TEXT_BYTES).unwrap_or(text);
         let text = String::from_utf8_lossy(text).into_owned();
-        Ok(match table.byte(field::REASON)? {
+        Ok(match table.u8(field::REASON)? {
             1 => Refusal::WrongCluster {
                 dialling: first,
                 answering: second,

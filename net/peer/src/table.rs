@@ -1,32 +1,33 @@
-//! Reading a flatbuffer's table field by field, each access within bounds.
+//! A bounds-checked reader for flatbuffer tables.
 //!
-//! The library's reader wants a buffer that was verified as a whole, and `unsafe` to get at it. The tables here are flat and
-//! each field is read once, so checking where one reads costs nothing more and needs neither.
+//! The library's reader needs a fully verified buffer and `unsafe` accessors. These tables are flat and each field is read once, so
+//! checking each access costs no more and needs neither.
 //!
-//! The layout is that of the flatbuffers documentation, "FlatBuffer internals": the root's offset, an identifier; a table
-//! begins with the distance back to its vtable, which holds its own length, the table's length, and where each field lies.
+//! The layout is described in "FlatBuffer internals" in the flatbuffers documentation. A buffer starts with the root's offset and
+//! an identifier. A table starts with the distance back to its vtable, which holds its own length, the table's length and the
+//! offset of each field.
 
-/// A table that no member writes.
+/// Why a table is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// The bytes are no table, or of another one.
-    #[error("not the table that was expected")]
+    /// The buffer is not a table of the expected type.
+    #[error("unexpected table type")]
     Identifier,
-    /// Something lies outside of the bytes.
-    #[error("an offset leads outside of the table's bytes")]
+    /// An offset or length is out of bounds.
+    #[error("table offset out of bounds")]
     Bounds,
-    /// A field contradicts another, or what a frame may hold.
-    #[error("field {0} makes no sense")]
+    /// A field is inconsistent with another field or with the frame.
+    #[error("invalid field {0}")]
     Field(&'static str),
-    /// A later version wrote something that must not be overlooked.
+    /// A later version has set must-understand bits that this one does not know.
     #[error("written by a later version: must-understand bits {0:#x}")]
     MustUnderstand(u64),
 }
 
-/// Number of a field, in the order of the schema.
+/// A field's index in the schema.
 pub(crate) type Slot = u16;
 
-/// The byte position of a field's entry in a vtable, as the library's builder wants it.
+/// The byte offset of a field's vtable entry, as the library's builder expects it.
 pub(crate) const fn entry(slot: Slot) -> u16 {
     4 + 2 * slot
 }
@@ -59,7 +60,7 @@ fn u32_at(buffer: &[u8], at: usize) -> Result<usize, Malformed> {
 }
 
 impl<'a> Table<'a> {
-    /// The root table; refused if it holds must-understand bits, of which none is given out yet.
+    /// Reads the root table. Fails if any must-understand bit is set, because none is assigned yet.
     pub(crate) fn root(buffer: &'a [u8], identifier: &str) -> Result<Self, Malformed> {
         let position = u32_at(buffer, 0)?;
         if array::<4>(buffer, 4)? != *identifier.as_bytes() {
@@ -77,13 +78,13 @@ impl<'a> Table<'a> {
             length,
             entries: entries.ok_or(Malformed::Bounds)?,
         };
-        match table.number(MUST_UNDERSTAND)? {
+        match table.u64(MUST_UNDERSTAND)? {
             0 => Ok(table),
             bits => Err(Malformed::MustUnderstand(bits)),
         }
     }
 
-    /// Where a field of `size` bytes lies; `None` if it was left out.
+    /// The position of a field of `size` bytes; `None` if it is absent.
     fn field(&self, slot: Slot, size: usize) -> Result<Option<usize>, Malformed> {
         let at = 2 * usize::from(slot);
         if at >= self.entries.len() {
@@ -103,27 +104,27 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// A field of 64 bits; 0 if it was left out.
-    pub(crate) fn number(&self, slot: Slot) -> Result<u64, Malformed> {
+    /// A 64-bit field; 0 if it is absent.
+    pub(crate) fn u64(&self, slot: Slot) -> Result<u64, Malformed> {
         self.scalar(slot).map(u64::from_le_bytes)
     }
 
-    /// A field of 32 bits; 0 if it was left out.
-    pub(crate) fn word(&self, slot: Slot) -> Result<u32, Malformed> {
+    /// A 32-bit field; 0 if it is absent.
+    pub(crate) fn u32(&self, slot: Slot) -> Result<u32, Malformed> {
         self.scalar(slot).map(u32::from_le_bytes)
     }
 
-    /// A field of 16 bits; 0 if it was left out.
-    pub(crate) fn half(&self, slot: Slot) -> Result<u16, Malformed> {
+    /// A 16-bit field; 0 if it is absent.
+    pub(crate) fn u16(&self, slot: Slot) -> Result<u16, Malformed> {
         self.scalar(slot).map(u16::from_le_bytes)
     }
 
-    /// A field of 8 bits; 0 if it was left out.
-    pub(crate) fn byte(&self, slot: Slot) -> Result<u8, Malformed> {
+    /// An 8-bit field; 0 if it is absent.
+    pub(crate) fn u8(&self, slot: Slot) -> Result<u8, Malformed> {
         self.scalar(slot).map(|[byte]: [u8; 1]| byte)
     }
 
-    /// The elements of a vector, each of `size` bytes, as they lie there; empty if it was left out.
+    /// The raw bytes of a vector whose elements have `size` bytes; empty if it is absent.
     pub(crate) fn vector(&self, slot: Slot, size: usize) -> Result<&'a [u8], Malformed> {
         let Some(at) = self.field(slot, 4)? else {
             return Ok(&[]);

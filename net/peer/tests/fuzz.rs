@@ -1,4 +1,4 @@
-//! Arbitrary bytes never panic and never take more memory than a frame may have.
+//! Arbitrary bytes never cause a panic or allocate more than the frame size limit.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -8,8 +8,8 @@ mod fuzz;
 
 use bytes::Bytes;
 use reeve_peer::{
-    Encoder, FrameKind, FrameReader, Hello, Lane, Local, Output, Refusal, Standing, Welcome,
-    decode_message, judge,
+    DialerStatus, Encoder, FrameKind, FrameReader, Hello, Lane, Local, Output, Refusal, Welcome,
+    check_hello, decode_message,
 };
 use reeve_raft::{Body, Entry, EntryKind, LogPoint, Message};
 
@@ -80,7 +80,7 @@ fn streams_of_bytes() {
             }
             assert!(piece.is_empty());
         }
-        // What was announced and did not come takes no room.
+        // Bytes that were announced but not received are not allocated.
         assert!(reader.held_bytes() <= 2 * input.len() + (256 << 10));
         frames
     });
@@ -94,7 +94,7 @@ fn contents_of_frames() {
         member: 9,
         ..local()
     };
-    let welcome = judge(&hello, &here, Standing::Member).unwrap();
+    let welcome = check_hello(&hello, &here, DialerStatus::Member).unwrap();
     let seeds = [
         content(|output| Encoder::default().push_message(&append(), output)),
         content(|output| Refusal::UnknownMember { member: 7 }.push(output)),
@@ -106,7 +106,7 @@ fn contents_of_frames() {
         let bytes = Bytes::copy_from_slice(input);
         let mut kind = 0;
         if let Ok(message) = decode_message(&bytes) {
-            // What was understood can be said again.
+            // Anything that decodes can be encoded again.
             let mut output = Output::default();
             Encoder::default().push_message(&message, &mut output);
             kind |= 1;
@@ -115,14 +115,14 @@ fn contents_of_frames() {
         kind |= u64::from(Welcome::read(input, &hello).is_ok()) << 2;
         if let Ok(hello) = Hello::read(input) {
             kind |= 8;
-            let _ = judge(&hello, &here, Standing::Member);
+            let _ = check_hello(&hello, &here, DialerStatus::Member);
         }
         kind
     });
 }
 
 #[test]
-fn a_huge_announcement_is_refused_and_a_large_one_takes_no_room() {
+fn an_oversized_length_is_rejected_and_a_large_one_is_not_preallocated() {
     let mut frame =
         frames(|output| output.push_frame(FrameKind::Parcel, &Bytes::from_static(b"x")));
     frame[..4].copy_from_slice(&(LIMIT as u32 + 1).to_le_bytes());
@@ -138,7 +138,7 @@ fn a_huge_announcement_is_refused_and_a_large_one_takes_no_room() {
 }
 
 #[test]
-fn each_changed_byte_and_each_cut_is_noticed() {
+fn every_changed_byte_and_every_truncation_is_detected() {
     let whole = frames(|output| Encoder::default().push_message(&append(), output));
     for place in 0..whole.len() {
         let mut changed = whole.clone();

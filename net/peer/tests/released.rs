@@ -1,11 +1,11 @@
-//! What released builds say, as bytes. Each line of a file in `released` is a name and the bytes that the release of that
-//! commit sends: a greeting, an answer to one, or a message.
+//! Wire compatibility with released builds. Each line of a file in `released` holds a name and the bytes that the release at that
+//! commit sends for a hello, a handshake response or a message.
 //!
-//! This build has to read them as they were meant. And it has to say the same with the same bytes: then the release reads
-//! this build, too. A field that is added to a table makes no difference as long as it is empty; where a newer build says
-//! more to an older one, a test must show by what the older one is spared it.
+//! This build must decode those bytes to the same values. It must also encode the values to the same bytes, which proves that the
+//! release can read this build. A new table field changes nothing while it is empty. If a newer build has more to send, a test must
+//! show that it is not sent to older ones.
 //!
-//! `REEVE_RECORD=FILE cargo test -p reeve-peer --test released`, in a work tree of the release, writes such a file.
+//! To record such a file, run `REEVE_RECORD=FILE cargo test -p reeve-peer --test released` in a work tree of the release.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -25,15 +25,15 @@ const RELEASES: [(&str, &str); 2] = [
     ("c491ea5", include_str!("released/c491ea5")),
 ];
 
-/// Something that members say to each other.
+/// Any item that members exchange.
 #[derive(Clone, Debug, PartialEq)]
-enum Word {
+enum Item {
     Hello(Hello),
-    /// An answer to the first of the greetings.
+    /// The response to the first hello.
     Welcome(Welcome),
     Refusal(Refusal),
     Message(Message),
-    /// Ping, pong, and parcels: bytes that are not looked into here.
+    /// Pings, pongs and parcels, whose content is opaque here.
     Plain(FrameKind, Bytes),
 }
 
@@ -47,13 +47,13 @@ fn local(member: u64) -> Local {
     }
 }
 
-fn greeting(lane: Lane) -> Hello {
+fn hello_on(lane: Lane) -> Hello {
     let urls = ["http://10.0.0.1:2380", "https://m1.example.org:2380"];
     Hello::new(&local(0xa1), 0xb2, lane).with_peer_urls(urls.map(str::to_owned).to_vec())
 }
 
-/// The name under which a message is recorded. A body that is new here is one that no release before knows: give it a name, and
-/// the test will say for which releases it has to be kept back.
+/// The name under which a message is recorded. A new body type is unknown to all earlier releases: give it a name, and the test
+/// reports the releases to which it must not be sent.
 fn name(body: &Body) -> &'static str {
     match body {
         Body::PreVote { .. } => "pre-vote",
@@ -143,14 +143,14 @@ fn bodies() -> Vec<Body> {
     ]
 }
 
-fn words() -> Vec<(String, Word)> {
-    let plain = |kind| Word::Plain(kind, Bytes::from_static(b"content"));
-    let mut words = vec![
-        ("hello-prompt", Word::Hello(greeting(Lane::Prompt))),
-        ("hello-bulk", Word::Hello(greeting(Lane::Bulk))),
+fn items() -> Vec<(String, Item)> {
+    let plain = |kind| Item::Plain(kind, Bytes::from_static(b"content"));
+    let mut items = vec![
+        ("hello-prompt", Item::Hello(hello_on(Lane::Prompt))),
+        ("hello-bulk", Item::Hello(hello_on(Lane::Bulk))),
         (
             "welcome",
-            Word::Welcome(Welcome {
+            Item::Welcome(Welcome {
                 protocol: 1,
                 from: local(0xb2),
             }),
@@ -188,47 +188,47 @@ fn words() -> Vec<(String, Word)> {
         ("refusal-greeting", Refusal::Greeting("why".to_owned())),
         ("refusal-other", Refusal::Other("why".to_owned())),
     ];
-    words.extend(refusals.map(|(name, refusal)| (name, Word::Refusal(refusal))));
-    words.extend(bodies().into_iter().map(|body| {
+    items.extend(refusals.map(|(name, refusal)| (name, Item::Refusal(refusal))));
+    items.extend(bodies().into_iter().map(|body| {
         let message = Message {
             from: 0xa1,
             to: 0xb2,
             term: 9,
             body,
         };
-        (name(&message.body), Word::Message(message))
+        (name(&message.body), Item::Message(message))
     }));
-    words
+    items
         .into_iter()
-        .map(|(name, word)| (name.to_owned(), word))
+        .map(|(name, item)| (name.to_owned(), item))
         .collect()
 }
 
-fn encode(word: &Word) -> Vec<u8> {
+fn encode(item: &Item) -> Vec<u8> {
     let mut output = Output::default();
-    match word {
-        Word::Hello(hello) => hello.push(&mut output),
-        Word::Welcome(welcome) => welcome.push(&mut output),
-        Word::Refusal(refusal) => refusal.push(&mut output),
-        Word::Message(message) => Encoder::default().push_message(message, &mut output),
-        Word::Plain(kind, content) => output.push_frame(*kind, content),
+    match item {
+        Item::Hello(hello) => hello.push(&mut output),
+        Item::Welcome(welcome) => welcome.push(&mut output),
+        Item::Refusal(refusal) => refusal.push(&mut output),
+        Item::Message(message) => Encoder::default().push_message(message, &mut output),
+        Item::Plain(kind, content) => output.push_frame(*kind, content),
     }
     output.to_vec()
 }
 
-fn decode(bytes: &[u8]) -> Word {
+fn decode(bytes: &[u8]) -> Item {
     let mut rest = bytes.strip_prefix(MAGIC).unwrap_or(bytes);
     let frame = FrameReader::new(1 << 20).next(&mut rest).unwrap();
     assert!(rest.is_empty());
     let Frame { kind, content } = frame.unwrap();
     match kind {
-        FrameKind::Hello => Word::Hello(Hello::read(&content).unwrap()),
+        FrameKind::Hello => Item::Hello(Hello::read(&content).unwrap()),
         FrameKind::Welcome => {
-            Word::Welcome(Welcome::read(&content, &greeting(Lane::Prompt)).unwrap())
+            Item::Welcome(Welcome::read(&content, &hello_on(Lane::Prompt)).unwrap())
         }
-        FrameKind::Refusal => Word::Refusal(Refusal::read(&content).unwrap()),
-        FrameKind::Message => Word::Message(decode_message(&content).unwrap()),
-        kind => Word::Plain(kind, content),
+        FrameKind::Refusal => Item::Refusal(Refusal::read(&content).unwrap()),
+        FrameKind::Message => Item::Message(decode_message(&content).unwrap()),
+        kind => Item::Plain(kind, content),
     }
 }
 
@@ -247,11 +247,11 @@ fn bytes_of(hexadecimal: &str) -> Vec<u8> {
 }
 
 #[test]
-fn released_builds_are_understood_and_understand() {
+fn the_wire_format_matches_released_builds() {
     if let Some(file) = std::env::var_os("REEVE_RECORD") {
         let line =
-            |(name, word): &(String, Word)| format!("{name} {}\n", hexadecimal(&encode(word)));
-        std::fs::write(file, words().iter().map(line).collect::<String>()).unwrap();
+            |(name, item): &(String, Item)| format!("{name} {}\n", hexadecimal(&encode(item)));
+        std::fs::write(file, items().iter().map(line).collect::<String>()).unwrap();
         return;
     }
     for (release, recorded) in RELEASES {
@@ -259,17 +259,17 @@ fn released_builds_are_understood_and_understand() {
             .lines()
             .map(|line| line.split_once(' ').unwrap())
             .collect();
-        let words = words();
+        let items = items();
         assert_eq!(
             recorded.len(),
-            words.len(),
+            items.len(),
             "{release} says all of this and nothing else"
         );
-        for (name, word) in words {
+        for (name, item) in items {
             let theirs = recorded.get(&*name);
             let theirs = theirs.unwrap_or_else(|| panic!("{release} does not know {name}"));
-            assert_eq!(decode(&bytes_of(theirs)), word, "{name} of {release}");
-            assert_eq!(hexadecimal(&encode(&word)), *theirs, "{name} for {release}");
+            assert_eq!(decode(&bytes_of(theirs)), item, "{name} of {release}");
+            assert_eq!(hexadecimal(&encode(&item)), *theirs, "{name} for {release}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Every message and every greeting comes back as it left, however the bytes are cut.
+//! Every message and handshake round-trips, however the byte stream is split.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -6,8 +6,8 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use reeve_peer::{
-    Encoder, Frame, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local, MAGIC, Output,
-    Refusal, Standing, Welcome, decode_message, judge,
+    DialerStatus, Encoder, Frame, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local,
+    MAGIC, Output, Refusal, Welcome, check_hello, decode_message,
 };
 use reeve_raft::{
     Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, SnapshotPoint,
@@ -26,7 +26,7 @@ fn context() -> impl Strategy<Value = ReadContext> {
     })
 }
 
-/// Short, and now and then so long that it is not copied.
+/// Usually short, but sometimes long enough to be sent without copying.
 fn data() -> impl Strategy<Value = Bytes> {
     prop_oneof![
         8 => vec(any::<u8>(), 0..400),
@@ -130,7 +130,7 @@ fn local() -> impl Strategy<Value = Local> {
         })
 }
 
-/// Reads `bytes` in pieces of these lengths, over and over.
+/// Reads `bytes` in chunks, cycling through the lengths in `cuts`.
 fn read(bytes: &[u8], cuts: &[usize]) -> Vec<Frame> {
     let mut reader = FrameReader::new(LIMIT);
     let mut frames = Vec::new();
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_in_parts_is_what_was_put_in(
+    fn partial_writes_preserve_the_bytes(
         contents in vec(data(), 1..10),
         parts in vec(1..9_000_usize, 1..9),
     ) {
@@ -198,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn greetings(
+    fn handshakes(
         from in local(),
         here in local(),
         prompt in any::<bool>(),
@@ -214,7 +214,7 @@ proptest! {
         let frames = read(&bytes[MAGIC.len()..], &[7]);
         prop_assert_eq!(Hello::read(&frames[0].content).unwrap(), hello.clone());
         prop_assume!(from.member != here.member);
-        let welcome = judge(&hello, &here, Standing::Member).unwrap();
+        let welcome = check_hello(&hello, &here, DialerStatus::Member).unwrap();
         let mut output = Output::default();
         welcome.push(&mut output);
         let frames = read(&output.to_vec(), &[]);
@@ -223,7 +223,7 @@ proptest! {
 }
 
 #[test]
-fn refusals_come_back_and_name_what_differs() {
+fn refusals_round_trip_and_name_the_mismatch() {
     let here = Local {
         cluster: 7,
         member: 1,
@@ -237,7 +237,7 @@ fn refusals_come_back_and_name_what_differs() {
         ..here.clone()
     };
     let right = Hello::new(&there, 1, Lane::Bulk);
-    assert!(judge(&right, &here, Standing::Member).is_ok());
+    assert!(check_hello(&right, &here, DialerStatus::Member).is_ok());
     let mut other_cluster = right.clone();
     other_cluster.from.cluster = 0xabc;
     let mut later = right.clone();
@@ -251,34 +251,38 @@ fn refusals_come_back_and_name_what_differs() {
     let cases = [
         (
             &other_cluster,
-            Standing::Member,
+            DialerStatus::Member,
             "cluster ID mismatch: the dialling member is of cluster abc",
         ),
         (
             &later,
-            Standing::Member,
+            DialerStatus::Member,
             "the newest of the dialling member is 9",
         ),
-        (&own_id, Standing::Member, "the same member runs twice"),
+        (&own_id, DialerStatus::Member, "the same member runs twice"),
         (
             &elsewhere,
-            Standing::Member,
+            DialerStatus::Member,
             "member 5 was dialled, but member 1 listens",
         ),
-        (&right, Standing::Unknown, "member 2 is not in the cluster"),
         (
             &right,
-            Standing::Removed,
+            DialerStatus::Unknown,
+            "member 2 is not in the cluster",
+        ),
+        (
+            &right,
+            DialerStatus::Removed,
             "member 2 has been permanently removed",
         ),
         (
             &right,
-            Standing::Doubled,
+            DialerStatus::Doubled,
             "another process is connected as member 2",
         ),
     ];
     for (hello, standing, text) in cases {
-        let refusal = judge(hello, &here, standing).unwrap_err();
+        let refusal = check_hello(hello, &here, standing).unwrap_err();
         assert!(refusal.to_string().contains(text), "{refusal}");
         let mut output = Output::default();
         refusal.push(&mut output);
@@ -289,7 +293,7 @@ fn refusals_come_back_and_name_what_differs() {
 }
 
 #[test]
-fn peer_urls_are_said_as_far_as_there_is_room() {
+fn peer_urls_are_sent_up_to_the_size_limit() {
     let from = Local {
         cluster: 7,
         member: 1,
@@ -311,7 +315,7 @@ fn peer_urls_are_said_as_far_as_there_is_room() {
 }
 
 #[test]
-fn a_later_build_with_a_version_in_common_is_welcome() {
+fn a_later_build_with_a_common_version_is_accepted() {
     let here = Local {
         cluster: 7,
         member: 1,
@@ -324,5 +328,10 @@ fn a_later_build_with_a_version_in_common_is_welcome() {
     from.format = 2;
     let mut hello = Hello::new(&from, 1, Lane::Prompt);
     hello.protocol_newest = 9;
-    assert_eq!(judge(&hello, &here, Standing::Member).unwrap().protocol, 1);
+    assert_eq!(
+        check_hello(&hello, &here, DialerStatus::Member)
+            .unwrap()
+            .protocol,
+        1
+    );
 }

@@ -1,4 +1,4 @@
-//! Judging what a request speaks of, by the root that answers it.
+//! Authorizes requests against the root that serves them.
 
 use super::authentication::{Authentication, CallerIdentity};
 use super::credentials::CallCredentials;
@@ -13,29 +13,29 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Signed tokens that a reactor remembers as good.
-const REMEMBERED: usize = 4096;
+/// The maximum number of verified JWTs that a reactor caches.
+const MAX_CACHED_TOKENS: usize = 4096;
 
-/// In whose name a command is proposed.
+/// On whose behalf a command is proposed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Proposer<'a> {
-    /// Whoever has sent this call.
+    /// The client that sent this request.
     Client(&'a RequestContext),
-    /// This member, for reasons of its own. Commands that need a right are refused.
+    /// This member itself. Commands that require a permission are rejected.
     Member,
-    /// Somebody whose password was checked when users and roles had this revision.
+    /// A client that is logging in, whose password was checked at this auth revision.
     LoggingIn(u64),
 }
 
-/// What a reactor remembers of callers.
+/// One reactor's caches for authentication and authorization.
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) authentication: Arc<Authentication>,
     permits: RefCell<Permits>,
-    /// Checking a signature takes longer than all else.
+    /// Verified JWTs, cached because checking a signature costs more than the rest of a request.
     verified: RefCell<HashMap<Vec<u8>, CallerIdentity>>,
-    /// The keys that they were checked with, by their number.
-    key_changes: Cell<u64>,
+    /// The generation of the JWT keys that verified the cached tokens.
+    key_generation: Cell<u64>,
 }
 
 impl Access {
@@ -44,53 +44,55 @@ impl Access {
             authentication,
             permits: RefCell::default(),
             verified: RefCell::default(),
-            key_changes: Cell::default(),
+            key_generation: Cell::default(),
         }
     }
 
-    /// Who has sent a call.
+    /// Authenticates the sender of a request.
     pub(crate) fn identify(
         &self,
         context: &RequestContext,
         state: &AuthState,
     ) -> Result<CallerIdentity, AuthRefusal> {
-        let credentials = CallCredentials::shown(context);
+        let credentials = CallCredentials::from_request(context);
         let CallCredentials::Token(token) = credentials else {
             return self.authentication.identify(&credentials, state);
         };
-        let Some(key_changes) = self.authentication.key_changes() else {
+        let Some(key_generation) = self.authentication.key_generation() else {
             return self.authentication.identify(&credentials, state);
         };
-        if self.key_changes.replace(key_changes) != key_changes {
+        if self.key_generation.replace(key_generation) != key_generation {
             self.verified.borrow_mut().clear();
         }
         if let Some(known) = self.verified.borrow().get(token)
-            && known.ends.is_none_or(|ends| SystemTime::now() < ends)
+            && known
+                .expires_at
+                .is_none_or(|expires_at| SystemTime::now() < expires_at)
         {
             return Ok(known.clone());
         }
         let identity = self.authentication.identify(&credentials, state)?;
         let mut verified = self.verified.borrow_mut();
-        if verified.len() >= REMEMBERED {
+        if verified.len() >= MAX_CACHED_TOKENS {
             verified.clear();
         }
         verified.insert(token.to_vec(), identity.clone());
         Ok(identity)
     }
 
-    /// The entry that has to be applied before it can be said whose the token of a call is.
+    /// The log index that must be applied before the request's simple token can be looked up.
     pub(crate) fn awaited_entry(&self, context: &RequestContext) -> Option<u64> {
-        let credentials = CallCredentials::shown(context);
+        let credentials = CallCredentials::from_request(context);
         self.authentication.index_of(&credentials)
     }
 
-    /// Goes on judging whether the sender of a call has what it needs, by a view.
+    /// Runs one step of the permission check of a request against `view`.
     pub(crate) fn step(
         &self,
         view: &impl View,
         context: &RequestContext,
         needs: &[Need<'_>],
-        judgement: &mut Judgement,
+        check: &mut Judgement,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
         let state = AuthState::load(view)?;
@@ -106,18 +108,18 @@ impl Access {
             revision: identity.revision,
         };
         let permits = &mut self.permits.borrow_mut();
-        judgement.step(view, permits, &state, &caller, needs, budget)
+        check.step(view, permits, &state, &caller, needs, budget)
     }
 
-    /// What speaks against a request of a few needs, if anything.
+    /// Checks a short list of permissions in one step. Returns the refusal, if any.
     pub(crate) fn refusal(
         &self,
         view: &impl View,
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Outcome<Option<Refusal>> {
-        let (judgement, budget) = (&mut Judgement::default(), &mut Budget::unlimited());
-        Ok(match self.step(view, context, needs, judgement, budget)? {
+        let (check, budget) = (&mut Judgement::default(), &mut Budget::unlimited());
+        Ok(match self.step(view, context, needs, check, budget)? {
             Step::Refused(refusal) => Some(refusal),
             Step::Done(()) | Step::Yield => None,
         })
@@ -151,8 +153,8 @@ impl Access {
         })
     }
 
-    /// Takes a step of a read, if its caller may see by the same view what it answers with.
-    pub(crate) fn judged<V: View, T>(
+    /// Runs one step of a read, if the same view grants the caller the required permissions.
+    pub(crate) fn with_permission<V: View, T>(
         &self,
         view: &V,
         context: &RequestContext,
@@ -165,7 +167,7 @@ impl Access {
         }
     }
 
-    /// The name and the revision that a command carries.
+    /// The user name and auth revision to put into a command.
     pub(crate) fn proposer(
         &self,
         proposer: Proposer<'_>,

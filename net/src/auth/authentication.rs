@@ -1,4 +1,4 @@
-//! What all reactors share: the tokens, and the way to the thread that looks at passwords.
+//! The authentication state that all reactors share: the tokens and the password hashing thread.
 
 use super::credentials::CallCredentials;
 use super::hashing::{Busy, Hashing};
@@ -7,32 +7,32 @@ use super::simple::SimpleTokens;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret, TokenChange};
 use std::time::{Duration, Instant, SystemTime};
 
-/// bcrypt looks at no more of a password.
+/// bcrypt ignores anything beyond this length.
 const PASSWORD_BYTES: usize = 72;
 
-/// What a password is compared with if there is no such user, so that the answer takes as long as for others: the hash of
-/// random letters with etcd's default cost.
-const NOBODYS: &[u8] = b"$2a$10$7EqJtq98hPqEX7fNZaFWoOa5hnhtNGRjukMEmwhtAqKTwqOM1yQIO";
+/// The hash that a password is compared with if the user does not exist, so that the response takes as long as for a real user. It
+/// hashes random letters at etcd's default cost.
+const DUMMY_HASH: &[u8] = b"$2a$10$7EqJtq98hPqEX7fNZaFWoOa5hnhtNGRjukMEmwhtAqKTwqOM1yQIO";
 
-/// In whose name passwords get their first hash: those who ask for it are administrators.
+/// The hashing queue for new passwords, which only administrators can set.
 const NEW_PASSWORDS: &[u8] = b"\0new";
 
-/// What `--auth-token` asks for.
+/// The parsed value of `--auth-token`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TokenOptions {
-    /// Random letters that every member remembers.
+    /// Random tokens that every member keeps in memory.
     Simple {
-        /// How long one is good after it was shown.
+        /// How long a token stays valid after its last use.
         lifetime: Duration,
     },
-    /// JSON web tokens.
+    /// JSON Web Tokens, with their options.
     Jwt(Vec<(String, String)>),
-    /// None: only certificates tell who calls.
+    /// No tokens: only client certificates identify users.
     None,
 }
 
 impl TokenOptions {
-    /// Reads `--auth-token`; simple tokens are good for so many seconds (`--auth-token-ttl`).
+    /// Parses `--auth-token`. `seconds` is the lifetime of simple tokens (`--auth-token-ttl`).
     ///
     /// # Errors
     /// [`JwtError::Option`].
@@ -59,16 +59,16 @@ impl TokenOptions {
     }
 }
 
-/// Why a password is not taken, or cannot be looked at.
+/// Why a password cannot be hashed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PasswordError {
     /// See [`Busy`].
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// bcrypt would overlook what is behind it.
+    /// bcrypt would ignore the end of the password.
     #[error("bcrypt: password length exceeds 72 bytes")]
     TooLong,
-    /// There are no random numbers for it.
+    /// Hashing failed, for example because no random salt was available.
     #[error("the password cannot be hashed: {0}")]
     Failed(String),
 }
@@ -80,15 +80,15 @@ enum Tokens {
     None,
 }
 
-/// Who a call comes from.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallerIdentity {
-    /// The user; empty for nobody.
+    /// The user name; empty for an anonymous caller.
     pub(crate) user: Vec<u8>,
-    /// The revision of users and roles that the credentials are of; 0 for nobody.
+    /// The auth revision at which the credentials are valid; 0 for an anonymous caller.
     pub(crate) revision: u64,
-    /// When the credentials lose their worth, if they say so.
-    pub(crate) ends: Option<SystemTime>,
+    /// When the credentials expire, if they carry an expiry.
+    pub(crate) expires_at: Option<SystemTime>,
 }
 
 #[derive(Debug)]
@@ -99,10 +99,10 @@ pub(crate) struct Authentication {
 }
 
 impl Authentication {
-    /// With these tokens, and this cost of a password's hash.
+    /// Sets up the tokens and starts the hashing thread. `cost` is the bcrypt cost.
     ///
     /// # Errors
-    /// What is wrong with the options or with the files that they name.
+    /// The options, or the key files that they name, are invalid.
     pub(crate) fn start(options: &TokenOptions, cost: u32) -> Result<Self, JwtError> {
         let tokens = match options {
             TokenOptions::Simple { lifetime } => Tokens::Simple(SimpleTokens::new(*lifetime)),
@@ -117,7 +117,7 @@ impl Authentication {
         })
     }
 
-    /// Simple tokens and cheap hashes.
+    /// Uses simple tokens and the lowest bcrypt cost.
     #[cfg(test)]
     pub(crate) fn for_tests() -> std::sync::Arc<Self> {
         let lifetime = Duration::from_secs(300);
@@ -125,14 +125,14 @@ impl Authentication {
         std::sync::Arc::new(started.unwrap())
     }
 
-    /// Takes note of what has become of simple tokens.
-    pub(crate) fn note(&self, change: TokenChange, now: Instant) {
+    /// Applies a change to the simple tokens.
+    pub(crate) fn apply(&self, change: TokenChange, now: Instant) {
         if let Tokens::Simple(tokens) = &self.tokens {
-            tokens.note(change, now);
+            tokens.apply(change, now);
         }
     }
 
-    /// The entry that has to be applied before it can be said whose token it is.
+    /// The log index that must be applied before this simple token can be looked up.
     pub(crate) fn index_of(&self, credentials: &CallCredentials<'_>) -> Option<u64> {
         match (&self.tokens, credentials) {
             (Tokens::Simple(_), CallCredentials::Token(token)) => {
@@ -142,16 +142,16 @@ impl Authentication {
         }
     }
 
-    /// Whether what is found of a token stays true as long as the token is good, and is worth remembering: then how often the
-    /// keys have changed, with which it ends as well.
-    pub(super) fn key_changes(&self) -> Option<u64> {
+    /// The generation of the JWT keys. A verified JWT may be cached until it expires or the generation changes. `None` for other
+    /// tokens, which must not be cached.
+    pub(super) fn key_generation(&self) -> Option<u64> {
         match &self.tokens {
-            Tokens::Jwt(tokens) => Some(tokens.key_changes()),
+            Tokens::Jwt(tokens) => Some(tokens.key_generation()),
             Tokens::Simple(_) | Tokens::None => None,
         }
     }
 
-    /// Who shows these credentials, where users and roles have this state.
+    /// Resolves credentials to a user, given the current auth state.
     pub(super) fn identify(
         &self,
         credentials: &CallCredentials<'_>,
@@ -163,7 +163,7 @@ impl Authentication {
                 return Ok(CallerIdentity {
                     user: name.as_bytes().to_vec(),
                     revision: state.revision,
-                    ends: None,
+                    expires_at: None,
                 });
             }
             CallCredentials::Token(token) => std::str::from_utf8(token),
@@ -176,7 +176,7 @@ impl Authentication {
                     .map(|user| CallerIdentity {
                         user,
                         revision: state.revision,
-                        ends: None,
+                        expires_at: None,
                     })
             }
             Tokens::Jwt(tokens) => tokens.identify(token, SystemTime::now()),
@@ -185,7 +185,7 @@ impl Authentication {
         identity.ok_or(AuthRefusal::InvalidToken)
     }
 
-    /// The random part of a simple token for somebody who has logged in; `None` if tokens are signed instead.
+    /// Generates the random part of a simple token; `None` if JWTs are used instead.
     pub(crate) fn draw(&self) -> Result<Option<Secret<String>>, String> {
         match &self.tokens {
             Tokens::Simple(_) => match SimpleTokens::draw() {
@@ -193,11 +193,11 @@ impl Authentication {
                 Err(error) => Err(error.to_string()),
             },
             Tokens::Jwt(_) => Ok(None),
-            Tokens::None => Err("auth: there are no tokens".to_owned()),
+            Tokens::None => Err("auth: tokens are disabled".to_owned()),
         }
     }
 
-    /// A signed token for a user whose password was checked when users and roles had this revision.
+    /// Signs a JWT for a user whose password was checked at auth revision `revision`.
     pub(crate) async fn sign(
         self: &std::sync::Arc<Self>,
         user: &str,
@@ -213,7 +213,7 @@ impl Authentication {
         signed.await.map_err(|busy| busy.to_string())?
     }
 
-    /// Whether a password is that of a user with this hash. `None` stands for a user that does not exist.
+    /// Verifies a password against a user's name and hash. `None` means that the user does not exist.
     pub(crate) async fn is_password(
         &self,
         user: Option<(&[u8], Secret<Vec<u8>>)>,
@@ -221,8 +221,8 @@ impl Authentication {
     ) -> Result<bool, Busy> {
         let (name, hash, exists) = match user {
             Some((user, hash)) => (user, hash, true),
-            // All who do not exist share one.
-            None => (&b""[..], Secret(NOBODYS.to_vec()), false),
+            // All nonexistent users share one hashing queue.
+            None => (&b""[..], Secret(DUMMY_HASH.to_vec()), false),
         };
         let compare = move || {
             let Ok(hash) = std::str::from_utf8(&hash.0) else {
@@ -233,7 +233,7 @@ impl Authentication {
         self.hashing.run(name, compare).await
     }
 
-    /// The hash of a new password, as etcd writes it.
+    /// Hashes a new password, in the same format as etcd.
     pub(crate) async fn hash(
         &self,
         password: Secret<String>,
@@ -256,16 +256,16 @@ mod tests {
     use futures_lite::future::block_on;
 
     #[test]
-    fn a_password_is_known_by_its_hash() {
+    fn passwords_are_verified_against_their_hashes() {
         let own = Authentication::for_tests();
         let secret = |text: &str| Secret(text.to_owned());
         block_on(async {
             for password in ["", "pass", &"x".repeat(72), "ein \0 Paßwort"] {
                 let hash = own.hash(secret(password)).await.unwrap().0;
                 assert!(hash.starts_with("$2a$04$"));
-                let is_password = |tried: &str| {
+                let is_password = |candidate: &str| {
                     let user = Some((&b"ann"[..], Secret(hash.clone().into_bytes())));
-                    block_on(own.is_password(user, secret(tried))).unwrap()
+                    block_on(own.is_password(user, secret(candidate))).unwrap()
                 };
                 assert!(is_password(password));
                 assert!(!is_password("other"));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_tokens_is_read_as_etcd_does() {
+    fn token_options_are_parsed_as_in_etcd() {
         let read = |text| TokenOptions::parse(text, 300).map_err(|error| error.to_string());
         let simple = TokenOptions::Simple {
             lifetime: Duration::from_secs(300),
@@ -296,26 +296,26 @@ mod tests {
             "jwt,a=b,a=b",
             "simple,",
         ] {
-            let told = read(text).unwrap_err();
-            assert!(told.starts_with("auth: invalid auth options"), "{text}");
+            let error = read(text).unwrap_err();
+            assert!(error.starts_with("auth: invalid auth options"), "{text}");
         }
     }
 
     #[test]
-    fn gos_hashes_are_understood() {
+    fn hashes_from_go_are_verified() {
         // golang.org/x/crypto/bcrypt: GenerateFromPassword("allmine", 10).
         let hash = b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga";
         let own = Authentication::for_tests();
-        let tried = |password: &str| {
+        let candidate = |password: &str| {
             let user = Some((&b"ann"[..], Secret(hash.to_vec())));
             block_on(own.is_password(user, Secret(password.to_owned()))).unwrap()
         };
-        assert!(tried("allmine") && !tried("allmines"));
+        assert!(candidate("allmine") && !candidate("allmines"));
     }
 
     #[test]
-    fn nobody_takes_as_long_as_somebody() {
-        let parts: bcrypt::HashParts = std::str::from_utf8(NOBODYS).unwrap().parse().unwrap();
+    fn the_dummy_hash_has_the_default_cost() {
+        let parts: bcrypt::HashParts = std::str::from_utf8(DUMMY_HASH).unwrap().parse().unwrap();
         assert_eq!(parts.get_cost(), 10);
     }
 }

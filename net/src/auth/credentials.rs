@@ -1,18 +1,18 @@
-//! What a call shows of its sender.
+//! Extracts the credentials from a request.
 
 use crate::grpc::RequestContext;
 
-/// What a token may have before it.
+/// The optional prefix of a token.
 const BEARER: &[u8] = b"Bearer ";
 
-/// A token, or the name in a client's certificate.
+/// A token, or the common name of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallCredentials<'a> {
-    /// Whoever shows a token is judged by it alone.
+    /// A token, which takes precedence over any certificate.
     Token(&'a [u8]),
-    /// The common name of a certificate that was verified.
+    /// The common name of a verified client certificate.
     CommonName(&'a str),
-    /// Nothing.
+    /// No credentials.
     None,
 }
 
@@ -22,15 +22,15 @@ impl<'a> CallCredentials<'a> {
         CallCredentials::Token(value.strip_prefix(BEARER).unwrap_or(value))
     }
 
-    /// Those of a call: its token, or else the certificate that its connection was made with, if certificates are asked for.
-    pub(crate) fn shown(context: &'a RequestContext) -> Self {
+    /// A request's credentials: its token, or else its connection's client certificate if certificate authentication is enabled.
+    pub(crate) fn from_request(context: &'a RequestContext) -> Self {
         let metadata = context.metadata();
         let token = metadata.get_bytes("token");
         if let Some(token) = token.or_else(|| metadata.get_bytes("authorization")) {
             return CallCredentials::token(token);
         }
         match context.certificate_name() {
-            // A gateway shows its own certificate, whoever asked it.
+            // A gateway presents its own certificate, not that of its client.
             Some(name) if metadata.get_bytes("grpcgateway-accept").is_none() => {
                 CallCredentials::CommonName(name)
             }

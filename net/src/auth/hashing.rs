@@ -1,36 +1,35 @@
-//! Work that takes long on purpose: passwords are hashed and compared on a thread of their own, one after the other.
+//! A dedicated thread for deliberately slow work: hashing and verifying passwords, one at a time.
 //!
-//! Who tries passwords by the thousand waits for himself: each user has a queue, the queues take turns, and a full one refuses
-//! more. The thread gives way to the reactors, so that requests that need no password hardly notice it.
+//! Each user has a bounded queue, and the queues are served round-robin, so a flood of login attempts delays only the affected
+//! user. The thread runs at a lower priority than the reactors, so that other requests are barely affected.
 
 use crate::thread_reply::ThreadReply;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Jobs of one user that may wait: at the default cost they take about two seconds.
-const JOBS_OF_USER: usize = 32;
+/// The maximum number of queued jobs per user, about two seconds of work at the default cost.
+const MAX_JOBS_PER_USER: usize = 32;
 
-/// Users for whom something waits. With more, nobody could wait for his turn.
-const USERS: usize = 128;
+/// The maximum number of users with queued jobs. With more, requests would time out before their turn.
+const MAX_USERS: usize = 128;
 
-/// How far the thread gives way to others: a little. With more it would hardly ever run on a busy machine, and nobody could
-/// log in there.
+/// Lowers the thread's priority only slightly. With a higher value it would starve on a busy machine, and logins would fail.
 const NICENESS: i32 = 2;
 
-/// Too much waits already, or the server is stopping.
+/// The queue is full, or the server is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("too many passwords wait to be looked at")]
+#[error("too many pending password checks")]
 pub(crate) struct Busy;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The way to the thread. It ends when the last clone is dropped.
+/// A handle to the hashing thread, which exits when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Hashing(Arc<Way>);
+pub(crate) struct Hashing(Arc<StopOnDrop>);
 
-struct Way(Arc<Line>);
+struct StopOnDrop(Arc<SharedQueue>);
 
-impl Drop for Way {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.lock().has_ended = true;
         self.0.arrived.notify_one();
@@ -38,7 +37,7 @@ impl Drop for Way {
 }
 
 #[derive(Default)]
-struct Line {
+struct SharedQueue {
     queue: Mutex<Queue>,
     arrived: Condvar,
 }
@@ -46,12 +45,12 @@ struct Line {
 #[derive(Default)]
 struct Queue {
     users: BTreeMap<Vec<u8>, VecDeque<Job>>,
-    /// Those for whom something waits, in the order in which they have their turn.
+    /// The users with queued jobs, in round-robin order.
     turns: VecDeque<Vec<u8>>,
     has_ended: bool,
 }
 
-impl Line {
+impl SharedQueue {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,13 +59,13 @@ impl Line {
 impl Queue {
     fn push(&mut self, user: &[u8], job: Job) -> Result<(), Busy> {
         if let Some(waiting) = self.users.get_mut(user) {
-            if waiting.len() >= JOBS_OF_USER {
+            if waiting.len() >= MAX_JOBS_PER_USER {
                 return Err(Busy);
             }
             waiting.push_back(job);
             return Ok(());
         }
-        if self.turns.len() >= USERS {
+        if self.turns.len() >= MAX_USERS {
             return Err(Busy);
         }
         self.users.insert(user.to_vec(), VecDeque::from([job]));
@@ -78,9 +77,10 @@ impl Queue {
         let user = self.turns.pop_front()?;
         let waiting = self.users.get_mut(&user)?;
         let job = waiting.pop_front();
-        match waiting.is_empty() {
-            true => drop(self.users.remove(&user)),
-            false => self.turns.push_back(user),
+        if waiting.is_empty() {
+            drop(self.users.remove(&user))
+        } else {
+            self.turns.push_back(user)
         }
         job
     }
@@ -95,19 +95,19 @@ impl std::fmt::Debug for Hashing {
 impl Hashing {
     /// Starts the thread.
     pub(crate) fn start() -> std::io::Result<Self> {
-        let line = Arc::<Line>::default();
-        let theirs = Arc::clone(&line);
+        let shared = Arc::<SharedQueue>::default();
+        let for_thread = Arc::clone(&shared);
         std::thread::Builder::new()
             .name("passwords".to_owned())
             .spawn(move || {
-                // Where it is not allowed, all are equal.
+                // If this is not permitted, the thread keeps its normal priority.
                 let _ = rustix::process::nice(NICENESS);
-                serve(&theirs);
+                serve(&for_thread);
             })?;
-        Ok(Hashing(Arc::new(Way(line))))
+        Ok(Hashing(Arc::new(StopOnDrop(shared))))
     }
 
-    /// Has something worked out for a user. Who does not wait for it any more has it dropped.
+    /// Runs `work` on the thread, in the queue of `user`. The job is skipped if the future is dropped before it starts.
     ///
     /// # Errors
     /// [`Busy`].
@@ -117,31 +117,31 @@ impl Hashing {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
         let reply = Arc::new(ThreadReply::default());
-        let theirs = Arc::clone(&reply);
+        let for_thread = Arc::clone(&reply);
         let job: Job = Box::new(move || {
-            // Else nobody waits.
-            if Arc::strong_count(&theirs) > 1 {
-                theirs.give(work());
+            // Skip the job if its caller is gone.
+            if Arc::strong_count(&for_thread) > 1 {
+                for_thread.give(work());
             }
         });
-        let line = &self.0.0;
-        line.lock().push(user, job)?;
-        line.arrived.notify_one();
+        let shared = &self.0.0;
+        shared.lock().push(user, job)?;
+        shared.arrived.notify_one();
         Ok(reply.wait().await)
     }
 }
 
-fn serve(line: &Line) {
-    let mut queue = line.lock();
+fn serve(shared: &SharedQueue) {
+    let mut queue = shared.lock();
     while !queue.has_ended {
         match queue.pop() {
             Some(job) => {
                 drop(queue);
                 job();
-                queue = line.lock();
+                queue = shared.lock();
             }
             None => {
-                queue = line
+                queue = shared
                     .arrived
                     .wait(queue)
                     .unwrap_or_else(PoisonError::into_inner);
@@ -157,48 +157,51 @@ mod tests {
     use std::sync::mpsc;
 
     #[test]
-    fn who_asks_too_much_waits_for_himself() {
+    fn a_flood_of_jobs_delays_only_its_own_user() {
         let hashing = Hashing::start().unwrap();
         let (go, gate) = mpsc::channel::<()>();
         let done = Arc::new(Mutex::new(Vec::new()));
-        let note = |name: &'static str| {
+        let record = |name: &'static str| {
             let done = Arc::clone(&done);
             move || done.lock().unwrap().push(name)
         };
         block_on(async {
             let mut held = Box::pin(hashing.run(b"eve", move || gate.recv().is_ok()));
             assert!(poll_once(&mut held).await.is_none());
-            // Until the thread has taken it, it counts as waiting.
+            // The job occupies the queue until the thread has taken it.
             while !hashing.0.0.lock().turns.is_empty() {
                 std::thread::yield_now();
             }
             let mut many = Vec::new();
-            for _ in 0..JOBS_OF_USER {
-                let mut one = Box::pin(hashing.run(b"eve", note("eve")));
+            for _ in 0..MAX_JOBS_PER_USER {
+                let mut one = Box::pin(hashing.run(b"eve", record("eve")));
                 assert!(poll_once(&mut one).await.is_none());
                 many.push(one);
             }
             assert_eq!(hashing.run(b"eve", || ()).await, Err(Busy));
-            let mut ann = Box::pin(hashing.run(b"ann", note("ann")));
+            let mut ann = Box::pin(hashing.run(b"ann", record("ann")));
             assert!(poll_once(&mut ann).await.is_none());
-            // Those who have gone cost nothing.
-            many.truncate(JOBS_OF_USER / 2);
+            // Jobs whose callers are gone are skipped.
+            many.truncate(MAX_JOBS_PER_USER / 2);
             go.send(()).unwrap();
             ann.await.unwrap();
-            let place = done.lock().unwrap().iter().position(|name| *name == "ann");
-            assert!(place.is_some_and(|place| place <= 2), "{place:?}");
+            let position = done.lock().unwrap().iter().position(|name| *name == "ann");
+            assert!(
+                position.is_some_and(|position| position <= 2),
+                "{position:?}"
+            );
             for one in many {
                 one.await.unwrap();
             }
         });
         let all = done.lock().unwrap();
-        assert_eq!(all.len(), 1 + JOBS_OF_USER / 2);
+        assert_eq!(all.len(), 1 + MAX_JOBS_PER_USER / 2);
     }
 
     #[test]
     fn users_are_limited() {
         let mut queue = Queue::default();
-        for user in 0..USERS as u64 {
+        for user in 0..MAX_USERS as u64 {
             assert_eq!(queue.push(&user.to_le_bytes(), Box::new(|| ())), Ok(()));
         }
         assert_eq!(queue.push(b"one more", Box::new(|| ())), Err(Busy));

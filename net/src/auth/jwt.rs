@@ -1,6 +1,6 @@
-//! JSON web tokens (RFC 7519): whoever has the key can tell that the cluster has signed one, and nobody remembers any.
+//! JSON Web Tokens (RFC 7519). Any member with the key can verify a token, so none are stored.
 //!
-//! Header and claims are etcd's, so that its tokens are good here and the other way round.
+//! The header and claims are etcd's, so tokens work across etcd and Reeve.
 
 use super::authentication::CallerIdentity;
 use super::jwt_keys::{KeyFiles, Keys};
@@ -13,49 +13,47 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long a token is good unless the option `ttl` says so.
-const LIFETIME: Duration = Duration::from_secs(300);
+/// The token lifetime unless the `ttl` option is set.
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Why there are no tokens.
+/// Why tokens cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JwtError {
-    /// An option that cannot be understood.
+    /// An option is invalid.
     #[error("auth: invalid auth options: {0}")]
     Option(String),
-    /// A file of a key cannot be read.
+    /// A key file cannot be read.
     #[error("auth: invalid auth options: cannot read {}: {source}", path.display())]
     File {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// The keys are of no use.
+    /// The keys are invalid.
     #[error("auth: {0}")]
     Key(#[from] KeyError),
-    /// There is no thread for passwords, or for the files of keys.
-    #[error("cannot start a thread for authorization: {0}")]
+    /// The password thread or the key reload thread cannot be started.
+    #[error("cannot start an authentication thread: {0}")]
     Thread(std::io::Error),
 }
 
-/// Makes tokens, and knows its own.
+/// Signs and verifies JWTs.
 #[derive(Debug)]
 pub(crate) struct JwtTokens {
     keys: Arc<Keys>,
     lifetime: Duration,
-    /// The first part of each token.
+    /// The encoded header, which is the first part of each token.
     header: String,
 }
 
 impl JwtTokens {
-    /// Reads the keys that the options name.
+    /// Loads the keys that the options name.
     pub(crate) fn open(options: &[(String, String)]) -> Result<Self, JwtError> {
         let option = |name: &str| {
             let mut all = options.iter();
             let found = all.find(|(known, _)| known == name);
             found
                 .map(|(_, value)| value.as_str())
-                .filter(|it| !it.is_empty())
+                .filter(|value| !value.is_empty())
         };
         let known = ["sign-method", "pub-key", "priv-key", "ttl"];
         for (name, _) in options {
@@ -64,7 +62,7 @@ impl JwtTokens {
             }
         }
         let lifetime = match option("ttl") {
-            None => LIFETIME,
+            None => DEFAULT_LIFETIME,
             Some(text) => crate::duration::parse_duration(text)
                 .map_err(|why| JwtError::Option(format!("ttl {text:?}: {why}")))?,
         };
@@ -82,28 +80,28 @@ impl JwtTokens {
         })
     }
 
-    /// How often the keys have changed.
-    pub(crate) fn key_changes(&self) -> u64 {
+    /// The number of times that the keys have been reloaded.
+    pub(crate) fn key_generation(&self) -> u64 {
         self.keys.changes()
     }
 
-    /// A token for a user, as of a revision of users and roles.
+    /// Signs a token for a user at an auth revision.
     pub(crate) fn sign(
         &self,
         user: &str,
         revision: u64,
         now: SystemTime,
     ) -> Result<Secret<String>, String> {
-        let ends = now + self.lifetime;
-        let ends = ends.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let claims = json!({"exp": ends.as_secs(), "revision": revision, "username": user});
+        let expires_at = now + self.lifetime;
+        let expires_at = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let claims = json!({"exp": expires_at.as_secs(), "revision": revision, "username": user});
         let message = format!("{}.{}", self.header, BASE64.encode(claims.to_string()));
         let signature = self.keys.signatures().sign(message.as_bytes());
         let signature = signature.map_err(|error| format!("auth: {error}"))?;
         Ok(Secret(format!("{message}.{}", BASE64.encode(signature))))
     }
 
-    /// Whom a token stands for; `None` if it is not the cluster's, or not any more.
+    /// Verifies a token and returns its user; `None` if the token is invalid or has expired.
     pub(crate) fn identify(&self, token: &str, now: SystemTime) -> Option<CallerIdentity> {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
@@ -117,18 +115,20 @@ impl JwtTokens {
             return None;
         }
         let claims = parse(claims)?;
-        let moment = |name| match claims.get(name) {
+        let timestamp = |name| match claims.get(name) {
             None => Some(None),
-            Some(seconds) => moment(seconds).map(Some),
+            Some(seconds) => timestamp(seconds).map(Some),
         };
-        let (ends, begins) = (moment("exp")?, moment("nbf")?);
-        if ends.is_some_and(|ends| now >= ends) || begins.is_some_and(|begins| now < begins) {
+        let (expires_at, not_before) = (timestamp("exp")?, timestamp("nbf")?);
+        if expires_at.is_some_and(|expires_at| now >= expires_at)
+            || not_before.is_some_and(|not_before| now < not_before)
+        {
             return None;
         }
         Some(CallerIdentity {
             user: claims.get("username")?.as_str()?.as_bytes().to_vec(),
-            revision: whole(claims.get("revision")?)?,
-            ends,
+            revision: integer(claims.get("revision")?)?,
+            expires_at,
         })
     }
 }
@@ -137,8 +137,8 @@ fn parse(part: &str) -> Option<Value> {
     serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
 }
 
-/// Numbers of JSON may be written with a fraction, which counts for nothing here.
-fn whole(number: &Value) -> Option<u64> {
+/// Reads a JSON number as an integer, discarding any fraction.
+fn integer(number: &Value) -> Option<u64> {
     let rounded = || {
         let number = number.as_f64()?;
         let fits = (0.0..9e15).contains(&number);
@@ -147,8 +147,8 @@ fn whole(number: &Value) -> Option<u64> {
     number.as_u64().or_else(rounded)
 }
 
-fn moment(seconds: &Value) -> Option<SystemTime> {
-    UNIX_EPOCH.checked_add(Duration::from_secs(whole(seconds)?))
+fn timestamp(seconds: &Value) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_secs(integer(seconds)?))
 }
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_who_until_it_ends() {
+    fn a_token_identifies_its_user_until_it_expires() {
         let now = SystemTime::now();
         let tokens = with_secret("HS256", "10m");
         let token = tokens.sign("ann", 7, now).unwrap().0;
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_is_noticed() {
+    fn forged_tokens_are_rejected() {
         let now = SystemTime::now();
         let tokens = with_secret("HS256", "10m");
         let token = tokens.sign("ann", 7, now).unwrap().0;
@@ -201,7 +201,7 @@ mod tests {
         ] {
             assert_eq!(tokens.identify(&forged, now), None, "{forged}");
         }
-        // The same key and another method is another cluster's.
+        // A token signed with the same key but another algorithm is rejected.
         let other = with_secret("HS512", "10m");
         assert_eq!(other.identify(&token, now), None);
     }
@@ -222,15 +222,20 @@ mod tests {
     }
 
     #[test]
-    fn options_that_do_not_fit_are_told() {
-        let told = |options: &[(&str, &str)]| tokens(options).err().unwrap().to_string();
-        assert_eq!(told(&[]), "auth: invalid auth signature method");
+    fn invalid_options_are_reported() {
+        let error_of = |options: &[(&str, &str)]| tokens(options).err().unwrap().to_string();
+        assert_eq!(error_of(&[]), "auth: invalid auth signature method");
         assert_eq!(
-            told(&[("sign-method", "none")]),
+            error_of(&[("sign-method", "none")]),
             "auth: invalid auth signature method"
         );
-        assert_eq!(told(&[("sign-method", "RS256")]), "auth: missing key data");
-        assert!(told(&[("sign-method", "HS256"), ("priv-key", "/nowhere")]).contains("/nowhere"));
-        assert!(told(&[("sign-method", "HS256"), ("ttl", "long")]).contains("ttl"));
+        assert_eq!(
+            error_of(&[("sign-method", "RS256")]),
+            "auth: missing key data"
+        );
+        assert!(
+            error_of(&[("sign-method", "HS256"), ("priv-key", "/nowhere")]).contains("/nowhere")
+        );
+        assert!(error_of(&[("sign-method", "HS256"), ("ttl", "long")]).contains("ttl"));
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of JSON web tokens, as their files have them now: new ones need no restart.
+//! The JWT keys, reloaded when their files change so that rotation needs no restart.
 
 use super::jwt::JwtError;
 use super::signatures::Signatures;
@@ -9,10 +9,10 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::thread;
 use std::time::Duration;
 
-/// Between two looks at the files.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How often the files are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The files of the keys; one may be missing.
+/// The signing method and the key files. One of the files may be omitted.
 #[derive(Clone, Debug)]
 pub(super) struct KeyFiles {
     pub(super) method: String,
@@ -20,14 +20,14 @@ pub(super) struct KeyFiles {
     pub(super) private: Option<PathBuf>,
 }
 
-/// What stands in them.
+/// The contents of the key files.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Contents {
     public: Option<Secret<Vec<u8>>>,
     private: Option<Secret<Vec<u8>>>,
 }
 
-/// What tokens are signed and checked with.
+/// The current keys for signing and verifying tokens.
 #[derive(Debug)]
 pub(super) struct Keys {
     current: RwLock<Arc<Signatures>>,
@@ -59,33 +59,33 @@ fn read_file(path: &Path) -> Result<Secret<Vec<u8>>, JwtError> {
 }
 
 impl Keys {
-    /// Reads the files, and looks at them again and again as long as the keys are in use.
+    /// Loads the keys, and keeps polling their files for as long as the keys are in use.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// The files are unreadable or invalid.
     pub(super) fn open(files: KeyFiles) -> Result<Arc<Self>, JwtError> {
-        let (keys, mut watch) = Watch::begin(files)?;
+        let (keys, mut reloader) = Reloader::begin(files)?;
         let used = Arc::downgrade(&keys);
-        let look = move || {
+        let poll = move || {
             loop {
-                thread::sleep(PAUSE);
+                thread::sleep(POLL_INTERVAL);
                 let Some(keys) = Weak::upgrade(&used) else {
                     return;
                 };
-                watch.look(&keys);
+                reloader.poll(&keys);
             }
         };
         let named = thread::Builder::new().name("jwt-keys".to_owned());
-        named.spawn(look).map_err(JwtError::Thread)?;
+        named.spawn(poll).map_err(JwtError::Thread)?;
         Ok(keys)
     }
 
-    /// Those of now.
+    /// The current keys.
     pub(super) fn signatures(&self) -> Arc<Signatures> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// How often they have changed. What was found with older ones counts no more.
+    /// The number of reloads. A reload invalidates all cached verification results.
     pub(super) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -96,63 +96,63 @@ impl Keys {
     }
 }
 
-/// Whoever looks at the files.
-struct Watch {
+/// Polls the key files for changes.
+struct Reloader {
     files: KeyFiles,
-    /// What was taken, or refused, last.
-    judged: Contents,
-    /// What the last look has found.
+    /// The contents that were last loaded or rejected.
+    processed: Contents,
+    /// The contents at the previous poll.
     seen: Contents,
-    /// What was said about files that cannot be read.
-    complaint: String,
+    /// The last error that was logged.
+    last_error: String,
 }
 
-impl Watch {
-    fn begin(files: KeyFiles) -> Result<(Arc<Keys>, Watch), JwtError> {
+impl Reloader {
+    fn begin(files: KeyFiles) -> Result<(Arc<Keys>, Reloader), JwtError> {
         let read = files.read()?;
         let keys = Arc::new(Keys {
             current: RwLock::new(Arc::new(files.signatures(&read)?)),
             changes: AtomicU64::new(0),
         });
-        let watch = Watch {
+        let reloader = Reloader {
             files,
-            judged: read.clone(),
+            processed: read.clone(),
             seen: read,
-            complaint: String::new(),
+            last_error: String::new(),
         };
-        Ok((keys, watch))
+        Ok((keys, reloader))
     }
 
-    /// Takes new keys that two looks have found alike. A file that is being written may hold half a secret, and half of one is
-    /// easily guessed. Whoever writes more slowly than that has to rename the finished file, as the manual says.
-    fn look(&mut self, keys: &Keys) {
+    /// Loads new keys once two consecutive polls have read the same contents. A file that is being written may hold a truncated
+    /// secret, which would be easy to guess. Slower writers must rename a finished file into place, as the documentation says.
+    fn poll(&mut self, keys: &Keys) {
         let read = match self.files.read() {
             Ok(read) => read,
-            Err(error) => return self.complain(&error),
+            Err(error) => return self.warn_once(&error),
         };
-        if read == self.seen && read != self.judged {
+        if read == self.seen && read != self.processed {
             match self.files.signatures(&read) {
                 Ok(signatures) => {
                     keys.replace(signatures);
-                    self.complaint.clear();
+                    self.last_error.clear();
                     crate::info!("reloaded the JWT keys; clients must authenticate again");
                 }
-                Err(error) => self.complain(&error),
+                Err(error) => self.warn_once(&error),
             }
-            self.judged = read.clone();
+            self.processed = read.clone();
         }
         self.seen = read;
     }
 
-    /// Says once what is wrong.
-    fn complain(&mut self, error: &JwtError) {
+    /// Logs an error, unless it is the same as the last one.
+    fn warn_once(&mut self, error: &JwtError) {
         let text = error.to_string();
-        if text != self.complaint {
+        if text != self.last_error {
             crate::warn!(
                 "changed JWT keys cannot be used; keeping the previous ones",
                 "error" => text.clone(),
             );
-            self.complaint = text;
+            self.last_error = text;
         }
     }
 }
@@ -163,7 +163,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn only_whole_and_useful_keys_are_taken() {
+    fn only_stable_and_valid_keys_are_loaded() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         let write = |text: &str| fs::write(&path, text).unwrap();
@@ -173,28 +173,28 @@ mod tests {
             public: None,
             private: Some(path.clone()),
         };
-        let (keys, mut watch) = Watch::begin(files).unwrap();
+        let (keys, mut reloader) = Reloader::begin(files).unwrap();
         let sign = || keys.signatures().sign(b"message").unwrap();
         let first = sign();
-        let mut look = |text: Option<&str>| {
+        let mut poll = |text: Option<&str>| {
             if let Some(text) = text {
                 write(text);
             }
-            watch.look(&keys);
+            reloader.poll(&keys);
             (keys.changes(), sign() == first)
         };
-        assert_eq!(look(None), (0, true));
-        // Half of it is there, then all of it; it has to stay.
-        assert_eq!(look(Some("the sec")), (0, true));
-        assert_eq!(look(Some("the second secret")), (0, true));
-        assert_eq!(look(None), (1, false));
-        assert_eq!(look(None), (1, false));
-        // An empty secret would be everybody's.
-        assert_eq!(look(Some("")), (1, false));
-        assert_eq!(look(None), (1, false));
+        assert_eq!(poll(None), (0, true));
+        // A partial write, then the full secret. It is loaded only once it is stable.
+        assert_eq!(poll(Some("the sec")), (0, true));
+        assert_eq!(poll(Some("the second secret")), (0, true));
+        assert_eq!(poll(None), (1, false));
+        assert_eq!(poll(None), (1, false));
+        // An empty secret is rejected, because it would let any client sign tokens.
+        assert_eq!(poll(Some("")), (1, false));
+        assert_eq!(poll(None), (1, false));
         fs::remove_file(&path).unwrap();
-        assert_eq!(look(None), (1, false));
-        assert_eq!(look(Some("the first secret")), (1, false));
-        assert_eq!(look(None), (2, true));
+        assert_eq!(poll(None), (1, false));
+        assert_eq!(poll(Some("the first secret")), (1, false));
+        assert_eq!(poll(None), (2, true));
     }
 }

@@ -1,11 +1,11 @@
-//! Who calls, and whether they may.
+//! Authentication and authorization of requests.
 //!
-//! `credentials` reads from a call who sends it, with the tokens that this member knows or can check (`simple`, `jwt`).
-//! `rules` says of each method what it needs, and `access` judges what a request speaks of by the root that answers; the services
-//! ask both (`services/authorization`). What is written is judged again when it is applied, by the engine.
-//! `freshness` says how current the auth state must be for each method. `hashing` looks at passwords.
+//! `credentials` extracts a request's token or certificate name, and `simple` and `jwt` resolve tokens to users. `rules` defines
+//! who may call each method, and `access` checks the permissions for a request's keys against the root that serves it; the services
+//! use both (`services/authorization`). The engine authorizes writes again when they are applied. `freshness` defines how current
+//! the auth state must be for each method. `hashing` runs bcrypt.
 //!
-//! **Invariant**: with authorization off none of this looks at a token.
+//! **Invariant**: while authentication is disabled, tokens are never inspected.
 
 mod access;
 mod authentication;

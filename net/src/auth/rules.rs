@@ -1,7 +1,7 @@
-//! What each method needs when authorization is on.
+//! The authorization rule of each method, which applies while authentication is enabled.
 //!
-//! A method of a service that is matched here does not compile without a rule, and one of any other service is the
-//! administrator's alone.
+//! The matches are exhaustive, so a new method of these services does not compile without a rule. Methods of any other service
+//! require the root role.
 
 use reeve_api::etcdserverpb::{
     auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
@@ -13,11 +13,11 @@ use reeve_api::v3lockpb::lock_methods;
 /// Who may call a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Everybody, logged in or not.
-    Everybody,
-    /// Whoever has logged in; and what the request speaks of may need more, which is looked at with it.
+    /// Any client, authenticated or not.
+    Public,
+    /// Any authenticated user. The handler may require further permissions, depending on the request.
     User,
-    /// Only what the request speaks of is looked at: keys, by the root that answers or when the command is applied.
+    /// Only the request's own permissions are checked: against the root that serves it, or when its command is applied.
     Request,
     /// Users with the role `root`.
     Root,
@@ -56,7 +56,7 @@ fn of_kv(method: kv_methods::Method) -> Rule {
 
 fn of_watch(method: watch_methods::Method) -> Rule {
     match method {
-        // Each watcher is judged when it is made.
+        // Each watcher is authorized when it is created.
         watch_methods::Method::Watch => Rule::Request,
     }
 }
@@ -65,7 +65,7 @@ fn of_lease(method: lease_methods::Method) -> Rule {
     use lease_methods::Method;
     match method {
         Method::LeaseGrant | Method::LeaseRevoke | Method::LeaseTimeToLive => Rule::User,
-        // Each lease is judged when it is named.
+        // Each lease is authorized when a keepalive names it.
         Method::LeaseKeepAlive => Rule::Request,
         Method::LeaseLeases => Rule::User,
     }
@@ -75,7 +75,7 @@ fn of_cluster(method: cluster_methods::Method) -> Rule {
     use cluster_methods::Method;
     match method {
         Method::MemberList => Rule::User,
-        // Its addresses are looked at first.
+        // The handler validates the URLs before it checks for the root role.
         Method::MemberAdd => Rule::Request,
         Method::MemberRemove | Method::MemberUpdate | Method::MemberPromote => Rule::Root,
     }
@@ -84,7 +84,7 @@ fn of_cluster(method: cluster_methods::Method) -> Rule {
 fn of_maintenance(method: maintenance_methods::Method) -> Rule {
     use maintenance_methods::Method;
     match method {
-        // Alarms are shown to every user; whoever changes one is judged with the request.
+        // Any user may list alarms. The handler authorizes requests that change them.
         Method::Status | Method::Alarm => Rule::User,
         Method::Defragment
         | Method::Hash
@@ -98,8 +98,8 @@ fn of_maintenance(method: maintenance_methods::Method) -> Rule {
 fn of_auth(method: auth_methods::Method) -> Rule {
     use auth_methods::Method;
     match method {
-        Method::Authenticate | Method::AuthStatus => Rule::Everybody,
-        // Everybody may see themselves and their own roles.
+        Method::Authenticate | Method::AuthStatus => Rule::Public,
+        // Users may read their own record and their own roles.
         Method::UserGet | Method::RoleGet => Rule::Request,
         Method::AuthEnable
         | Method::AuthDisable
@@ -121,14 +121,14 @@ fn of_health(method: health_methods::Method) -> Rule {
     match method {
         health_methods::Method::Check
         | health_methods::Method::List
-        | health_methods::Method::Watch => Rule::Everybody,
+        | health_methods::Method::Watch => Rule::Public,
     }
 }
 
 fn of_election(method: election_methods::Method) -> Rule {
     use election_methods::Method;
     match method {
-        // They are made of requests for keys.
+        // These are built from key requests, which are authorized individually.
         Method::Campaign | Method::Proclaim | Method::Leader | Method::Observe | Method::Resign => {
             Rule::Request
         }
@@ -147,7 +147,7 @@ mod tests {
     use reeve_api::schema::METHODS;
 
     #[test]
-    fn whatever_has_no_rule_is_known_to_have_none() {
+    fn unknown_methods_have_no_rule() {
         assert_eq!(rule("/etcdserverpb.KV/Range"), Some(Rule::Request));
         assert_eq!(rule("/etcdserverpb.KV/Compact"), Some(Rule::Root));
         for path in [

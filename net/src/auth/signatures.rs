@@ -14,19 +14,19 @@ use x509_parser::public_key::RSAPublicKey;
 /// Why keys cannot be used. All messages but the last are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
-    /// No such method.
+    /// The signing method is unknown.
     #[error("invalid auth signature method")]
     Method,
-    /// No key was given for the method.
+    /// No key was configured for the method.
     #[error("missing key data")]
     Missing,
-    /// The public key belongs to another private one.
+    /// The public key does not match the private key.
     #[error("public and private keys don't match")]
     Mismatch,
-    /// With the public key alone, tokens are only checked.
+    /// A public key alone can verify tokens but not sign them.
     #[error("token signing attempted with verify-only key")]
     VerifyOnly,
-    /// A file does not hold what the method needs.
+    /// A file does not contain the kind of key that the method needs.
     #[error("the {0} cannot be used: {1}")]
     Unusable(&'static str, String),
 }
@@ -37,7 +37,7 @@ trait Scheme: Send + Sync {
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
 }
 
-/// One method with its keys.
+/// A signing method with its keys.
 pub(super) struct Signatures {
     method: String,
     scheme: Box<dyn Scheme>,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Signatures {
 type File<'a> = Option<&'a Secret<Vec<u8>>>;
 
 impl Signatures {
-    /// Takes the keys from the contents of their files.
+    /// Parses the keys from the contents of their files.
     pub(super) fn new(method: &str, public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
         let scheme: Box<dyn Scheme> = match method {
             "HS256" => shared(hmac::HMAC_SHA256, private)?,
@@ -68,17 +68,17 @@ impl Signatures {
         })
     }
 
-    /// Its name.
+    /// The name of the signing method, such as `RS256`.
     pub(super) fn method(&self) -> &str {
         &self.method
     }
 
-    /// Signs.
+    /// Signs a message.
     pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
         self.scheme.sign(message)
     }
 
-    /// Whether a signature is that of the message.
+    /// Verifies the signature of a message.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         self.scheme.verify(message, signature)
     }
@@ -104,7 +104,7 @@ fn matching<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyErro
 struct Shared(hmac::Key);
 
 fn shared(algorithm: hmac::Algorithm, private: File<'_>) -> Result<Box<dyn Scheme>, KeyError> {
-    // The bytes of the file as they are, as with etcd.
+    // As in etcd, the secret is the raw content of the file.
     let key = private.filter(|key| !key.0.is_empty());
     let key = key.ok_or(KeyError::Missing)?;
     Ok(Box::new(Shared(hmac::Key::new(algorithm, &key.0))))
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
     use std::process::{Command, Stdio};
 
-    /// Runs openssl, whose keys are those that operators have.
+    /// Runs openssl, so that the tests use the same key formats as operators do.
     fn openssl(arguments: &str, input: &[u8]) -> Secret<Vec<u8>> {
         use std::io::Write as _;
         let mut child = Command::new("openssl")

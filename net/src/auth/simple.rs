@@ -1,6 +1,6 @@
-//! Simple tokens: random letters, and the index of the entry with which they were given out.
+//! Simple tokens: random letters, followed by the index of the log entry that issued them.
 //!
-//! Each member holds them all in memory. One that nobody shows for some time is forgotten.
+//! Each member keeps all tokens in memory. A token expires if it is not used for its lifetime.
 
 use reeve_engine::auth::{Secret, TokenChange};
 use std::collections::HashMap;
@@ -8,20 +8,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// Random letters of a token: about 91 bits.
+/// The number of random letters in a token, about 91 bits.
 const LETTERS: usize = 16;
 
-/// What they are taken from.
 const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Tokens are looked through for forgotten ones when there are twice as many as were left the last time, or so many.
-const FEW: usize = 1024;
+/// Expired tokens are swept when the table has doubled since the last sweep, but not below this size.
+const MIN_SWEEP_SIZE: usize = 1024;
 
 /// The tokens that this member knows.
 pub(crate) struct SimpleTokens {
-    /// How long one is good after it was shown.
+    /// How long a token stays valid after its last use.
     lifetime: Duration,
-    /// What times are counted from.
+    /// The origin of the millisecond timestamps.
     start: Instant,
     known: RwLock<Known>,
 }
@@ -29,14 +28,14 @@ pub(crate) struct SimpleTokens {
 #[derive(Default)]
 struct Known {
     by_token: HashMap<String, Token>,
-    /// How many were left when they were looked through.
+    /// The number of tokens that survived the last sweep.
     left: usize,
 }
 
 struct Token {
     user: Vec<u8>,
-    /// Milliseconds since the start at which it is forgotten.
-    ends: AtomicU64,
+    /// The expiry time, in milliseconds since `start`.
+    expires_at: AtomicU64,
 }
 
 impl std::fmt::Debug for SimpleTokens {
@@ -48,7 +47,7 @@ impl std::fmt::Debug for SimpleTokens {
 }
 
 impl SimpleTokens {
-    /// Tokens that are good for so long after they were shown.
+    /// Creates an empty table whose tokens expire `lifetime` after their last use.
     pub(crate) fn new(lifetime: Duration) -> Self {
         SimpleTokens {
             lifetime,
@@ -57,13 +56,13 @@ impl SimpleTokens {
         }
     }
 
-    /// The random part of a new token.
+    /// Generates the random part of a new token.
     pub(crate) fn draw() -> Result<Secret<String>, getrandom::Error> {
         let mut letters = String::with_capacity(LETTERS);
         while letters.len() < LETTERS {
             let mut bytes = [0; 2 * LETTERS];
             getrandom::fill(&mut bytes)?;
-            // What lies beyond the last whole alphabet would make some letters more likely.
+            // Reject bytes above the largest multiple of 52, to avoid modulo bias.
             let whole = bytes.iter().filter(|byte| **byte < 4 * 52);
             let drawn = whole.map(|byte| char::from(ALPHABET[usize::from(byte % 52)]));
             letters.extend(drawn.take(LETTERS - letters.len()));
@@ -71,40 +70,42 @@ impl SimpleTokens {
         Ok(Secret(letters))
     }
 
-    /// The index of the entry with which a token was given out; `None` if it is none.
+    /// The index of the entry that issued a token; `None` if the token is malformed.
     pub(crate) fn index_of(token: &str) -> Option<u64> {
         let (_, index) = token.split_once('.')?;
-        // A second point is no digit, and neither is a sign.
+        // This rejects a second dot, and a sign, which `parse` would accept.
         let is_number = index.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then(|| index.parse().ok()).flatten()
     }
 
-    /// Whose token it is, if it is known; it is good for longer then.
+    /// Returns the user of a valid token, and extends the token's lifetime.
     pub(crate) fn user_of(&self, token: &str, now: Instant) -> Option<Vec<u8>> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let token = known.by_token.get(token)?;
         let now = self.milliseconds(now);
-        if token.ends.load(Ordering::Relaxed) < now {
+        if token.expires_at.load(Ordering::Relaxed) < now {
             return None;
         }
-        token.ends.store(self.end_from(now), Ordering::Relaxed);
+        token
+            .expires_at
+            .store(self.expiry_from(now), Ordering::Relaxed);
         Some(token.user.clone())
     }
 
-    /// Takes note of what has become of tokens.
-    pub(crate) fn note(&self, change: TokenChange, now: Instant) {
+    /// Issues or revokes tokens.
+    pub(crate) fn apply(&self, change: TokenChange, now: Instant) {
         let now = self.milliseconds(now);
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         match change {
             TokenChange::Issued { user, token } => {
-                if known.by_token.len() >= FEW.max(2 * known.left) {
+                if known.by_token.len() >= MIN_SWEEP_SIZE.max(2 * known.left) {
                     known
                         .by_token
-                        .retain(|_, token| token.ends.load(Ordering::Relaxed) >= now);
+                        .retain(|_, token| token.expires_at.load(Ordering::Relaxed) >= now);
                     known.left = known.by_token.len();
                 }
-                let ends = AtomicU64::new(self.end_from(now));
-                known.by_token.insert(token.0, Token { user, ends });
+                let expires_at = AtomicU64::new(self.expiry_from(now));
+                known.by_token.insert(token.0, Token { user, expires_at });
             }
             TokenChange::RevokedOf(user) => known.by_token.retain(|_, token| token.user != user),
             TokenChange::AllRevoked => known.by_token.clear(),
@@ -115,7 +116,7 @@ impl SimpleTokens {
         now.saturating_duration_since(self.start).as_millis() as u64
     }
 
-    fn end_from(&self, now: u64) -> u64 {
+    fn expiry_from(&self, now: u64) -> u64 {
         now.saturating_add(self.lifetime.as_millis() as u64)
     }
 }
@@ -132,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_as_long_as_it_is_shown_often_enough() {
+    fn each_use_extends_a_tokens_lifetime() {
         let tokens = SimpleTokens::new(Duration::from_secs(300));
         let at = |seconds| tokens.start + Duration::from_secs(seconds);
-        tokens.note(issued("ann", "abc.7"), at(0));
+        tokens.apply(issued("ann", "abc.7"), at(0));
         for seconds in [200, 400, 700] {
             assert_eq!(tokens.user_of("abc.7", at(seconds)), Some(b"ann".to_vec()));
         }
@@ -144,21 +145,21 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_tokens_take_no_memory() {
+    fn expired_tokens_are_freed() {
         let tokens = SimpleTokens::new(Duration::from_secs(1));
         for number in 0..100_000_u64 {
             let now = tokens.start + Duration::from_millis(number);
-            tokens.note(issued("ann", &format!("t.{number}")), now);
+            tokens.apply(issued("ann", &format!("t.{number}")), now);
         }
-        assert!(tokens.known.read().unwrap().by_token.len() <= 3 * FEW);
+        assert!(tokens.known.read().unwrap().by_token.len() <= 3 * MIN_SWEEP_SIZE);
     }
 
     #[test]
-    fn tokens_go_with_their_user_or_all_together() {
+    fn tokens_are_revoked_per_user_or_all_at_once() {
         let tokens = SimpleTokens::new(Duration::from_secs(300));
         let now = tokens.start;
         let change = |change| {
-            tokens.note(change, now);
+            tokens.apply(change, now);
             ["a.1", "b.2"].map(|token| tokens.user_of(token, now).is_some())
         };
         change(issued("ann", "a.1"));

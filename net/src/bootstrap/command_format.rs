@@ -1,12 +1,12 @@
-//! What this process says that it reads. Members of neighbouring releases work together, and no member writes what the
-//! oldest of them cannot read.
+//! The command format that this process advertises. Members of adjacent releases can run together, because no member writes a
+//! format that the oldest one cannot read.
 
 use reeve_engine::command::COMMAND_FORMAT;
 
-/// The highest format of commands that this process reads.
+/// The highest command format that this process can read.
 ///
-/// A build with debug assertions takes another number from `REEVE_COMMAND_FORMAT`: tests run it beside itself as the
-/// release after this one. A release build does not look.
+/// In builds with debug assertions, `REEVE_COMMAND_FORMAT` overrides it, so that tests can simulate the next release. Release
+/// builds ignore the variable.
 pub(crate) fn command_format() -> u64 {
     #[cfg(debug_assertions)]
     if let Some(format) = std::env::var("REEVE_COMMAND_FORMAT")

@@ -1,9 +1,9 @@
-//! Two lists of the members of one cluster that should be the same: what one has and the other has not.
+//! Describes how `--initial-cluster` differs from a cluster's member list.
 
-use crate::config::lead_to_the_same;
+use crate::config::urls_equivalent;
 use reeve_node::MemberRecord;
 
-/// Names who is missing in `ours` and who is too many in it, judged by the peer URLs; `None` if nobody is.
+/// Lists the members that `ours` lacks and those that only `ours` has, matched by peer URL. `None` if the lists match.
 pub(super) fn difference(ours: &[MemberRecord], theirs: &[MemberRecord]) -> Option<String> {
     let lacks = only_in(theirs, ours);
     let has = only_in(ours, theirs);
@@ -12,7 +12,7 @@ pub(super) fn difference(ours: &[MemberRecord], theirs: &[MemberRecord]) -> Opti
     };
     let clauses = [
         clause("--initial-cluster lacks", lacks),
-        clause("--initial-cluster has, and should not,", has),
+        clause("--initial-cluster has the extra member", has),
     ];
     let clauses: Vec<String> = clauses.into_iter().flatten().collect();
     (!clauses.is_empty()).then(|| clauses.join("; "))
@@ -22,7 +22,7 @@ fn only_in(these: &[MemberRecord], those: &[MemberRecord]) -> Vec<String> {
     let is_missing = |member: &&MemberRecord| {
         !those
             .iter()
-            .any(|other| lead_to_the_same(&other.peer_urls, &member.peer_urls))
+            .any(|other| urls_equivalent(&other.peer_urls, &member.peer_urls))
     };
     let described = |member: &MemberRecord| {
         let urls = member.peer_urls.join(",");
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_missing_and_who_is_too_many_is_named() {
+    fn missing_and_extra_members_are_listed() {
         let theirs = members(&[("a", 1), ("", 2), ("c", 3)]);
         assert_eq!(difference(&theirs, &theirs), None);
         let other_names = members(&[("x", 3), ("y", 2), ("z", 1)]);
@@ -56,7 +56,7 @@ mod tests {
         let ours = members(&[("a", 1), ("d", 4)]);
         assert_eq!(
             difference(&ours, &theirs).unwrap(),
-            "--initial-cluster lacks http://127.0.0.1:2 and c=http://127.0.0.1:3; --initial-cluster has, and should not, \
+            "--initial-cluster lacks http://127.0.0.1:2 and c=http://127.0.0.1:3; --initial-cluster has the extra member \
              d=http://127.0.0.1:4"
         );
     }

@@ -1,8 +1,8 @@
-//! `--force-new-cluster`, which is meant for one start and is easily left in a unit file.
+//! Safeguards for `--force-new-cluster`, which is meant for one start but is easily left in a unit file.
 //!
-//! Going on alone loses what the others have acknowledged since. So it is refused where they serve the cluster without this
-//! member; and once it was done, the flag is without effect until the member was started without it: then whoever gives it
-//! again means it.
+//! Forcing a new cluster loses the writes that the other members have acknowledged since this one stopped. The flag is therefore
+//! rejected if they still have a quorum. Once it has taken effect, it is ignored until the member has been started without it, so
+//! that using it again is a deliberate act.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient};
@@ -11,17 +11,17 @@ use reeve_node::MemberRecord;
 use std::io;
 use std::path::Path;
 
-/// The mark in the directory `member` that this was done.
+/// The marker file in the `member` directory that records that the flag has taken effect.
 const NAME: &str = "reeve.forced";
 
-const MARK: &str = "This member was made a cluster of its own by --force-new-cluster. The flag has no effect again before a \
-                    start without it, which removes this file.\n";
+const MARK: &str = "This member became a single-member cluster through --force-new-cluster. The flag is ignored until the member is started \
+ without it, which removes this file.\n";
 
-/// Whether this start is to make the member a cluster of its own. `others` tells whom it knows.
+/// Whether this start should force a new cluster. `others` returns the last known peers.
 ///
 /// # Errors
-/// That the others serve without it, for the operator; or why the mark cannot be read or removed.
-pub(crate) fn is_due(
+/// The peers still have a quorum, or the marker cannot be read or removed.
+pub(crate) fn should_apply(
     is_wanted: bool,
     directory: &Path,
     cluster: u64,
@@ -40,33 +40,33 @@ pub(crate) fn is_due(
     let was_done = mark.try_exists();
     if was_done.map_err(|error| format!("{}: {error}", mark.display()))? {
         crate::warn!(
-            "--force-new-cluster has had its effect at an earlier start and is ignored: remove it. If this member is to be made \
-             a cluster of its own once more, start it without the flag before"
+            "--force-new-cluster already took effect on an earlier start and is ignored: remove it. To force a new cluster \
+             again, first start this member once without the flag"
         );
         return Ok(false);
     }
     if let Some(url) = serving(cluster, &others()?, client) {
         return Err(format!(
-            "--force-new-cluster: the other members serve this cluster with a majority (asked at {url}), and what they have \
-             acknowledged would be lost. Start this member without the flag. Nothing was changed"
+            "--force-new-cluster: the other members still have a quorum (checked at {url}), and their acknowledged writes would \
+             be lost. Start this member without the flag. Nothing was changed"
         ));
     }
     crate::warn!(
-        "--force-new-cluster: this member removes all others and goes on alone. Remove the flag after this start"
+        "--force-new-cluster: removing all other members to form a single-member cluster. Remove the flag after this start"
     );
     Ok(true)
 }
 
-/// Leaves the mark: to be called before anybody can join.
+/// Writes the marker. Call this before any member can join.
 ///
 /// # Errors
-/// The disk refuses.
+/// The file cannot be written.
 pub(crate) fn mark_done(directory: &Path) -> io::Result<()> {
     write_durably(&directory.join(NAME), MARK.as_bytes())
 }
 
-/// Where one of the others has answered that it is in touch with a majority. All are asked at once; blocks for the client's
-/// timeout at most, for each URL of a member.
+/// The URL of a peer that confirms having a quorum, if there is one. Queries all peers in parallel, and blocks for at most the
+/// client's timeout per URL of a member.
 fn serving(cluster: u64, others: &[MemberRecord], client: &PeerClient) -> Option<String> {
     std::thread::scope(|scope| {
         let asked: Vec<_> = others
@@ -80,14 +80,16 @@ fn serving(cluster: u64, others: &[MemberRecord], client: &PeerClient) -> Option
     })
 }
 
-/// The URL at which a member has answered what it can only know from a majority.
+/// The URL at which a member responds to a linearizable request, which proves that it has a quorum.
 fn serves_at(cluster: u64, member: &MemberRecord, client: &PeerClient) -> Option<String> {
     let urls = member.peer_urls.iter();
     let mut urls = urls.filter_map(|url| Url::parse(url).ok());
     let own = format!("{cluster:x}");
     let has_majority = |url: &Url| {
-        let answer = client.ask("GET", url, "/downgrade/enabled");
-        answer.is_ok_and(|it| it.status == 200 && it.header(CLUSTER_ID) == Some(&own))
+        let result = client.request("GET", url, "/downgrade/enabled");
+        result.is_ok_and(|response| {
+            response.status == 200 && response.header(CLUSTER_ID) == Some(&own)
+        })
     };
     urls.find(has_majority).map(|url| url.to_string())
 }
@@ -108,7 +110,7 @@ mod tests {
         }
     }
 
-    /// A member that gives one answer with this status, as one of cluster 7.
+    /// A fake member of cluster 7 that sends one response with this status.
     fn member(status: &'static str) -> MemberRecord {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -116,8 +118,8 @@ mod tests {
             let (mut stream, _) = listener.accept().unwrap();
             let mut asked = [0; 1024];
             assert!(stream.read(&mut asked).unwrap() > 0);
-            let answer = format!("HTTP/1.0 {status}\r\n{CLUSTER_ID}: 7\r\n\r\nfalse");
-            stream.write_all(answer.as_bytes()).unwrap();
+            let result = format!("HTTP/1.0 {status}\r\n{CLUSTER_ID}: 7\r\n\r\nfalse");
+            stream.write_all(result.as_bytes()).unwrap();
         });
         MemberRecord {
             peer_urls: vec![url],
@@ -126,32 +128,32 @@ mod tests {
     }
 
     #[test]
-    fn it_is_refused_where_others_have_a_majority() {
+    fn the_flag_is_rejected_if_the_peers_have_a_quorum() {
         let directory = tempfile::tempdir().unwrap();
-        let is_due = |cluster, status| {
+        let should_apply = |cluster, status| {
             let others = || Ok(vec![member("500 No"), member(status)]);
-            is_due(true, directory.path(), cluster, &client(), others)
+            should_apply(true, directory.path(), cluster, &client(), others)
         };
-        assert_eq!(is_due(7, "500 No"), Ok(true));
-        assert_eq!(is_due(8, "200 OK"), Ok(true), "of another cluster");
-        let refused = is_due(7, "200 OK").unwrap_err();
+        assert_eq!(should_apply(7, "500 No"), Ok(true));
+        assert_eq!(should_apply(8, "200 OK"), Ok(true), "of another cluster");
+        let refused = should_apply(7, "200 OK").unwrap_err();
         assert!(refused.contains("without the flag"), "{refused}");
     }
 
     #[test]
-    fn it_has_its_effect_once_until_a_start_without_the_flag() {
+    fn the_flag_takes_effect_once_until_a_start_without_it() {
         let directory = tempfile::tempdir().unwrap();
-        let is_due = |is_wanted| {
+        let should_apply = |is_wanted| {
             let others = || Ok(Vec::new());
-            is_due(is_wanted, directory.path(), 7, &client(), others).unwrap()
+            should_apply(is_wanted, directory.path(), 7, &client(), others).unwrap()
         };
-        assert!(!is_due(false));
-        assert!(is_due(true));
-        assert!(is_due(true), "the first attempt did not come to its end");
+        assert!(!should_apply(false));
+        assert!(should_apply(true));
+        assert!(should_apply(true), "the first attempt did not finish");
         mark_done(directory.path()).unwrap();
-        assert!(!is_due(true));
-        assert!(!is_due(true));
-        assert!(!is_due(false));
-        assert!(is_due(true));
+        assert!(!should_apply(true));
+        assert!(!should_apply(true));
+        assert!(!should_apply(false));
+        assert!(should_apply(true));
     }
 }

@@ -1,9 +1,9 @@
-//! The check of the feature gate InitialCorruptCheck: before a member serves, it compares what it has stored with what its peers
-//! have, byte by byte of the history, by the hash that `etcdctl endpoint hashkv` shows.
+//! The InitialCorruptCheck feature gate: before a member serves, it compares the hash of its key-value history (as shown by
+//! `etcdctl endpoint hashkv`) with those of its peers.
 //!
-//! As with etcd, a peer that differs at the same revision and the same compaction ends the start; one that cannot be asked, or
-//! whose history goes back less or reaches less far, is left out with a warning. The running digests, which are always compared
-//! (`reeve_node`), see what applying the log does; this check reads all that is stored.
+//! As in etcd, startup fails if a peer has a different hash at the same revision and compact revision. A peer that is unreachable,
+//! or that has a different range of history, is skipped with a warning. The running digests in `reeve_node`, which are always
+//! compared, cover only the changes as they are applied; this check reads all stored data.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION};
@@ -13,22 +13,22 @@ use reeve_engine::pages::PageSpace;
 use reeve_engine::rows::run_to_end;
 use reeve_node::MemberRecord;
 
-/// What a peer answers about its history up to a revision.
+/// A peer's response to a hash request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Told {
-    /// Its hash.
+enum RemoteHash {
+    /// The peer's hash.
     Hash { hash: u32, compact_revision: i64 },
-    /// Why there is none.
-    Nothing(String),
+    /// The request failed for this reason.
+    Unavailable(String),
 }
 
-/// The hash over the whole history that is stored. Blocks.
+/// Hashes the whole stored history. Blocks.
 ///
 /// # Errors
-/// Why it cannot be read.
+/// The store cannot be read.
 pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String> {
     let mut task = HashKvTask::new(0);
-    // Nobody writes yet, so that every view is of the same root.
+    // There are no writes yet, so every view sees the same root.
     let hash = run_to_end(space, || {
         task.step(&reader.view(), &mut Budget::unlimited())
     });
@@ -36,10 +36,10 @@ pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String>
     hash.map_err(|refusal| refusal.to_string())
 }
 
-/// Asks all peers at once and compares. Blocks for the client's timeout at most, for each URL of a peer.
+/// Queries all peers in parallel and compares their hashes. Blocks for at most the client's timeout per URL of a peer.
 ///
 /// # Errors
-/// etcd's text if a peer differs.
+/// etcd's message if a peer's hash differs.
 pub(crate) fn compare(
     cluster: u64,
     own: u64,
@@ -47,20 +47,22 @@ pub(crate) fn compare(
     peers: &[MemberRecord],
     client: &PeerClient,
 ) -> Result<(), String> {
-    let told = std::thread::scope(|scope| {
+    let remote = std::thread::scope(|scope| {
         let asked: Vec<_> = peers
             .iter()
-            .map(|peer| scope.spawn(move || ask(cluster, stored.hash_revision, peer, client)))
+            .map(|peer| {
+                scope.spawn(move || fetch_hash(cluster, stored.hash_revision, peer, client))
+            })
             .collect();
         let joined = asked.into_iter().map(|asked| {
-            let failed = |_| Told::Nothing("asking it failed".to_owned());
+            let failed = |_| RemoteHash::Unavailable("the request thread panicked".to_owned());
             asked.join().unwrap_or_else(failed)
         });
-        joined.collect::<Vec<Told>>()
+        joined.collect::<Vec<RemoteHash>>()
     });
     let mut differing = Vec::new();
-    for (peer, told) in peers.iter().zip(told) {
-        if differs(own, stored, peer.id, &told) {
+    for (peer, remote) in peers.iter().zip(remote) {
+        if differs(own, stored, peer.id, &remote) {
             differing.push(format!("{:x}", peer.id));
         }
     }
@@ -72,18 +74,18 @@ pub(crate) fn compare(
         return Ok(());
     }
     Err(format!(
-        "{own:x} found data inconsistency with peers: at revision {} it has another hash than {}. Find out who is right \
-         (`etcdctl endpoint hashkv --rev {}` on the others), and build the wrong ones anew with `reeve rebuild`",
+        "{own:x} found data inconsistency with peers: at revision {} its hash differs from that of {}. Run `etcdctl endpoint \
+         hashkv --rev {}` against the other members to find the diverged ones, and rebuild those with `reeve rebuild`",
         stored.hash_revision,
         differing.join(", "),
         stored.hash_revision
     ))
 }
 
-/// Whether what a peer has told cannot be if both are right; anything else that is not equal is warned of.
-fn differs(own: u64, stored: &KvHash, peer: u64, told: &Told) -> bool {
-    let (message, differs) = match told {
-        Told::Nothing(reason) => {
+/// Whether a peer's hash proves an inconsistency. Logs a warning for any result other than a matching hash.
+fn differs(own: u64, stored: &KvHash, peer: u64, remote: &RemoteHash) -> bool {
+    let (message, differs) = match remote {
+        RemoteHash::Unavailable(reason) => {
             crate::warn!(
                 "cannot fetch hash from remote peer",
                 "local-member-id" => format!("{own:x}"),
@@ -93,13 +95,13 @@ fn differs(own: u64, stored: &KvHash, peer: u64, told: &Told) -> bool {
             );
             return false;
         }
-        Told::Hash { hash, .. } if *hash == stored.hash => return false,
-        Told::Hash {
+        RemoteHash::Hash { hash, .. } if *hash == stored.hash => return false,
+        RemoteHash::Hash {
             compact_revision, ..
         } if *compact_revision == stored.compact_revision => {
             ("found different hash values from remote peer", true)
         }
-        Told::Hash { .. } => (
+        RemoteHash::Hash { .. } => (
             "found different compact revision values from remote peer",
             false,
         ),
@@ -111,42 +113,44 @@ fn differs(own: u64, stored: &KvHash, peer: u64, told: &Told) -> bool {
         "local-member-compact-revision" => stored.compact_revision,
         "local-member-hash" => u64::from(stored.hash),
         "remote-peer-id" => format!("{peer:x}"),
-        "remote-peer" => format!("{told:?}"),
+        "remote-peer" => format!("{remote:?}"),
     );
     differs
 }
 
-/// Asks one peer, at one of its URLs after the other.
-fn ask(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerClient) -> Told {
-    let mut last = "it has no URL".to_owned();
+/// Requests the hash from one peer, trying its URLs in order.
+fn fetch_hash(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerClient) -> RemoteHash {
+    let mut last = "the member has no peer URL".to_owned();
     let urls = peer.peer_urls.iter();
     for url in urls.filter_map(|url| Url::parse(url).ok()) {
         let body = format!("{{\"revision\":{revision}}}");
         let headers = format!("{CLUSTER_ID}: {cluster:x}\r\n");
-        let answer = client.ask_with("GET", &url, "/members/hashkv", &headers, &body);
-        match answer {
-            // A member that has not been switched yet: old versions of etcd hash differently.
-            Ok(answer) if answer.status == 200 && answer.header(REEVE_VERSION).is_none() => {
+        let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
+        match response {
+            // The peer still runs etcd, and old etcd versions compute the hash differently.
+            Ok(response) if response.status == 200 && response.header(REEVE_VERSION).is_none() => {
                 last = format!("{url} runs etcd");
             }
-            Ok(answer) if answer.status == 200 => match read(&answer.body) {
-                Some(told) => return told,
-                None => last = format!("{url}: its answer is no hash"),
+            Ok(response) if response.status == 200 => match read(&response.body) {
+                Some(remote) => return remote,
+                None => last = format!("{url}: the response contains no hash"),
             },
-            Ok(answer) => {
-                last = String::from_utf8_lossy(&answer.body).trim_end().to_owned();
+            Ok(response) => {
+                last = String::from_utf8_lossy(&response.body)
+                    .trim_end()
+                    .to_owned();
             }
             Err(error) => last = error.to_string(),
         }
     }
-    Told::Nothing(last)
+    RemoteHash::Unavailable(last)
 }
 
-fn read(body: &[u8]) -> Option<Told> {
-    let answer: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let hash = answer.get("hash").and_then(serde_json::Value::as_u64)?;
-    let compact_revision = answer.get("compact_revision");
-    Some(Told::Hash {
+fn read(body: &[u8]) -> Option<RemoteHash> {
+    let response: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let hash = response.get("hash").and_then(serde_json::Value::as_u64)?;
+    let compact_revision = response.get("compact_revision");
+    Some(RemoteHash::Hash {
         hash: u32::try_from(hash).ok()?,
         compact_revision: compact_revision
             .and_then(serde_json::Value::as_i64)
@@ -159,37 +163,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_another_hash_of_the_same_history_counts() {
+    fn only_a_different_hash_of_the_same_history_is_an_inconsistency() {
         let stored = KvHash {
             hash: 7,
             compact_revision: 3,
             hash_revision: 9,
             revision: 9,
         };
-        let told = |hash, compact_revision| Told::Hash {
+        let remote = |hash, compact_revision| RemoteHash::Hash {
             hash,
             compact_revision,
         };
         let cases = [
-            (told(7, 3), false),
-            (told(7, 4), false),
-            (told(8, 4), false),
-            (told(8, 3), true),
-            (Told::Nothing("gone".to_owned()), false),
+            (remote(7, 3), false),
+            (remote(7, 4), false),
+            (remote(8, 4), false),
+            (remote(8, 3), true),
+            (RemoteHash::Unavailable("gone".to_owned()), false),
         ];
-        for (told, expected) in cases {
-            assert_eq!(differs(1, &stored, 2, &told), expected, "{told:?}");
+        for (remote, expected) in cases {
+            assert_eq!(differs(1, &stored, 2, &remote), expected, "{remote:?}");
         }
     }
 
     #[test]
-    fn an_answer_is_read_and_nonsense_is_not() {
-        let answer = br#"{"header":{"revision":9},"hash":4294967295,"compact_revision":-1}"#;
-        let expected = Told::Hash {
+    fn responses_are_parsed_and_invalid_ones_rejected() {
+        let response = br#"{"header":{"revision":9},"hash":4294967295,"compact_revision":-1}"#;
+        let expected = RemoteHash::Hash {
             hash: u32::MAX,
             compact_revision: -1,
         };
-        assert_eq!(read(answer), Some(expected));
+        assert_eq!(read(response), Some(expected));
         for nonsense in [
             &b""[..],
             b"{}",

@@ -1,7 +1,7 @@
-//! What a member asks the others before it comes among them: who belongs to their cluster, and what they understand.
+//! Queries the existing members for their member list and versions before this member joins them.
 
 use super::difference::difference;
-use crate::config::{Config, ETCD_VERSION, Url, lead_to_the_same};
+use crate::config::{Config, ETCD_VERSION, Url, urls_equivalent};
 use crate::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION, read_listing};
 use crate::tls::Credentials;
 use reeve_node::MemberRecord;
@@ -9,25 +9,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For one question to a peer of a cluster that is joined, and of one that begins (etcd's numbers).
+/// The timeout of one peer request when joining a cluster, and when bootstrapping a new one. The values are etcd's.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A cluster as its members tell.
+/// A cluster as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RemoteCluster {
-    /// Its id.
+    /// The cluster ID.
     pub(super) id: u64,
-    /// Its members.
     pub(super) members: Vec<MemberRecord>,
-    /// Whether they are Reeve's.
+    /// Whether the responding member runs Reeve.
     is_reeve: bool,
 }
 
-/// Finds the cluster that this member joins, and its own record there.
+/// Fetches the cluster that this member is joining, and finds this member's ID in it.
 ///
 /// # Errors
-/// Why it cannot join, in etcd's words.
+/// Why the member cannot join, with etcd's message.
 pub(super) fn join(
     config: &Config,
     listed: &BTreeMap<String, Vec<Url>>,
@@ -44,34 +43,37 @@ pub(super) fn join(
         .map_err(|error| format!("error validating peerURLs {}: {error}", describe(&remote)))?;
     if !remote.is_reeve {
         return Err(format!(
-            "the members at {} are etcd's, and reeve cannot join a cluster of etcd: start a new cluster, and copy the keys to \
-             it (etcdctl make-mirror)",
+            "the members at {} run etcd, and Reeve cannot join an etcd cluster: start a new cluster and copy the keys to it \
+             (etcdctl make-mirror)",
             texts(&urls).join(",")
         ));
     }
     check_versions(&client, &remote, own)?;
-    let learners = remote.members.iter().filter(|it| it.learner).count();
+    let learners = remote
+        .members
+        .iter()
+        .filter(|member| member.learner)
+        .count();
     if learners as u64 > config.max_learners {
         return Err("membership: too many learner members in cluster".to_owned());
     }
     Ok((remote, own))
 }
 
-/// What is told at each of these URLs. All are asked, one when the next is wanted: one that lags may not have heard of
-/// everything yet.
-pub(super) fn told_by<'a>(
+/// Lazily fetches the cluster from each of these URLs. One response is not enough, because a lagging member may have a stale view.
+pub(super) fn fetch_from_each<'a>(
     urls: &'a [Url],
     credentials: &Arc<Credentials>,
 ) -> impl Iterator<Item = RemoteCluster> + 'a {
     let client = PeerClient {
-        timeout: BEGIN_TIMEOUT,
+        timeout: BOOTSTRAP_TIMEOUT,
         credentials: Arc::clone(credentials),
     };
     let ask = move |url| fetch(&client, std::slice::from_ref(url), false).ok();
     urls.iter().filter_map(ask)
 }
 
-/// The peer URLs of all but this member, sorted.
+/// The peer URLs of all other members, sorted.
 fn remote_urls(listed: &BTreeMap<String, Vec<Url>>, own: &str) -> Vec<Url> {
     let others = listed.iter().filter(|(name, _)| *name != own);
     let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.iter().cloned()).collect();
@@ -79,37 +81,37 @@ fn remote_urls(listed: &BTreeMap<String, Vec<Url>>, own: &str) -> Vec<Url> {
     urls
 }
 
-/// Asks one after the other for the list of the members, until one answers.
+/// Fetches the member list from the first URL that responds.
 pub(super) fn fetch(
     client: &PeerClient,
     urls: &[Url],
-    loud: bool,
+    log_failures: bool,
 ) -> Result<RemoteCluster, String> {
-    let complain = |message: &str, url: &Url, error: &dyn std::fmt::Display| {
-        if loud {
+    let warn = |message: &str, url: &Url, error: &dyn std::fmt::Display| {
+        if log_failures {
             crate::warn!(message, "address" => format!("{url}/members"), "error" => error.to_string());
         }
     };
     for url in urls {
-        let answer = match client.ask("GET", url, "/members") {
-            Ok(answer) => answer,
+        let response = match client.request("GET", url, "/members") {
+            Ok(response) => response,
             Err(error) => {
-                complain("failed to get cluster response", url, &error);
+                warn("failed to get cluster response", url, &error);
                 continue;
             }
         };
-        let members = match read_listing(&answer.body) {
+        let members = match read_listing(&response.body) {
             Ok(members) => members,
             Err(error) => {
-                complain("failed to unmarshal cluster response", url, &error);
+                warn("failed to unmarshal cluster response", url, &error);
                 continue;
             }
         };
-        let id = answer.header(CLUSTER_ID).unwrap_or_default();
+        let id = response.header(CLUSTER_ID).unwrap_or_default();
         let id = match u64::from_str_radix(id, 16) {
             Ok(id) => id,
             Err(error) => {
-                complain("failed to parse cluster ID", url, &error);
+                warn("failed to parse cluster ID", url, &error);
                 continue;
             }
         };
@@ -119,14 +121,13 @@ pub(super) fn fetch(
         return Ok(RemoteCluster {
             id,
             members,
-            is_reeve: answer.header(REEVE_VERSION).is_some(),
+            is_reeve: response.header(REEVE_VERSION).is_some(),
         });
     }
     Err("could not retrieve cluster information from the given URLs".to_owned())
 }
 
-/// Matches the members of the cluster with those of `--initial-cluster` by their peer URLs, and gives the id of the one
-/// that is called `own`.
+/// Matches the cluster's members with those of `--initial-cluster` by peer URL, and returns the ID of the one named `own`.
 fn find_own(
     existing: &[MemberRecord],
     listed: &BTreeMap<String, Vec<Url>>,
@@ -135,14 +136,14 @@ fn find_own(
     if existing.len() != listed.len() {
         let ours: Vec<MemberRecord> = listed.iter().map(as_record).collect();
         let difference = difference(&ours, existing);
-        let difference = difference.map_or(String::new(), |it| format!(": {it}"));
+        let difference = difference.map_or(String::new(), |text| format!(": {text}"));
         return Err(format!("member count is unequal{difference}"));
     }
     let mut found = None;
     for member in existing {
         let matching = listed
             .iter()
-            .find(|(_, urls)| lead_to_the_same(&member.peer_urls, &texts(urls)));
+            .find(|(_, urls)| urls_equivalent(&member.peer_urls, &texts(urls)));
         let Some((name, _)) = matching else {
             return Err(format!(
                 "PeerURLs: no match found for existing member ({:x}, [{}])",
@@ -159,7 +160,7 @@ fn find_own(
     })
 }
 
-/// A member of `--initial-cluster`.
+/// Converts an entry of `--initial-cluster`.
 fn as_record((name, urls): (&String, &Vec<Url>)) -> MemberRecord {
     MemberRecord {
         name: name.clone(),
@@ -168,7 +169,7 @@ fn as_record((name, urls): (&String, &Vec<Url>)) -> MemberRecord {
     }
 }
 
-/// Refuses a cluster of a later version than this member's; at least one of the others has to say which it is.
+/// Rejects a cluster whose version is newer than this member's. At least one peer must report the cluster version.
 fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Result<(), String> {
     let incompatible = || Err("incompatible with current running cluster".to_owned());
     let mut known = false;
@@ -177,12 +178,13 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
             .peer_urls
             .iter()
             .filter_map(|url| Url::parse(url).ok());
-        let mut answers = urls.filter_map(|url| client.ask("GET", &url, "/version").ok());
-        let Some(answer) = answers.next() else {
+        let mut responses = urls.filter_map(|url| client.request("GET", &url, "/version").ok());
+        let Some(response) = responses.next() else {
             crate::warn!("failed to get version", "remote-member-id" => format!("{:x}", member.id));
             continue;
         };
-        let versions: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let versions: serde_json::Value =
+            serde_json::from_slice(&response.body).unwrap_or_default();
         let cluster = versions
             .get("etcdcluster")
             .and_then(serde_json::Value::as_str);
@@ -202,18 +204,18 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
     if known { Ok(()) } else { incompatible() }
 }
 
-/// The first two numbers of a version.
+/// Parses the major and minor version.
 fn minor(version: &str) -> Option<(u64, u64)> {
     let mut parts = version.split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// URLs as they are told to others.
+/// Formats URLs as they are advertised to peers.
 pub(super) fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
-/// The cluster as etcd writes it into this error.
+/// Formats the cluster as etcd does in its "error validating peerURLs" message.
 fn describe(cluster: &RemoteCluster) -> String {
     let member = |member: &MemberRecord| {
         format!(
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_asked_in_order() {
+    fn peer_urls_are_sorted() {
         let listed = listed(&[
             ("b", "http://127.0.0.1:9"),
             ("a", "http://127.0.0.1:3"),
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_out_of_reach_is_no_cluster() {
+    fn fetching_from_an_unreachable_cluster_fails() {
         let client = PeerClient {
             timeout: Duration::from_millis(500),
             credentials: Credentials::for_peers(&Config::default()).unwrap(),
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_compared_by_their_first_two_numbers() {
+    fn versions_are_compared_by_major_and_minor() {
         assert_eq!(minor("3.7.0"), Some((3, 7)));
         assert!(minor("3.10.0") > minor("3.9.9"));
         assert_eq!(minor("not_decided"), None);

@@ -1,31 +1,32 @@
-//! How a member comes into its cluster: as a founder, later, or because it has been there before.
+//! How a member enters its cluster: as one of the initial members (a *founder*), by joining later, or by restarting.
 //!
-//! [`Bootstrap`] says who it is and with whom it begins; a note beside the log keeps that (`note`). A founder that has no list of
-//! the others finds them by `discovery`, and whoever comes later asks those who are there (`joining`). `rebuild` gives a
-//! damaged member a new place. Before a member serves it may have to ask the others once more: `initial_check`,
-//! `force_new_cluster`; and when it does, it tells them about itself: `publication`.
+//! [`Bootstrap`] holds the member's identity and initial peers, and `record` stores it next to the WAL. Founders without a member
+//! list find each other through `discovery`, and a new member of an existing cluster queries its peers (`joining`). `rebuild`
+//! replaces a corrupt member. Before serving, a member may check with its peers again (`initial_check`, `force_new_cluster`), and
+//! it then publishes its attributes (`publication`).
 
 mod command_format;
-mod deprecated;
 mod difference;
 mod discovery;
 pub(crate) mod force_new_cluster;
 pub(crate) mod initial_check;
 mod joining;
-mod note;
 mod publication;
 mod rebuild;
+mod record;
 
-pub use note::NoteError;
+#[allow(deprecated, reason = "kept for programs that use it")]
+pub use crate::deprecated::NoteError;
 pub use rebuild::{ClientOptions, rebuild, rebuild_with};
+pub use record::RecordError;
 
 pub(crate) use command_format::command_format;
 pub(crate) use discovery::find_by_srv;
 pub(crate) use publication::{publish, regain_vote};
-pub(crate) use rebuild::{check_unprepared, finish_interrupted};
+pub(crate) use rebuild::{check_no_pending_rebuild, finish_interrupted};
 
-use crate::config::{ClusterState, Config, Url, lead_to_the_same};
-use crate::storage::{FatalError, REBUILD, holds_log};
+use crate::config::{ClusterState, Config, Url, urls_equivalent};
+use crate::storage::{FatalError, REBUILD, has_wal};
 use crate::tls::Credentials;
 use difference::difference;
 use joining::{RemoteCluster, texts};
@@ -36,101 +37,101 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Who this member is, and with whom it begins.
+/// A member's identity and initial peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// The id of the cluster.
+    /// The cluster ID.
     pub cluster: u64,
-    /// The id of this member.
+    /// This member's ID.
     pub member: u64,
-    /// The members of a cluster that begins now, this one among them, by id. They are of no effect once the log has been
-    /// written to. Empty for a member that joins.
+    /// The initial members of a new cluster, including this one, sorted by ID. Ignored once the WAL has entries. Empty for a member
+    /// that joins an existing cluster.
     pub founders: Vec<MemberRecord>,
-    /// Whom this member knows before its log tells: the founders, or the members of the cluster that it joins.
+    /// The peers to connect to until the log provides the membership: the founders, or the members of the cluster being joined.
     pub peers: Vec<MemberRecord>,
-    /// Set if it takes the place of a damaged member.
+    /// Set if this member replaces a corrupt one.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether it has had a log under this id. If that is gone, so is what it has promised, and the id must not be taken up
-    /// again.
+    /// Whether a WAL has ever existed under this ID. If that WAL is lost, so are the member's votes and acknowledgements, and the
+    /// ID must not be used again.
     pub begun: bool,
 }
 
-/// What the member was in whose place a rebuilt one is.
+/// The role of the member that a rebuilt member replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rebuilt {
-    /// A voter: the rebuilt member asks for its vote as soon as it has everything.
+    /// A voter: the rebuilt member requests promotion as soon as it has caught up.
     Voter,
-    /// A learner, which the rebuilt member stays.
+    /// A learner: the rebuilt member remains one.
     Learner,
 }
 
 impl Bootstrap {
-    /// Who a member is that has a log: the log knows best, and the note in the directory `member` tells with whom it began.
+    /// The identity of a member that has a WAL. The IDs come from the WAL, and the initial peers from the bootstrap record in
+    /// `member`.
     ///
     /// # Errors
-    /// Why this member cannot start, for the operator.
+    /// Why this member cannot start.
     pub(crate) fn from_wal(
         config: &Config,
         member: &Path,
-        log_directory: &Path,
+        wal_directory: &Path,
     ) -> Result<Self, FatalError> {
         let Some(Identity {
             cluster_id,
             member_id,
-        }) = recorded(log_directory)?
+        }) = wal_identity(wal_directory)?
         else {
-            let path = log_directory.display();
-            return Err(format!("{path}: the write-ahead log has just gone").into());
+            let path = wal_directory.display();
+            return Err(format!("{path}: the WAL disappeared during startup").into());
         };
-        let noted = Self::noted(member).unwrap_or_else(|error| {
-            // It is needed only as long as the log is empty.
-            crate::warn!("cannot read how this member came into its cluster", "error" => error.to_string());
+        let saved = Self::load(member).unwrap_or_else(|error| {
+            // The record is needed only while the WAL is empty.
+            crate::warn!("failed to read the bootstrap record", "error" => error.to_string());
             None
         });
-        let noted = noted.filter(|it| it.cluster == cluster_id && it.member == member_id);
-        Ok(noted.unwrap_or_else(|| Self::returning(config, cluster_id, member_id)))
+        let saved = saved.filter(|saved| saved.cluster == cluster_id && saved.member == member_id);
+        Ok(saved.unwrap_or_else(|| Self::returning(config, cluster_id, member_id)))
     }
 
-    /// Who a member is that has no log, by its note in the directory `member`. `None` if there is none, or if the flags tell
-    /// as well: they count as long as nothing has come of them.
+    /// The identity of a member without a WAL, from the bootstrap record in `member`. `None` if there is no record, or if the flags
+    /// determine the identity: they take precedence until the member has actually run.
     ///
     /// # Errors
-    /// That there was a log; or that the note cannot be read.
+    /// The member had a WAL and lost it, or the record is unreadable.
     pub(crate) fn from_record(config: &Config, member: &Path) -> Result<Option<Self>, FatalError> {
-        let noted = Self::noted(member).map_err(|error| {
+        let saved = Self::load(member).map_err(|error| {
             FatalError::NeedsRepair(format!(
-                "{error}. If this member has served before, its log is lost. {REBUILD}. If it has not, remove the file"
+                "{error}. If this member has served before, its WAL is lost. {REBUILD}. If it has never served, remove the file"
             ))
         })?;
-        let Some(noted) = noted else {
+        let Some(saved) = saved else {
             return Ok(None);
         };
-        if noted.begun {
+        if saved.begun {
             return Err(FatalError::NeedsRepair(format!(
-                "member {:x} of cluster {:x} has had a write-ahead log, and there is none any more: --wal-dir may name another \
-                 place than before. If it is lost, so is what the member has promised to the others. {REBUILD}. Nothing was \
-                 changed",
-                noted.member, noted.cluster
+                "member {:x} of cluster {:x} had a WAL, but it is missing: check whether --wal-dir has changed. If the WAL is \
+                 lost, so are the member's votes and acknowledged entries. {REBUILD}. Nothing was changed",
+                saved.member, saved.cluster
             )));
         }
-        let decides = noted.rebuilt.is_some() || noted.was_searched_for(config);
-        Ok(Some(noted).filter(|_| decides))
+        let decides = saved.rebuilt.is_some() || saved.matches_discovery(config);
+        Ok(Some(saved).filter(|_| decides))
     }
 
-    /// Whether this is what the search has found that the flags ask for.
-    fn was_searched_for(&self, config: &Config) -> bool {
+    /// Whether this record is the result of the discovery that the flags request.
+    fn matches_discovery(&self, config: &Config) -> bool {
         let searches = config.discovery.is_wanted() || !config.discovery_srv.is_empty();
-        let own = self.founders.iter().find(|it| it.id == self.member);
+        let own = self.founders.iter().find(|member| member.id == self.member);
         searches
             && own.is_some_and(|own| {
                 let token = &config.initial_cluster_token;
                 self.member == identity::bootstrap_member_id(&own.peer_urls, token)
-                    && lead_to_the_same(&own.peer_urls, &texts(&config.initial_advertise_peer_urls))
+                    && urls_equivalent(&own.peer_urls, &texts(&config.initial_advertise_peer_urls))
             })
     }
 
-    /// Refuses a member that the others have met already under its id, while it has no log here: it has forgotten whom it
-    /// voted for and what it acknowledged. And one that they have removed. Blocks while it asks them.
+    /// Rejects a member without a WAL if its peers have already seen it run, because it has lost its votes and acknowledgements.
+    /// Also rejects a member that was removed. Blocks while it queries the peers.
     ///
     /// # Errors
     /// What the operator should do.
@@ -138,32 +139,35 @@ impl Bootstrap {
         &self,
         credentials: &Arc<Credentials>,
     ) -> Result<(), FatalError> {
-        let others = self.peers.iter().filter(|it| it.id != self.member);
-        let urls = others.flat_map(|it| &it.peer_urls);
+        let others = self.peers.iter().filter(|member| member.id != self.member);
+        let urls = others.flat_map(|member| &member.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
-        let serves = |it: &MemberRecord| !it.client_urls.is_empty();
-        for remote in joining::told_by(&urls, credentials) {
+        let serves = |member: &MemberRecord| !member.client_urls.is_empty();
+        for remote in joining::fetch_from_each(&urls, credentials) {
             self.check_same_cluster(&remote)?;
-            let own = remote.members.iter().find(|it| it.id == self.member);
-            // A member tells its client URLs when it serves; a rebuilt one gets its vote when it has caught up.
-            let is_met =
+            let own = remote
+                .members
+                .iter()
+                .find(|member| member.id == self.member);
+            // A member publishes its client URLs when it starts serving, and a rebuilt one is promoted once it has caught up.
+            let has_run =
                 own.is_some_and(|own| serves(own) || (self.rebuilt.is_some() && !own.learner));
-            if is_met {
+            if has_run {
                 return Err(FatalError::NeedsRepair(format!(
-                    "member {:x} has already been bootstrapped, and its data is not here. It has promised to the others what it \
-                     does not know any more. {REBUILD}. Nothing was changed",
+                    "member {:x} has already been bootstrapped, but its data is missing, including its votes and acknowledged \
+                     entries. {REBUILD}. Nothing was changed",
                     self.member
                 )));
             }
-            // Somebody serves, so the founders have been agreed on, and this one was among them.
+            // A member is serving, so the initial membership was committed, and it included this member.
             let has_left = own.is_none()
                 && remote.id == self.cluster
                 && !self.founders.is_empty()
                 && remote.members.iter().any(serves);
             if has_left {
                 return Err(FatalError::NeedsRepair(format!(
-                    "member {:x} was removed from cluster {:x}, to which it does not return. If it was rebuilt since, its data is \
-                     lost once more. {REBUILD}. Nothing was changed",
+                    "member {:x} was removed from cluster {:x} and cannot rejoin under this ID. If it was rebuilt since, its \
+                     data has been lost again. {REBUILD}. Nothing was changed",
                     self.member, self.cluster
                 )));
             }
@@ -171,36 +175,36 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Refuses to found a cluster beside one that serves at the addresses of its founders. If that one does not serve
-    /// either, nobody knows whose flags are wrong: both logs tell how they differ.
+    /// Refuses to bootstrap a new cluster if a different one is already serving at the founders' addresses. If that one is not
+    /// serving yet either, it is unclear which side has the wrong flags, so both log the difference.
     fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), String> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
         }
-        let is_serving = |it: &MemberRecord| !it.client_urls.is_empty();
+        let is_serving = |member: &MemberRecord| !member.client_urls.is_empty();
         if remote.members.iter().any(is_serving) {
             return Err(format!(
-                "the other members of --initial-cluster serve already, as cluster {:x}, and with these flags this one would found \
-                 a cluster of its own. To have it join them: `etcdctl member add`, and start it with \
-                 --initial-cluster-state=existing and the list that this command prints. If it is one of them, \
-                 --initial-cluster or --initial-cluster-token is another than theirs. Nothing was changed",
+                "the other members of --initial-cluster are already serving as cluster {:x}, and these flags would bootstrap a \
+                 separate cluster. To join them, run `etcdctl member add` and start this member with \
+                 --initial-cluster-state=existing and the list that the command prints. If it is already a member, its \
+                 --initial-cluster or --initial-cluster-token differs from theirs. Nothing was changed",
                 remote.id
             ));
         }
         let difference = difference(&self.founders, &remote.members);
         crate::warn!(
-            "another member begins with other flags: the two will not form one cluster",
-            "its-cluster-id" => format!("{:x}", remote.id),
+            "another member was started with different bootstrap flags: the two will not form a cluster",
+            "remote-cluster-id" => format!("{:x}", remote.id),
             "local-cluster-id" => format!("{:x}", self.cluster),
             "difference" => difference.unwrap_or_else(|| "--initial-cluster-token".to_owned()),
         );
         Ok(())
     }
 
-    /// A member that has no log yet. Blocks while it asks the others.
+    /// The identity of a new member, from its flags. Blocks while it queries the peers.
     ///
     /// # Errors
-    /// Why this member cannot start, for the operator.
+    /// Why this member cannot start.
     pub(crate) fn from_flags(
         config: &Config,
         credentials: &Arc<Credentials>,
@@ -209,9 +213,10 @@ impl Bootstrap {
             ClusterState::Existing => Self::joining(config, credentials)?,
             ClusterState::New => {
                 let founding = Self::founding(config)?;
-                match config.discovery.is_wanted() {
-                    true => Self::discovered(config, &config.verify_bootstrap()?, founding.member)?,
-                    false => founding,
+                if config.discovery.is_wanted() {
+                    Self::discovered(config, &config.verify_bootstrap()?, founding.member)?
+                } else {
+                    founding
                 }
             }
         };
@@ -219,7 +224,7 @@ impl Bootstrap {
         Ok(bootstrap)
     }
 
-    /// A member of a new cluster whose members find each other through another one. `own` is the list of this member alone.
+    /// Bootstraps a new cluster through a discovery service. `own` lists only this member.
     fn discovered(
         config: &Config,
         own: &BTreeMap<String, Vec<Url>>,
@@ -244,14 +249,14 @@ impl Bootstrap {
         let founding = Self::founding(&config)?;
         if founding.member != member {
             return Err(format!(
-                "discovery cluster {} lists other peer URLs for this member: each needs a --name of its own",
+                "discovery cluster {} lists different peer URLs for this member: each member needs a unique --name",
                 config.initial_cluster
             ));
         }
         Ok(founding)
     }
 
-    /// A member of a cluster that exists, which tells it its id.
+    /// Joins an existing cluster, which has assigned this member's ID.
     fn joining(config: &Config, credentials: &Arc<Credentials>) -> Result<Self, String> {
         let listed = config.verify_join()?;
         let (remote, member) = joining::join(config, &listed, credentials)?;
@@ -265,14 +270,14 @@ impl Bootstrap {
         })
     }
 
-    /// A member that has been there before. If it was stopped before its log was first written to, it is a founder still,
-    /// provided that the flags are those of the same cluster.
+    /// The identity of a restarting member that has no bootstrap record. If it was stopped before its first WAL write, it is still
+    /// a founder, provided that the flags describe the same cluster.
     fn returning(config: &Config, cluster: u64, member: u64) -> Self {
         let founding = match config.initial_cluster_state {
             ClusterState::New => Self::founding(config).ok(),
             ClusterState::Existing => None,
         };
-        let founding = founding.filter(|it| it.cluster == cluster && it.member == member);
+        let founding = founding.filter(|found| found.cluster == cluster && found.member == member);
         let founders = founding.map_or(Vec::new(), |founding| founding.founders);
         Self {
             cluster,
@@ -284,7 +289,7 @@ impl Bootstrap {
         }
     }
 
-    /// A member of a new cluster.
+    /// Bootstraps a new cluster from `--initial-cluster`.
     fn founding(config: &Config) -> Result<Self, String> {
         let members = config.verify_bootstrap()?;
         let mut founders = founders(&members, &config.initial_cluster_token);
@@ -292,13 +297,13 @@ impl Bootstrap {
         let member = own.map_or(0, |own| own.id);
         founders.sort_by_key(|founder| founder.id);
         if !config.discovery_srv.is_empty() {
-            // Records tell no names: each member knows only its own, and all have to begin with the same.
-            founders.iter_mut().for_each(|it| it.name.clear());
+            // SRV records contain no names. Each member knows only its own, but all must start with identical records.
+            founders.iter_mut().for_each(|member| member.name.clear());
         }
         let ids: Vec<u64> = founders.iter().map(|founder| founder.id).collect();
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!(
-                "two members of the cluster have the id {:x}",
+                "two members of the cluster have the same ID {:x}",
                 pair[0]
             ));
         }
@@ -313,7 +318,7 @@ impl Bootstrap {
     }
 }
 
-/// The records with which a cluster of these members begins: equal on all of them.
+/// The initial member records of a new cluster, which are identical on all members.
 fn founders(members: &BTreeMap<String, Vec<Url>>, token: &str) -> Vec<MemberRecord> {
     let founder = |(name, urls): (&String, &Vec<Url>)| {
         let peer_urls = texts(urls);
@@ -326,15 +331,15 @@ fn founders(members: &BTreeMap<String, Vec<Url>>, token: &str) -> Vec<MemberReco
     members.iter().map(founder).collect()
 }
 
-/// Whose log lies in the directory, if there is one.
-fn recorded(log_directory: &Path) -> Result<Option<Identity>, FatalError> {
-    if !holds_log(log_directory) {
+/// The identity in the WAL, if the directory contains one.
+fn wal_identity(wal_directory: &Path) -> Result<Option<Identity>, FatalError> {
+    if !has_wal(wal_directory) {
         return Ok(None);
     }
-    // One look at the first block needs no ring.
+    // Reading the first block does not need an io_uring.
     let disk = FileDisk::new(Access::Threads);
     let mut disk = disk.map_err(|error| error.to_string())?;
-    Wal::peek(&mut disk, log_directory).map_err(|error| FatalError::from(&error))
+    Wal::peek(&mut disk, wal_directory).map_err(|error| FatalError::from(&error))
 }
 
 #[cfg(test)]
@@ -360,20 +365,24 @@ mod tests {
         assert_eq!(a.cluster, b.cluster);
         assert_ne!(a.member, b.member);
         assert!(a.founders.is_sorted_by_key(|founder| founder.id));
-        let names: Vec<&str> = a.founders.iter().map(|it| it.name.as_str()).collect();
+        let names: Vec<&str> = a
+            .founders
+            .iter()
+            .map(|member| member.name.as_str())
+            .collect();
         assert!(["a", "b", "c"].iter().all(|name| names.contains(name)));
     }
 
     #[test]
-    fn the_ids_are_those_of_etcd() {
-        // What etcd prints for a member started without flags.
+    fn ids_match_those_of_etcd() {
+        // The IDs that etcd prints for a member started without flags.
         let default = Bootstrap::founding(&Config::default()).unwrap();
         assert_eq!(default.member, 0x8e9e_05c5_2164_694d);
         assert_eq!(default.cluster, 0xcdf8_1819_4e3a_8c32);
     }
 
     #[test]
-    fn founders_found_by_srv_records_are_the_same_to_all() {
+    fn founders_from_srv_records_are_identical_on_all_members() {
         let seen_by = |name: &str, url: &str, cluster: &str| {
             let config = Config {
                 discovery_srv: "example.org".to_owned(),
@@ -390,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn who_returns_founds_no_other_cluster() {
+    fn a_restarting_member_does_not_bootstrap_another_cluster() {
         let config = config(THREE, "a", &["http://127.0.0.1:1"]);
         let first = Bootstrap::founding(&config).unwrap();
         let again = Bootstrap::returning(&config, first.cluster, first.member);
@@ -408,45 +417,48 @@ mod tests {
         let joined = Bootstrap::returning(&joining, first.cluster, first.member);
         assert!(joined.founders.is_empty());
     }
-    /// What is noted in a directory without a log.
-    fn waiting(config: &Config, noted: &Bootstrap) -> Result<Option<Bootstrap>, FatalError> {
+    /// Saves `saved` in a directory without a WAL, and determines the identity from it.
+    fn identity_from(config: &Config, saved: &Bootstrap) -> Result<Option<Bootstrap>, FatalError> {
         let directory = tempfile::tempdir().unwrap();
-        noted.note(directory.path()).unwrap();
+        saved.save(directory.path()).unwrap();
         Bootstrap::from_record(config, directory.path())
     }
 
     #[test]
-    fn flags_count_until_there_is_a_log_unless_they_tell_nothing() {
+    fn flags_override_the_record_except_after_discovery_or_a_rebuild() {
         let listed = config(THREE, "a", &["http://127.0.0.1:1"]);
         let founding = Bootstrap::founding(&listed).unwrap();
-        assert_eq!(waiting(&listed, &founding), Ok(None));
-        // What a search has found need not be found again, as long as the same is searched for.
+        assert_eq!(identity_from(&listed, &founding), Ok(None));
+        // Discovery is not repeated as long as its settings are unchanged.
         let mut searching = Config {
             initial_cluster: String::new(),
             ..listed.clone()
         };
         searching.discovery.endpoints = vec!["127.0.0.1:9".to_owned()];
-        assert_eq!(waiting(&searching, &founding), Ok(Some(founding.clone())));
+        assert_eq!(
+            identity_from(&searching, &founding),
+            Ok(Some(founding.clone()))
+        );
         searching.initial_cluster_token = "another".to_owned();
-        assert_eq!(waiting(&searching, &founding), Ok(None));
-        // The flags of a rebuilt member are those of the one that it replaces.
+        assert_eq!(identity_from(&searching, &founding), Ok(None));
+        // A rebuilt member has the same flags as the member that it replaces.
         let rebuilt = Bootstrap {
             member: 9,
             founders: Vec::new(),
             rebuilt: Some(Rebuilt::Voter),
             ..founding
         };
-        assert_eq!(waiting(&listed, &rebuilt), Ok(Some(rebuilt)));
+        assert_eq!(identity_from(&listed, &rebuilt), Ok(Some(rebuilt)));
     }
 
     #[test]
-    fn who_has_lost_its_log_is_told_so() {
+    fn a_lost_wal_needs_repair() {
         let listed = config(THREE, "a", &["http://127.0.0.1:1"]);
         let begun = Bootstrap {
             begun: true,
             ..Bootstrap::founding(&listed).unwrap()
         };
-        let refused = waiting(&listed, &begun).unwrap_err();
+        let refused = identity_from(&listed, &begun).unwrap_err();
         assert!(refused.needs_repair(), "{refused}");
     }
 }

@@ -1,34 +1,34 @@
-//! What a member tells the cluster of itself after each start: its name, where clients reach it, and what it reads. And
-//! what it asks for then, if it was rebuilt.
+//! Publishes this member's attributes (name, client URLs and command format) to the cluster after each start, and requests the
+//! promotion of a rebuilt member.
 
 use super::command_format::command_format;
 use crate::auth::Proposer;
 use crate::config::{Config, Url};
 use crate::log::Shown;
 use crate::reactor::{self, Priority};
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use crate::services::{Cluster, errors};
 use reeve_engine::command::{Body, MemberAttributes, Refusal};
 use reeve_node::MemberAction;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The interval between attempts to publish.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Tells it, and tries again until the cluster has taken it.
-pub(crate) async fn publish(gate: &Gate, config: &Config) {
+/// Publishes the attributes, retrying until they are applied.
+pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
     let client_urls = texts(&config.advertise_client_urls);
     let joined = client_urls.join("\n");
     let body = Body::MemberAttributes(MemberAttributes {
-        member: gate.identity.member,
+        member: handle.identity.member,
         name: config.name.as_bytes(),
         client_urls: joined.as_bytes(),
         format: command_format(),
     });
-    let own = format!("{:x}", gate.identity.member);
+    let own = format!("{:x}", handle.identity.member);
     loop {
-        let failure = match gate
+        let failure = match handle
             .propose(Proposer::Member, &body, Priority::System)
             .await
         {
@@ -37,8 +37,8 @@ pub(crate) async fn publish(gate: &Gate, config: &Config) {
                     "published local member to cluster through raft",
                     "local-member-id" => own,
                     "local-member-attributes" => format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" ")),
-                    "cluster-id" => format!("{:x}", gate.identity.cluster),
-                    "publish-timeout" => gate.settings.patience,
+                    "cluster-id" => format!("{:x}", handle.identity.cluster),
+                    "publish-timeout" => handle.settings.timeout,
                 );
                 return;
             }
@@ -46,11 +46,11 @@ pub(crate) async fn publish(gate: &Gate, config: &Config) {
             Err(failure) => failure,
         };
         if failure == Failure::Refused(Refusal::MemberNotFound) {
-            // An early release founded this cluster and kept no records of its members.
+            // The cluster was bootstrapped by an early release that stored no member records.
             let peer_urls = texts(&config.initial_advertise_peer_urls);
             let update = MemberAction::Update { peer_urls };
-            if gate
-                .change_member(gate.identity.member, update)
+            if handle
+                .change_member(handle.identity.member, update)
                 .await
                 .is_ok()
             {
@@ -60,39 +60,39 @@ pub(crate) async fn publish(gate: &Gate, config: &Config) {
         crate::warn!(
             "failed to publish local member to cluster through raft",
             "local-member-id" => own,
-            "publish-timeout" => gate.settings.patience,
+            "publish-timeout" => handle.settings.timeout,
             "error" => Shown(failure),
         );
-        reactor::sleep(PAUSE).await;
+        reactor::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Between two requests for a vote: catching up takes longer.
-const VOTE_PAUSE: Duration = Duration::from_secs(1);
+/// The interval between promotion attempts. It is longer, because catching up takes time.
+const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Gives a rebuilt member the vote that it had before, once it has caught up.
-pub(crate) async fn regain_vote(gate: Rc<Gate>, cluster: Rc<Cluster>) {
-    let own = gate.identity.member;
-    while gate.published.is_learner() {
-        if gate.published.check_serving().is_err() {
+/// Promotes a rebuilt member back to a voter once it has caught up.
+pub(crate) async fn regain_vote(handle: Rc<SequencerHandle>, cluster: Rc<Cluster>) {
+    let own = handle.identity.member;
+    while handle.published.is_learner() {
+        if handle.published.check_serving().is_err() {
             return;
         }
         match cluster.promote_anywhere(own).await {
             Ok(()) => {
                 crate::info!(
-                    "the rebuilt member has its vote again",
+                    "promoted the rebuilt member back to a voter",
                     "local-member-id" => format!("{own:x}"),
                 );
                 return;
             }
             Err(status) if status == errors::learner_not_ready() => {}
             Err(status) => crate::warn!(
-                "the rebuilt member does not get its vote yet",
+                "failed to promote the rebuilt member; retrying",
                 "local-member-id" => format!("{own:x}"),
                 "error" => status.message.into_owned(),
             ),
         }
-        reactor::sleep(VOTE_PAUSE).await;
+        reactor::sleep(PROMOTION_RETRY_INTERVAL).await;
     }
 }
 

@@ -1,15 +1,14 @@
-//! Rules for a data directory that is still empty; afterwards the initial flags are ignored.
+//! Validation of the `--initial-*` flags, which apply only while the data directory is empty.
 
 use super::{
     defaults::{ClusterState, Config},
-    resolve::lead_to_the_same,
+    resolve::urls_equivalent,
     url::Url,
 };
 use std::collections::BTreeMap;
 
 impl Config {
-    /// The members of `--initial-cluster` and their peer URLs, sorted. As long as the others have yet to be found, this member
-    /// alone.
+    /// The members of `--initial-cluster` with their sorted peer URLs. Before discovery has run, this is only the local member.
     pub fn initial_members(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
         if self.discovery.is_wanted() && self.initial_cluster.is_empty() {
             let own = self.initial_advertise_peer_urls.clone();
@@ -34,7 +33,7 @@ impl Config {
         Ok(members)
     }
 
-    /// Checks the initial flags before a new cluster is made, and answers its members. The errors are etcd's texts.
+    /// Validates the initial flags for a new cluster, and returns its members. The errors are etcd's.
     pub fn verify_bootstrap(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
         let members = self.initial_members()?;
         let Some(listed) = members.get(&self.name) else {
@@ -47,7 +46,7 @@ impl Config {
         self.without_duplicates(members)
     }
 
-    /// Checks the initial flags before a cluster is joined, and answers its members. The errors are etcd's texts.
+    /// Validates the initial flags for joining a cluster, and returns its members. The errors are etcd's.
     pub fn verify_join(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
         let members = self.initial_members()?;
         if !members.contains_key(&self.name) {
@@ -80,11 +79,10 @@ impl Config {
         Ok(members)
     }
 
-    /// Checks the initial flags for a start. In a data directory that is filled (not `fresh`) they have had their effect,
-    /// and need only be readable.
+    /// Validates the initial flags at startup. If the data directory is not `fresh`, they are ignored and only have to parse.
     ///
     /// # Errors
-    /// What is wrong with them, for the operator.
+    /// What is wrong with the flags, as a message for the operator.
     pub fn check_bootstrap(&self, fresh: bool) -> Result<(), String> {
         let readable = self.initial_members();
         let readable =
@@ -102,7 +100,7 @@ impl Config {
     fn advertised_as_listed(&self, listed: &[Url]) -> Result<(), String> {
         let advertised = &self.initial_advertise_peer_urls;
         let text = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
-        if lead_to_the_same(&text(listed), &text(advertised)) {
+        if urls_equivalent(&text(listed), &text(advertised)) {
             return Ok(());
         }
         let without = |urls: &[Url], others: &[Url]| -> Vec<Url> {

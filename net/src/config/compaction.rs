@@ -1,4 +1,4 @@
-//! What the flags say about automatic compaction.
+//! The flags for automatic compaction and log truncation.
 
 use super::defaults::Config;
 use super::number::parse_number;
@@ -23,19 +23,19 @@ impl Config {
         }
     }
 
-    /// What `--auto-compaction-mode` and `--auto-compaction-retention` ask for; `None` for nothing. The errors are etcd's texts.
+    /// The policy from `--auto-compaction-mode` and `--auto-compaction-retention`; `None` if it is disabled. The errors are etcd's.
     pub fn auto_compaction(&self) -> Result<Option<AutoCompaction>, String> {
         let text = match &*self.auto_compaction_retention {
             "" => "0",
             text => text,
         };
-        // Plain decimal numbers only, as etcd reads them here.
+        // As in etcd, only plain decimal numbers are accepted here.
         let number = text.bytes().all(|byte| byte.is_ascii_digit());
         let number = number.then(|| text.trim_start_matches('0'));
         let number = match number {
             Some("") => Some(0),
             Some(digits) => {
-                Some(parse_number::<u64>(digits).map_err(|reason| unreadable(&reason))?)
+                Some(parse_number::<u64>(digits).map_err(|reason| parse_failure(&reason))?)
             }
             None => None,
         };
@@ -44,22 +44,22 @@ impl Config {
             ("periodic", Some(hours)) => {
                 let seconds = hours.checked_mul(3_600);
                 let within = seconds.filter(|seconds| *seconds <= i64::MAX as u64 / 1_000_000_000);
-                let seconds = within.ok_or_else(|| unreadable("too many hours"))?;
+                let seconds = within.ok_or_else(|| parse_failure("too many hours"))?;
                 Ok(Some(AutoCompaction::Periodic(Duration::from_secs(seconds))))
             }
             ("periodic", None) => {
-                let age = parse_duration(text).map_err(|_| unreadable(&mistake(text)))?;
+                let age = parse_duration(text).map_err(|_| parse_failure(&mistake(text)))?;
                 Ok((!age.is_zero()).then_some(AutoCompaction::Periodic(age)))
             }
             ("revision", Some(revisions)) => Ok(Some(AutoCompaction::Revision(revisions))),
-            // etcd takes a duration for its number of nanoseconds, and would never compact.
-            ("revision", None) => Err(unreadable("mode 'revision' takes a number of revisions")),
+            // etcd would use a duration's nanoseconds as the revision count, and never compact.
+            ("revision", None) => Err(parse_failure("mode 'revision' takes a number of revisions")),
             ("", _) => Err("undefined auto-compaction-mode".to_owned()),
             (mode, _) => Err(format!("unknown auto-compaction-mode {mode:?}")),
         }
     }
 }
 
-fn unreadable(reason: &str) -> String {
+fn parse_failure(reason: &str) -> String {
     format!("error parsing CompactionRetention: {reason}")
 }

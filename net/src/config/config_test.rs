@@ -1,4 +1,4 @@
-//! Tests of flags, environment, file and rules.
+//! Tests of flags, the environment, the configuration file and validation.
 
 use super::defaults::{ClusterState, Config};
 use super::flags::Kind;
@@ -61,7 +61,7 @@ fn the_defaults_of_the_table_are_those_of_the_configuration() {
     let count = names.len();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), count, "a flag stands twice in the table");
+    assert_eq!(names.len(), count, "a flag appears twice in the table");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn bad(value: &str, flag: &str, reason: &str) -> String {
 }
 
 #[test]
-fn values_that_nobody_could_keep_to_are_bounded() {
+fn out_of_range_values_are_replaced() {
     let read = config(&[
         "--max-request-bytes=33554432",
         "--bcrypt-cost=32",
@@ -187,7 +187,7 @@ fn log_files_are_rotated_by_etcds_rules() {
 }
 
 #[test]
-fn checks_of_the_members_states_are_configured() {
+fn corruption_checks_are_configured() {
     let read = config(&[
         "--feature-gates=CompactHashCheck=true",
         "--feature-gates",
@@ -250,7 +250,7 @@ fn tls_between_members_is_configured() {
 }
 
 #[test]
-fn printing_ends_without_a_server() {
+fn help_and_version_exit_without_a_server() {
     let Ok(Outcome::Print { stdout, .. }) = with(&["--version"], &[]) else {
         panic!()
     };
@@ -264,7 +264,7 @@ fn printing_ends_without_a_server() {
 }
 
 #[test]
-fn the_environment_stands_in_for_flags() {
+fn environment_variables_set_flags() {
     let environment = [
         ("ETCD_NAME", "b"),
         ("ETCD_WHAT", "1"),
@@ -289,7 +289,7 @@ fn the_environment_stands_in_for_flags() {
 }
 
 #[test]
-fn rules_have_etcds_texts() {
+fn validation_errors_have_etcds_messages() {
     for (arguments, text) in [
         (
             &["--listen-client-urls=http://foo:1"][..],
@@ -369,7 +369,7 @@ fn urls_are_checked() {
 }
 
 #[test]
-fn a_port_that_is_too_large_is_refused_only_where_it_is_listened_on() {
+fn a_port_out_of_range_is_rejected_only_in_listen_urls() {
     let url = "http://127.0.0.1:99999";
     config(&[&format!("--advertise-client-urls={url}")]);
     assert_eq!(
@@ -379,7 +379,7 @@ fn a_port_that_is_too_large_is_refused_only_where_it_is_listened_on() {
 }
 
 #[test]
-fn only_a_fresh_member_needs_sensible_initial_flags() {
+fn only_a_new_member_needs_consistent_initial_flags() {
     let check = |arguments: &[&str], fresh| config(arguments).check_bootstrap(fresh);
     let several = "--initial-cluster=default=http://localhost:2380,other=http://b:1";
     let elsewhere = "--initial-cluster=other=http://b:1";
@@ -425,7 +425,7 @@ fn a_new_cluster_is_checked() {
 }
 
 #[test]
-fn durations_are_gos() {
+fn durations_are_parsed_as_in_go() {
     for (text, nanos) in [
         ("0", 0),
         ("5s", 5_000_000_000),
@@ -465,7 +465,7 @@ fn durations_are_gos() {
 }
 
 #[test]
-fn files_stand_alone() {
+fn a_configuration_file_overrides_flags_and_environment() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("reeve.yaml");
     let text = "name: f\nlisten-client-urls: http://127.0.0.1:1\nadvertise-client-urls: http://h:1\n\
@@ -502,7 +502,7 @@ fn files_stand_alone() {
 }
 
 #[test]
-fn members_are_found_one_way_only() {
+fn only_one_bootstrap_method_is_allowed() {
     let search = "--discovery-srv=example.org";
     let token = "--discovery-token=t";
     let endpoints = "--discovery-endpoints=http://b:1,a:2, a:2";
@@ -556,7 +556,7 @@ fn members_are_found_one_way_only() {
 }
 
 #[test]
-fn who_logs_in_to_the_other_cluster_needs_a_password() {
+fn a_discovery_user_needs_a_password() {
     let login = |arguments: &[&str]| {
         let found = config(arguments).discovery;
         found

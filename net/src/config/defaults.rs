@@ -1,4 +1,4 @@
-//! The configuration as the rest of the server sees it.
+//! The configuration structs and their defaults.
 
 use super::gates::FeatureGates;
 use super::io::Io;
@@ -8,13 +8,13 @@ use super::url::Url;
 use crate::log::{Format, Level};
 use std::{collections::BTreeSet, fmt, path::PathBuf, time::Duration};
 
-/// Whether the cluster is made or joined.
+/// Whether this member bootstraps a new cluster or joins an existing one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterState {
-    /// The members named in `--initial-cluster` make a new cluster.
+    /// The members in `--initial-cluster` form a new cluster.
     #[default]
     New,
-    /// This member joins a cluster that exists.
+    /// This member joins an existing cluster.
     Existing,
 }
 
@@ -27,29 +27,29 @@ impl fmt::Display for ClusterState {
     }
 }
 
-/// How the members of a new cluster find each other through a cluster that exists. Every field has the name of its flag
-/// behind `discovery-`.
+/// The settings for discovering the members of a new cluster through another cluster. Each field is named after its flag, without
+/// the `discovery-` prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Discovery {
     /// `--discovery`: the URL of a v2 discovery service; empty for none.
     pub url: String,
-    /// Names the cluster that begins; empty for none.
+    /// The token that identifies the new cluster; empty for none.
     pub token: String,
-    /// Where the cluster that exists is reached; empty for none.
+    /// The endpoints of the discovery cluster; empty for none.
     pub endpoints: Vec<String>,
     pub dial_timeout: Duration,
     pub request_timeout: Duration,
     pub keepalive_time: Duration,
     pub keepalive_timeout: Duration,
-    /// Endpoints without a scheme are not reached by TLS, unless other settings ask for it.
+    /// Endpoints without a scheme use plaintext, unless other settings require TLS.
     pub insecure_transport: bool,
     pub insecure_skip_tls_verify: bool,
-    /// Empty for none, as the two below.
+    /// Empty if unset, like the next two fields.
     pub cert: PathBuf,
     pub key: PathBuf,
     pub cacert: PathBuf,
-    /// Empty for no login; may hold the password behind a colon.
+    /// `name` or `name:password`; empty for no login.
     pub user: String,
     pub password: String,
 }
@@ -82,7 +82,7 @@ impl Discovery {
         !self.endpoints.is_empty() || !self.url.is_empty()
     }
 
-    /// Name and password to log in with; `None` for no login.
+    /// The user name and password; `None` for no login.
     #[must_use]
     pub fn login(&self) -> Option<(&str, &str)> {
         match self.user.split_once(':') {
@@ -93,14 +93,14 @@ impl Discovery {
     }
 }
 
-/// The configuration of a server. Every field has the name of its flag.
+/// The configuration of a server. Each field is named after its flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Config {
     pub name: String,
     /// `<name>.etcd` if the flag is empty; see [`Config::data_directory`].
     pub data_dir: PathBuf,
-    /// Empty for a folder below the data directory.
+    /// Empty for the default location inside the data directory.
     pub wal_dir: PathBuf,
     pub snapshot_count: u64,
     pub snapshot_catchup_entries: u64,
@@ -110,13 +110,13 @@ pub struct Config {
     pub election_timeout: u64,
     pub initial_election_tick_advance: bool,
     pub listen_peer_urls: Vec<Url>,
-    /// gRPC, and HTTP unless `listen_client_http_urls` names other places for it.
+    /// Serves gRPC, and also HTTP unless `listen_client_http_urls` is set.
     pub listen_client_urls: Vec<Url>,
-    /// HTTP alone; empty for none.
+    /// Serves only HTTP; empty for none.
     pub listen_client_http_urls: Vec<Url>,
-    /// Metrics and health alone; empty for none.
+    /// Serves only metrics and health checks; empty for none.
     pub listen_metrics_urls: Vec<Url>,
-    /// In bytes; 0 for the default of 2 GiB, negative for none.
+    /// In bytes; 0 for the default of 2 GiB, negative for no quota.
     pub quota_backend_bytes: i64,
     pub max_txn_ops: u64,
     pub max_request_bytes: u64,
@@ -129,15 +129,15 @@ pub struct Config {
     pub memory_mlock: bool,
     pub initial_advertise_peer_urls: Vec<Url>,
     pub advertise_client_urls: Vec<Url>,
-    /// `name=url` pairs with commas.
+    /// Comma-separated `name=url` pairs.
     pub initial_cluster: String,
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
-    /// The DNS domain whose SRV records name the members of a new cluster; empty for none.
+    /// The DNS domain whose SRV records list the members of a new cluster; empty for none.
     pub discovery_srv: String,
-    /// What follows the name of the service there, behind a hyphen.
+    /// A suffix for the SRV service name, appended after a hyphen.
     pub discovery_srv_name: String,
-    /// Finding the members of a new cluster through another cluster.
+    /// Discovery through another cluster.
     pub discovery: Discovery,
     /// Only `exit` is valid.
     pub discovery_fallback: String,
@@ -150,27 +150,27 @@ pub struct Config {
     pub auto_compaction_mode: String,
     /// A number or a duration; see [`Config::auto_compaction`].
     pub auto_compaction_retention: String,
-    /// In megabytes that a defragmentation at the start has to free; 0 for none.
+    /// Defragment at startup if that frees at least this many megabytes; 0 disables it.
     pub bootstrap_defrag_threshold_megabytes: u64,
-    /// Of connections with clients. Common names are no rule for them.
+    /// TLS for client connections. Allowed common names do not apply to them.
     pub client_transport_security: TransportSecurity,
     pub peer_transport_security: TransportSecurity,
     /// In years.
     pub self_signed_cert_validity: u64,
-    /// By Go's names; empty for all that are safe.
+    /// Go's cipher suite names; empty for all secure suites.
     pub cipher_suites: Vec<String>,
     /// `TLS1.2` or `TLS1.3`; see [`Config::tls_versions`].
     pub tls_min_version: String,
-    /// The same, or empty for the newest.
+    /// Like `tls_min_version`, or empty for the newest version.
     pub tls_max_version: String,
-    /// Origins of pages whose scripts may ask; `*` for all.
+    /// The allowed CORS origins; `*` for all.
     pub cors: BTreeSet<String>,
-    /// Names that may stand in the header `Host` of plain HTTP; `*` for all.
+    /// The allowed `Host` names for plaintext HTTP; `*` for all.
     pub host_whitelist: BTreeSet<String>,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
     pub console: reeve_console::Mode,
-    /// `simple`, or `jwt` with its options behind commas.
+    /// `simple`, or `jwt` followed by comma-separated options.
     pub auth_token: String,
     /// From 4 to 31.
     pub bcrypt_cost: u32,
@@ -179,15 +179,15 @@ pub struct Config {
     pub enable_pprof: bool,
     /// `basic` or `extensive`.
     pub metrics: String,
-    /// Every field has the name of its flag behind `distributed-tracing-`.
+    /// Each field is named after its flag, without the `distributed-tracing-` prefix.
     pub distributed_tracing: Tracing,
-    /// Zero for five seconds: the states of the members are always compared.
+    /// Zero means five seconds, because the corruption check is always enabled.
     pub corrupt_check_time: Duration,
-    /// How often the states are compared at least, with the feature gate CompactHashCheck.
+    /// The maximum interval of the corruption check, with the CompactHashCheck feature gate.
     pub compact_hash_check_time: Duration,
     /// etcd's feature gates.
     pub feature_gates: FeatureGates,
-    /// Zero for etcd's 10 minutes.
+    /// Zero for etcd's default of 10 minutes.
     pub watch_progress_notify_interval: Duration,
     pub warning_apply_duration: Duration,
     pub warning_unary_request_duration: Duration,
@@ -195,41 +195,41 @@ pub struct Config {
     pub log_format: Format,
     /// Only `zap` is valid.
     pub logger: String,
-    /// Where lines go: `default`, `stderr`, `stdout`, `systemd/journal`, or paths of files. In order, each once.
+    /// The log destinations: `default`, `stderr`, `stdout`, `systemd/journal` or file paths. Sorted and deduplicated.
     pub log_outputs: Vec<String>,
     pub enable_log_rotation: bool,
     /// See [`Config::log_rotation`].
     pub log_rotation_config_json: String,
     /// Number of reactors; zero for one per core that the process may use.
     pub reactors: usize,
-    /// How the disk is reached.
+    /// The disk I/O backend.
     pub io: Io,
     /// `--compress-values`.
     pub compress_values: bool,
-    /// Whether the log tells of the stages of puts.
+    /// Whether to log a latency breakdown of puts.
     pub trace_puts: bool,
     /// Whether a data directory of etcd is imported at startup.
     pub import_etcd: bool,
-    /// Bytes of changed pages after which a checkpoint begins; zero for a part of the memory.
+    /// The dirty bytes that trigger a checkpoint; zero for a share of the memory limit.
     pub checkpoint_bytes: u64,
-    /// Names of the flags that were given, by flag, environment or file.
+    /// The names of the flags that were set on the command line, in the environment or in the file.
     pub given: BTreeSet<&'static str>,
 }
 
-/// The value of `--initial-cluster` unless it is given.
+/// The default of `--initial-cluster`.
 pub(super) const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
-/// The value of `--bcrypt-cost` unless a valid one is given.
+/// The default of `--bcrypt-cost`, also used if the value is invalid.
 pub(super) const DEFAULT_BCRYPT_COST: u32 = 10;
 
-/// The value of `--auth-token-ttl` unless a valid one is given.
+/// The default of `--auth-token-ttl`, also used if the value is invalid.
 pub(super) const DEFAULT_AUTH_TOKEN_TTL: u64 = 300;
 
-/// The value of `--log-rotation-config-json` unless it is given.
+/// The default of `--log-rotation-config-json`.
 pub(super) const DEFAULT_LOG_ROTATION: &str =
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 
-/// The value of `--name` unless it is given.
+/// The default of `--name`.
 pub(super) const DEFAULT_NAME: &str = "default";
 
 impl Default for Config {
@@ -317,7 +317,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The data directory: the one given, else `<name>.etcd` in the working directory.
+    /// The data directory: `--data-dir`, or else `<name>.etcd` in the working directory.
     pub fn data_directory(&self) -> PathBuf {
         if self.data_dir.as_os_str().is_empty() {
             PathBuf::from(format!("{}.etcd", self.name))
@@ -326,7 +326,7 @@ impl Config {
         }
     }
 
-    /// Largest gRPC message that is accepted: the request limit and etcd's allowance for what surrounds it.
+    /// The maximum gRPC message size: the request limit plus etcd's allowance for overhead.
     pub fn max_message_bytes(&self) -> usize {
         usize::try_from(self.max_request_bytes)
             .unwrap_or(usize::MAX)

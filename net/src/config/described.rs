@@ -1,4 +1,4 @@
-//! The configuration as the log shows it at a start, with the names that etcd has for it there.
+//! The configuration as it is logged at startup, with etcd's field names.
 
 use super::defaults::Config;
 use super::url::Url;
@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// The space quota when none is given (etcd's).
+/// The default space quota, which is the same as etcd's.
 pub(crate) const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
-/// A name and what stands behind it.
+/// The name and value of a log field.
 pub type Field = (&'static str, Box<dyn LogValue>);
 
 impl Config {
-    /// What a member was told, field by field. No secret is among it.
+    /// The configuration as log fields, without any secrets.
     #[must_use]
     pub fn described(&self) -> Vec<Field> {
         let mut fields = self.describe_member();
@@ -27,7 +27,7 @@ impl Config {
 
     fn describe_member(&self) -> Vec<Field> {
         let milliseconds = |count| format_duration(Duration::from_millis(count));
-        // etcd counts elections in heartbeats.
+        // etcd rounds the election timeout down to whole heartbeats.
         let heartbeat = self.heartbeat_interval.max(1);
         let election = self.election_timeout / heartbeat * heartbeat;
         let quota = match self.quota_backend_bytes {
@@ -106,7 +106,7 @@ impl Config {
             ),
             ("auto-compaction-retention", Box::new(retention)),
             ("max-learners", Box::new(self.max_learners)),
-            // As with etcd, the flag changes nothing.
+            // As in etcd, this is fixed regardless of the flag.
             ("v2-deprecation", Box::new("write-only")),
         ]
     }

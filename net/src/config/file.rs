@@ -1,4 +1,4 @@
-//! The configuration file: YAML or JSON with the flags' names as keys, in any case.
+//! The configuration file: YAML or JSON, with flag names as case-insensitive keys.
 
 use super::{
     defaults::Config,
@@ -10,38 +10,38 @@ use super::{
 use crate::log::Level;
 use std::{collections::BTreeMap, io::Read as _, time::Duration};
 
-/// A configuration file is never this large.
+/// The size limit, far above any real configuration file.
 const MAX_BYTES: u64 = 1024 * 1024;
 
-/// Reads the file. The error is a text for the operator.
+/// Reads the file. The error is a message for the operator.
 pub(super) fn read(path: &str, notices: &mut Vec<Notice>) -> Result<Config, String> {
     let describe = |error: std::io::Error| {
-        // As Go says it: without the number, and small.
+        // Match Go's message: lowercase, and without the error number.
         let text = error.to_string().to_lowercase();
         let text = text.split(" (os error").next().unwrap_or_default();
         format!("open {path}: {text}")
     };
     let file = std::fs::File::open(path).map_err(describe)?;
     let mut bytes = Vec::new();
-    // Also what is no regular file ends somewhere.
+    // Limit the read, because a device or pipe may never end.
     file.take(MAX_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(describe)?;
     if bytes.len() as u64 > MAX_BYTES {
         return Err(format!(
-            "{path}: more than {MAX_BYTES} bytes are too many for a configuration file"
+            "{path}: the configuration file exceeds {MAX_BYTES} bytes"
         ));
     }
     apply(&bytes, notices).map_err(|error| format!("{path}: {error}"))
 }
 
-/// Applies a file's content to the defaults, and notes what has no effect in it.
+/// Applies the file's content to the defaults, and adds notices for settings that have no effect.
 pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, String> {
     let document = yaml::read(bytes)?;
     if document.has_more {
         notices.push(notice(
             Level::Warn,
-            "only the first document of the configuration file counts",
+            "only the first document of the configuration file is used",
             vec![],
         ));
     }
@@ -51,9 +51,9 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
     };
     match document.value {
         Value::Entries(entries) => reader.entries("", entries)?,
-        Value::Scalar(_, yaml::Meaning::Nothing) => {
-            // As after a failed export.
-            let message = "the configuration file has no settings in it: all have their defaults";
+        Value::Scalar(_, yaml::ScalarType::Null) => {
+            // This can happen after a failed export.
+            let message = "the configuration file has no settings; using the defaults";
             let notice = notice(Level::Warn, message, vec![]);
             reader.notices.push(notice);
         }
@@ -68,20 +68,20 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn say(&mut self, message: &str, key: &str) {
+    fn warn(&mut self, message: &str, key: &str) {
         let fields = vec![("key", key.to_owned())];
         self.notices.push(notice(Level::Warn, message, fields));
     }
 
-    /// Applies what stands below a key, or at the top.
-    fn entries(&mut self, above: &str, entries: Vec<(String, Value)>) -> Result<(), String> {
-        // As with etcd, the last of equal keys counts, and of keys that differ by case the last in this order.
+    /// Applies the entries of a mapping. `prefix` is the path of its parent keys.
+    fn entries(&mut self, prefix: &str, entries: Vec<(String, Value)>) -> Result<(), String> {
+        // As in etcd, the last of duplicate keys wins. Among keys that differ only in case, the last in sort order wins.
         let mut last = BTreeMap::new();
         for (key, value) in entries {
-            let key = format!("{above}{key}");
+            let key = format!("{prefix}{key}");
             if last.insert(key.clone(), value).is_some() {
-                self.say(
-                    "a key stands twice in the configuration file; the last one counts",
+                self.warn(
+                    "duplicate key in the configuration file; using the last one",
                     &key,
                 );
             }
@@ -90,7 +90,7 @@ impl Reader<'_> {
         for (written, value) in last {
             let key = written.to_ascii_lowercase();
             if seen.insert(key.clone(), ()).is_some() {
-                self.say("a key stands twice in the configuration file, in different cases; this one counts", &written);
+                self.warn("duplicate key in the configuration file, with different capitalization; using this one", &written);
             }
             self.entry(&written, &key, value)
                 .map_err(|error| format!("{written}: {error}"))?;
@@ -103,21 +103,18 @@ impl Reader<'_> {
         if NESTED.iter().any(|(known, _)| known.starts_with(&below)) {
             return match value {
                 Value::Entries(entries) => self.entries(&below, entries),
-                Value::Scalar(_, yaml::Meaning::Nothing) => Ok(()),
+                Value::Scalar(_, yaml::ScalarType::Null) => Ok(()),
                 _ => Err("not a mapping".to_owned()),
             };
         }
         let name = NESTED.iter().find(|(known, _)| *known == key);
         let name = name.map_or(key, |(_, flag)| *flag);
         let flag = FILE_ONLY.iter().find(|flag| flag.name == name);
-        let flag = flag.or_else(|| flags::find(name).filter(|flag| has_meaning(flag)));
+        let flag = flag.or_else(|| flags::find(name).filter(|flag| is_valid_in_file(flag)));
         match flag {
             Some(flag) => self.set(flag, &value),
             None => {
-                self.say(
-                    "a key of the configuration file is unknown and has no effect",
-                    written,
-                );
+                self.warn("ignoring an unknown key in the configuration file", written);
                 Ok(())
             }
         }
@@ -135,7 +132,7 @@ impl Reader<'_> {
         let Some(text) = text(flag.kind, value)? else {
             return Ok(());
         };
-        // Nothing is what most keys say when they are left empty.
+        // For most keys, an empty value is a real value.
         if text.is_empty() && flag.ignores_empty() {
             return Ok(());
         }
@@ -143,47 +140,49 @@ impl Reader<'_> {
     }
 }
 
-/// Whether a flag means something in a file.
-fn has_meaning(flag: &Flag) -> bool {
-    // etcd does not know it there, and people have `proxy` in it.
+/// Whether a flag is valid as a key in the file.
+fn is_valid_in_file(flag: &Flag) -> bool {
+    // etcd ignores this key in a file, and existing files set it to `proxy`.
     flag.name != "discovery-fallback" && !matches!(flag.kind, Kind::Ignored | Kind::Special)
 }
 
-/// Go's YAML has no durations: they are integers, in nanoseconds.
+/// etcd's YAML library has no duration syntax: durations are integers in nanoseconds.
 fn nanoseconds(value: &Value) -> Result<Option<Duration>, String> {
     match value {
-        Value::Scalar(_, yaml::Meaning::Nothing) => Ok(None),
-        Value::Scalar(_, meaning) => {
-            let number = meaning.as_integer();
+        Value::Scalar(_, yaml::ScalarType::Null) => Ok(None),
+        Value::Scalar(_, scalar_type) => {
+            let number = scalar_type.as_integer();
             let number = number.ok_or("durations are integers, in nanoseconds")?;
             let nanos = u64::try_from(number)
                 .ok()
                 .filter(|nanos| *nanos <= i64::MAX as u64);
-            let nanos = nanos.ok_or_else(|| format!("{number} is no duration"))?;
+            let nanos = nanos.ok_or_else(|| format!("{number} is not a valid duration"))?;
             Ok(Some(Duration::from_nanos(nanos)))
         }
         _ => Err("durations are integers, in nanoseconds".to_owned()),
     }
 }
 
-/// The value as it would stand on the command line; `None` for nothing. Where a text is wanted, it counts as it is written:
-/// etcd takes no number or switch there.
+/// Converts a value to its command-line form; `None` for null. A string flag gets the text as written, even if it looks like a
+/// number or a boolean, which etcd would reject.
 fn text(kind: Kind, value: &Value) -> Result<Option<String>, String> {
     match value {
-        Value::Scalar(_, yaml::Meaning::Nothing) => Ok(None),
-        Value::Scalar(written, meaning) => Ok(Some(match (kind, meaning, meaning.as_integer()) {
-            (Kind::Number(_), _, Some(number)) => number.to_string(),
-            (Kind::Switch(_), yaml::Meaning::Switch(switch), _) => switch.to_string(),
-            _ => written.clone(),
-        })),
+        Value::Scalar(_, yaml::ScalarType::Null) => Ok(None),
+        Value::Scalar(written, scalar_type) => {
+            Ok(Some(match (kind, scalar_type, scalar_type.as_integer()) {
+                (Kind::Number(_), _, Some(number)) => number.to_string(),
+                (Kind::Switch(_), yaml::ScalarType::Switch(switch), _) => switch.to_string(),
+                _ => written.clone(),
+            }))
+        }
         Value::List(values) => {
             let texts = values.iter().map(|value| match value {
                 Value::Scalar(written, _) => Ok(&**written),
-                _ => Err("a list within a list".to_owned()),
+                _ => Err("nested lists are not allowed".to_owned()),
             });
             let texts: Vec<&str> = texts.collect::<Result<_, _>>()?;
             Ok(Some(texts.join(",")))
         }
-        Value::Entries(_) => Err("not a value of this flag".to_owned()),
+        Value::Entries(_) => Err("this flag does not take a mapping".to_owned()),
     }
 }

@@ -1,8 +1,8 @@
-//! Keys of the configuration file that are not the names of flags.
+//! Keys of the configuration file that are not flag names.
 
 use super::flags::{Flag, Kind};
 
-/// Keys within others, in lower case, and the flag that each stands for.
+/// Nested keys in lowercase, with the flag that each maps to.
 pub(super) const NESTED: &[(&str, &str)] = &[
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
@@ -101,7 +101,7 @@ pub(super) const NESTED: &[(&str, &str)] = &[
     ),
 ];
 
-/// What only a file can say.
+/// Settings that exist only in the configuration file.
 pub(super) const FILE_ONLY: &[Flag] = &[
     Flag::new(
         "client-transport-security.allowed-cn",

@@ -1,22 +1,22 @@
-//! What a flag is, and what a value does to the configuration.
+//! The definition of a flag, and how its value is applied to the configuration.
 
 use super::defaults::Config;
 use super::table::SECTIONS;
 use crate::duration::parse_duration;
 use std::time::Duration;
 
-/// What a flag takes, and what it does.
+/// A flag's value type, with its setter.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    /// Any text; the setter checks it.
+    /// A string, which the setter validates.
     Text(fn(&mut Config, &str) -> Result<(), String>),
-    /// The same for an integer.
+    /// An integer, which the setter parses.
     Number(fn(&mut Config, &str) -> Result<(), String>),
-    /// The same for URLs.
+    /// A list of URLs, which the setter parses.
     Urls(fn(&mut Config, &str) -> Result<(), String>),
-    /// On or off; on without a value.
+    /// A boolean; true if the flag has no value.
     Switch(fn(&mut Config, bool)),
-    /// A duration; in a file, nanoseconds.
+    /// A duration; in a file, an integer in nanoseconds.
     Time(fn(&mut Config, Duration)),
     /// Accepted and ignored, as in etcd.
     Ignored,
@@ -25,7 +25,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Whether the flag may stand without a value.
+    /// Whether the flag may be used without a value.
     pub(super) fn is_switch(self) -> bool {
         matches!(self, Kind::Switch(_) | Kind::Ignored)
     }
@@ -36,7 +36,7 @@ impl Kind {
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) default: &'static str,
-    /// What `--help` says; empty for flags it does not show.
+    /// The help text; empty for hidden flags.
     pub(super) help: &'static str,
     pub(super) kind: Kind,
 }
@@ -66,8 +66,8 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
 }
 
 impl Flag {
-    /// Applies a value as it stands on the command line or in the environment. The errors are those of Go's flag
-    /// package, without the name of the flag.
+    /// Applies a value from the command line or the environment. The errors are those of Go's flag package, without the flag's
+    /// name.
     pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
         match self.kind {
             // An empty list changes nothing.
@@ -81,7 +81,7 @@ impl Flag {
         Ok(())
     }
 
-    /// Whether an empty text in a file leaves the default as it is.
+    /// Whether an empty value in a file keeps the default.
     pub(super) fn ignores_empty(&self) -> bool {
         matches!(self.kind, Kind::Urls(_))
             || ["cors", "host-whitelist", "initial-cluster-state"].contains(&self.name)

@@ -33,7 +33,7 @@ fn fuzz_arguments() {
     fuzz::run("arguments", &seeds, |bytes| {
         let arguments: Vec<String> = text(bytes)
             .lines()
-            // Files of the machine are none of the fuzzer's business.
+            // The fuzzer must not read files of the host.
             .filter(|line| !line.contains("config-file"))
             .map(str::to_owned)
             .collect();

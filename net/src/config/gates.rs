@@ -1,17 +1,17 @@
-//! etcd's feature gates: which there are, and what the ones mean that Reeve has a use for.
+//! etcd's feature gates, and what each one does in Reeve.
 
 use super::flags::parse_switch;
 use super::load::{Notice, notice};
 use crate::log::Level;
 use std::collections::BTreeMap;
 
-/// What `--feature-gates` says.
+/// The parsed value of `--feature-gates`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureGates {
     given: BTreeMap<&'static str, bool>,
 }
 
-/// How far a feature has come in etcd: one that is young is off unless somebody wants it.
+/// A feature's maturity in etcd. Alpha features are off by default, and beta features are on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Alpha,
@@ -21,7 +21,7 @@ enum Stage {
 use Stage::{Alpha, Beta};
 
 impl Stage {
-    /// As metrics have it.
+    /// The stage's label in metrics.
     fn name(self) -> &'static str {
         match self {
             Alpha => "ALPHA",
@@ -29,7 +29,7 @@ impl Stage {
         }
     }
 
-    /// The gate that stands for all of this stage that are not named.
+    /// The gate that sets all gates of this stage that are not set individually.
     fn all(self) -> &'static str {
         match self {
             Alpha => "AllAlpha",
@@ -38,7 +38,7 @@ impl Stage {
     }
 }
 
-/// A gate, its stage, and why it changes nothing in Reeve, if it does not.
+/// A gate's name, its stage, and the reason if it has no effect in Reeve.
 type Gate = (&'static str, Stage, Option<&'static str>);
 
 const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
@@ -47,7 +47,7 @@ const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
 const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
 const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
-const WHOLE_TIME: &str = "after a change of the leader a lease has its whole time again";
+const NO_LEASE_CHECKPOINTS: &str = "a leader change resets each lease to its full TTL";
 
 /// The gates of etcd 3.7.
 const GATES: &[Gate] = &[
@@ -58,8 +58,8 @@ const GATES: &[Gate] = &[
         Some("lease renewals never wait for the Raft log"),
     ),
     (INITIAL_CORRUPT_CHECK, Alpha, None),
-    (LEASE_CHECKPOINT, Alpha, Some(WHOLE_TIME)),
-    (LEASE_CHECKPOINT_PERSIST, Alpha, Some(WHOLE_TIME)),
+    (LEASE_CHECKPOINT, Alpha, Some(NO_LEASE_CHECKPOINTS)),
+    (LEASE_CHECKPOINT_PERSIST, Alpha, Some(NO_LEASE_CHECKPOINTS)),
     (
         "PriorityRequest",
         Alpha,
@@ -79,19 +79,19 @@ const GATES: &[Gate] = &[
 ];
 
 impl FeatureGates {
-    /// Whether a member that starts compares what it has stored with the others before it serves.
+    /// Whether a starting member compares its data with that of its peers before it serves.
     #[must_use]
     pub fn initial_corrupt_check(&self) -> bool {
         self.is_on(INITIAL_CORRUPT_CHECK)
     }
 
-    /// Whether the states of the members are compared at least as often as `--compact-hash-check-time` says.
+    /// Whether the corruption check runs at least every `--compact-hash-check-time`.
     #[must_use]
     pub fn compact_hash_check(&self) -> bool {
         self.is_on(COMPACT_HASH_CHECK)
     }
 
-    /// Whether connections to other members come from the address that they know this one by.
+    /// Whether outbound peer connections use this member's advertised address as their source.
     #[must_use]
     pub fn set_member_local_address(&self) -> bool {
         self.is_on(SET_MEMBER_LOCAL_ADDRESS)
@@ -102,9 +102,10 @@ impl FeatureGates {
         let gates = GATES.iter().map(|(name, stage, _)| (*name, *stage));
         let all = [Alpha, Beta].map(|stage| (stage.all(), stage));
         gates.chain(all).map(|(name, stage)| {
-            let is_on = match name == stage.all() {
-                true => self.given.get(name).copied().unwrap_or_default(),
-                false => self.value(name, stage),
+            let is_on = if name == stage.all() {
+                self.given.get(name).copied().unwrap_or_default()
+            } else {
+                self.value(name, stage)
             };
             (name, stage.name(), is_on)
         })
@@ -120,18 +121,19 @@ impl FeatureGates {
         given.copied().unwrap_or(stage == Beta)
     }
 
-    /// The error is etcd's text.
+    /// Checks the dependencies between gates. The error is etcd's.
     pub(super) fn check(&self) -> Result<(), String> {
-        match self.is_on(LEASE_CHECKPOINT_PERSIST) && !self.is_on(LEASE_CHECKPOINT) {
-            true => Err(format!(
+        if self.is_on(LEASE_CHECKPOINT_PERSIST) && !self.is_on(LEASE_CHECKPOINT) {
+            Err(format!(
                 "enabling feature gate {LEASE_CHECKPOINT_PERSIST} requires enabling feature gate {LEASE_CHECKPOINT}"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
-    /// Notes which of them were changed in vain.
-    pub(super) fn name_idle(&self, notices: &mut Vec<Notice>) {
+    /// Adds a warning for each gate that was changed but has no effect.
+    pub(super) fn warn_about_no_effect(&self, notices: &mut Vec<Notice>) {
         for (name, stage, reason) in GATES {
             let is_changed = self.value(name, *stage) != (*stage == Beta);
             if let Some(reason) = reason.filter(|_| is_changed) {
@@ -143,7 +145,7 @@ impl FeatureGates {
     }
 }
 
-/// Applies `name=true,name=false` to the gates, with etcd's texts for what is wrong.
+/// Applies `name=true,name=false` to the gates. The errors are etcd's.
 pub(super) fn set(gates: &mut FeatureGates, value: &str) -> Result<(), String> {
     for pair in value.split(',').filter(|pair| !pair.is_empty()) {
         let Some((name, switch)) = pair.split_once('=') else {
@@ -174,7 +176,7 @@ mod tests {
         set(&mut gates, value).map(|()| gates)
     }
 
-    /// The gates with an effect that are on, by their first letters, and how many are changed in vain.
+    /// The initials of the enabled gates that have an effect, and the number of warnings about gates that have none.
     fn effect(value: &str) -> (String, usize) {
         let gates = read(value).unwrap();
         let all = [
@@ -183,14 +185,14 @@ mod tests {
             ('S', gates.set_member_local_address()),
         ];
         let mut notices = Vec::new();
-        gates.name_idle(&mut notices);
+        gates.warn_about_no_effect(&mut notices);
         let on = all.iter().filter(|(_, is_on)| *is_on);
         (on.map(|(letter, _)| *letter).collect(), notices.len())
     }
 
     #[test]
-    fn what_is_named_counts_before_all_of_its_stage() {
-        for (value, on, idle) in [
+    fn a_named_gate_overrides_its_stage() {
+        for (value, on, warnings) in [
             ("", "", 0),
             (
                 "InitialCorruptCheck=true, CompactHashCheck=T,,LeaseCheckpoint=false",
@@ -205,13 +207,13 @@ mod tests {
             ("AllBeta=true,FastLeaseKeepAlive=true", "", 0),
             ("AllBeta=false", "", 2),
         ] {
-            assert_eq!(effect(value), (on.to_owned(), idle), "{value}");
+            assert_eq!(effect(value), (on.to_owned(), warnings), "{value}");
         }
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_etcds_words() {
-        for (value, told) in [
+    fn errors_have_etcds_messages() {
+        for (value, expected) in [
             (
                 "InitialCorruptCheck",
                 "missing bool value for InitialCorruptCheck",
@@ -222,10 +224,10 @@ mod tests {
             ),
             ("Nonsense=true", "unrecognized feature gate: Nonsense"),
         ] {
-            assert_eq!(read(value), Err(told.to_owned()));
+            assert_eq!(read(value), Err(expected.to_owned()));
         }
         let half = read("LeaseCheckpointPersist=true").unwrap().check();
-        let told = "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint";
-        assert_eq!(half, Err(told.to_owned()));
+        let expected = "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint";
+        assert_eq!(half, Err(expected.to_owned()));
     }
 }

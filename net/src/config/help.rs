@@ -1,4 +1,4 @@
-//! What `--help` and `--version` print.
+//! The output of `--help` and `--version`.
 
 use super::{ETCD_VERSION, REEVE_VERSION, table::SECTIONS};
 use std::fmt::Write as _;
@@ -44,7 +44,7 @@ pub(super) fn flags() -> String {
     out
 }
 
-/// The first four lines are etcd's, as tools parse them; there is no Go in here.
+/// The first four lines have etcd's format, because tools parse them, although Reeve does not use Go.
 pub(super) fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none\nGo OS/Arch: {}/{}\nReeve Version: {REEVE_VERSION}\n",

@@ -1,16 +1,16 @@
-//! By which way the disk is reached. It is chosen once, at the start, and nothing but the disk itself knows of it later.
+//! Selects the disk I/O backend. It is chosen once at startup, and only the disk layer depends on it.
 
 use reeve_engine::disk::{Access, UringDisk, UringUnavailable};
 use std::fmt;
 use std::str::FromStr;
 
-/// What an operator asks for with `--io`.
+/// The value of `--io`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Io {
-    /// io_uring, or threads where that is missing or forbidden.
+    /// io_uring, or a thread pool if io_uring is unavailable or forbidden.
     #[default]
     Auto,
-    /// This way alone.
+    /// This backend, with no fallback.
     Only(Access),
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Io {
 }
 
 impl Io {
-    /// The way that was chosen; io_uring where nobody has chosen yet.
+    /// The selected backend; io_uring for `Auto`.
     #[must_use]
     pub fn access(self) -> Access {
         match self {
@@ -47,10 +47,10 @@ impl Io {
         }
     }
 
-    /// Chooses, by trying. Whoever has to do without io_uring is told why, and the price, in one line of the log.
+    /// Resolves `Auto` by trying io_uring. A fallback to threads logs one warning with the cause and the cost.
     ///
     /// # Errors
-    /// io_uring is wanted and cannot be used, or could be used if a limit was higher.
+    /// io_uring was requested but is unavailable, or it would be available with a higher resource limit.
     pub fn chosen(self) -> Result<Io, UringUnavailable> {
         if self == Io::Only(Access::Threads) {
             return Ok(self);
@@ -59,8 +59,8 @@ impl Io {
             (_, Ok(_)) => Ok(Io::Only(Access::Ring)),
             (Io::Auto, Err(reason)) if reason.is_lasting() => {
                 crate::warn!(
-                    "io_uring cannot be used: this server has threads for its disk. Writes are as durable, and may take longer while \
-                     the processors are busy",
+                    "io_uring cannot be used; falling back to a thread pool for disk I/O. Writes are equally durable, but may \
+                     be slower when the CPUs are busy",
                     "cause" => reason.to_string(),
                 );
                 Ok(Io::Only(Access::Threads))
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_way_is_read_as_it_is_written() {
+    fn backend_names_round_trip() {
         for text in ["auto", "uring", "epoll"] {
             let io: Io = text.parse().unwrap();
             assert_eq!(io.to_string(), text);

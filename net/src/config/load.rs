@@ -1,4 +1,4 @@
-//! Putting the configuration together: flag over environment over default, or a file alone.
+//! Loads the configuration, either from flags, the environment and the defaults, or from a configuration file alone.
 
 use super::{
     defaults::Config,
@@ -12,57 +12,57 @@ use super::{
 use crate::log::Level;
 use std::collections::BTreeMap;
 
-/// Something to log once the log is set up.
+/// A message to log once logging is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// How much it matters.
+    /// The log level.
     pub level: Level,
-    /// What happened.
+    /// The log message.
     pub message: String,
     /// Names and values of its fields.
     pub fields: Vec<(&'static str, String)>,
 }
 
-/// A configuration that is valid, and what has to be said about it.
+/// A valid configuration, with the notices from loading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// To be logged.
+    /// The messages to log.
     pub notices: Vec<Notice>,
 }
 
 /// What the command line asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// To run a server.
+    /// Run a server.
     Run(Box<Loaded>),
-    /// To print something and end with 0: on stderr, then on stdout.
+    /// Print to stderr and then to stdout, and exit with code 0.
     Print {
-        /// For stderr.
+        /// The text for stderr.
         stderr: String,
-        /// For stdout.
+        /// The text for stdout.
         stdout: String,
     },
 }
 
-/// Why there is no configuration.
+/// Why the configuration cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// An unknown flag or a bad value: to be printed on stderr; exit code 2.
+    /// An unknown flag or an invalid value. It is printed on stderr, and the exit code is 2.
     #[error("{0}\n{usage}", usage = help::USAGE)]
     Usage(String),
-    /// The values do not make sense together: to be logged as `failed to verify flags`; exit code 1.
+    /// The values are inconsistent. It is logged as `failed to verify flags`, and the exit code is 1.
     #[error("{0}")]
     Invalid(String),
-    /// An environment variable and a flag say something about the same; fatal, exit code 1.
+    /// This environment variable and a flag both set the same option. The exit code is 1.
     #[error(
         "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
     )]
     Conflict(String),
 }
 
-/// Puts the configuration together from the arguments (without the program's name) and the environment.
+/// Loads the configuration from the arguments (without the program name) and the environment.
 pub fn load(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
@@ -72,12 +72,12 @@ pub fn load(
     let mut notices = Vec::new();
     for given in &line.given {
         let refused = |reason: String| match given.flag.name {
-            // etcd looks at this one when all flags are read.
+            // etcd validates this flag only after parsing all flags.
             "log-format" => ConfigError::Invalid(reason),
             _ => ConfigError::Usage(parse::refused(given, &reason)),
         };
         let name = format!("--{}", given.flag.name);
-        let value = bare(given.flag, &name, &given.value, &mut notices);
+        let value = unquoted(given.flag, &name, &given.value, &mut notices);
         given.flag.set(&mut config, value).map_err(refused)?;
     }
     if let Some(outcome) = special(&line)? {
@@ -101,7 +101,7 @@ pub fn load(
     Ok(Outcome::Run(Box::new(Loaded { config, notices })))
 }
 
-/// `--help`, `--version`, and arguments that are no flags.
+/// Handles `--help`, `--version` and positional arguments.
 fn special(line: &CommandLine) -> Result<Option<Outcome>, ConfigError> {
     if line.help {
         let (stderr, stdout) = (help::USAGE.to_owned(), help::flags());
@@ -141,35 +141,35 @@ pub(super) fn notice(
     }
 }
 
-/// The value without the blanks, the carriage return and the quotes around it that are left where no shell has read it, as in
-/// files of environment variables for containers.
-fn bare<'a>(flag: &Flag, name: &str, value: &'a str, notices: &mut Vec<Notice>) -> &'a str {
+/// Strips surrounding whitespace and quotes from a value. They remain when no shell has parsed it, as in a container's environment
+/// file.
+fn unquoted<'a>(flag: &Flag, name: &str, value: &'a str, notices: &mut Vec<Notice>) -> &'a str {
     if SECRET.contains(&flag.name) {
         return value;
     }
-    let mut bare = value.trim();
+    let mut unquoted = value.trim();
     for quote in ['"', '\''] {
-        let inner = bare
+        let inner = unquoted
             .strip_prefix(quote)
             .and_then(|rest| rest.strip_suffix(quote));
         if let Some(inner) = inner.filter(|inner| !inner.contains(quote)) {
-            bare = inner.trim();
+            unquoted = inner.trim();
             break;
         }
     }
-    if bare != value {
-        let message = "blanks and quotes around a value do not count";
-        let fields = vec![("name", name.to_owned()), ("value", bare.to_owned())];
+    if unquoted != value {
+        let message = "ignoring whitespace and quotes around a value";
+        let fields = vec![("name", name.to_owned()), ("value", unquoted.to_owned())];
         notices.push(notice(Level::Warn, message, fields));
     }
-    bare
+    unquoted
 }
 
 /// Flags whose values may hold a password.
 const SECRET: [&str; 2] = ["discovery-password", "discovery-user"];
 
-/// What of a flag's value may stand in the log.
-fn shown<'a>(flag: &str, value: &'a str) -> &'a str {
+/// A flag's value with any password removed, for logging.
+fn redacted<'a>(flag: &str, value: &'a str) -> &'a str {
     match value.split_once(':') {
         Some((name, _)) if flag == "discovery-user" => name,
         _ if flag == "discovery-password" => "***",
@@ -177,7 +177,7 @@ fn shown<'a>(flag: &str, value: &'a str) -> &'a str {
     }
 }
 
-/// The arguments as they may stand in the log: without passwords.
+/// The arguments with passwords removed, for logging.
 #[must_use]
 pub fn without_secrets(arguments: &[String]) -> Vec<String> {
     let secret = |argument: &str| {
@@ -190,9 +190,9 @@ pub fn without_secrets(arguments: &[String]) -> Vec<String> {
     for argument in arguments {
         let flag = before.take();
         out.push(match (flag, argument.split_once('=')) {
-            (Some(flag), _) => shown(flag, argument).to_owned(),
+            (Some(flag), _) => redacted(flag, argument).to_owned(),
             (None, Some((name, value))) if secret(name).is_some() => {
-                format!("{name}={}", shown(secret(name).unwrap_or(name), value))
+                format!("{name}={}", redacted(secret(name).unwrap_or(name), value))
             }
             (None, _) => {
                 before = secret(argument);
@@ -236,14 +236,14 @@ fn apply_environment(
         if line.iter().any(|given| given.flag.name == flag.name) {
             conflict = conflict.or_else(|| Some(name.clone()));
         } else if !value.is_empty() {
-            let value = bare(flag, name, value, notices);
+            let value = unquoted(flag, name, value, notices);
             let refused = |reason| {
                 ConfigError::Invalid(format!("invalid value {value:?} for {name}: {reason}"))
             };
             flag.set(config, value).map_err(refused)?;
             let fields = vec![
                 ("variable-name", name.clone()),
-                ("variable-value", shown(flag.name, value).to_owned()),
+                ("variable-value", redacted(flag.name, value).to_owned()),
             ];
             let message = "recognized and used environment variable";
             notices.push(notice(Level::Info, message, fields));

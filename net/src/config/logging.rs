@@ -1,12 +1,12 @@
-//! What the flags say about the log: where it goes, when a file is full, and what becomes of the old ones.
+//! The logging flags: outputs and file rotation.
 
 use super::defaults::Config;
 use crate::log::{self, Rotation};
 
-/// Megabytes when nothing or 0 is said, as with etcd.
+/// The maximum file size if `maxsize` is absent or 0, as in etcd.
 const DEFAULT_MEGABYTES: u64 = 100;
 
-/// Reads the rules, and gives the keys that mean nothing.
+/// Parses the rotation settings. Also returns the keys that have no effect.
 fn parse_rotation(text: &str) -> Result<(Rotation, Vec<String>), String> {
     let parsed: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
@@ -31,10 +31,10 @@ fn parse_rotation(text: &str) -> Result<(Rotation, Vec<String>), String> {
             "maxsize" => rotation.max_megabytes = number()?,
             "maxage" => rotation.max_age_days = number()?,
             "maxbackups" => rotation.max_backups = number()?,
-            // Names of files tell UTC, as the lines do.
+            // File names use UTC, like the log lines.
             "localtime" if !switch()? => {}
             "compress" => rotation.is_compressed = switch()?,
-            // The name of the file is that of --log-outputs.
+            // This includes `filename`, because the file is set by `--log-outputs`.
             _ => unknown.push(key.clone()),
         }
     }
@@ -45,24 +45,24 @@ fn parse_rotation(text: &str) -> Result<(Rotation, Vec<String>), String> {
 }
 
 impl Config {
-    /// What the log needs to know.
+    /// The options for the logger.
     #[must_use]
     pub fn log_options(&self) -> log::Options {
         log::Options {
             level: self.log_level,
             format: self.log_format,
             outputs: self.log_outputs.clone(),
-            // A mistake in it has been refused before.
+            // Invalid settings were already rejected during validation.
             rotation: self.log_rotation().unwrap_or_default(),
         }
     }
 
-    /// How the log file is rotated; `None` if it is not to be. The errors are etcd's texts.
+    /// The rotation settings; `None` if rotation is disabled. The errors are etcd's.
     pub fn log_rotation(&self) -> Result<Option<Rotation>, String> {
         self.read_log_rotation().map(|(rotation, _)| rotation)
     }
 
-    /// The same, with the keys that mean nothing.
+    /// Like [`Config::log_rotation`], but also returns the keys that have no effect.
     pub(super) fn read_log_rotation(&self) -> Result<(Option<Rotation>, Vec<String>), String> {
         if !self.enable_log_rotation {
             return Ok((None, Vec::new()));

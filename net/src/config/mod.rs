@@ -1,4 +1,4 @@
-//! What the server is told: flags, environment, configuration file. Names, defaults, rules and texts are etcd's.
+//! The server's configuration from flags, the environment or a file. Names, defaults, rules and messages are etcd's.
 
 mod bootstrap;
 mod compaction;
@@ -30,16 +30,16 @@ pub(crate) use flags::parse_switch;
 pub use gates::FeatureGates;
 pub use io::Io;
 pub use load::{ConfigError, Loaded, Notice, Outcome, load, without_secrets};
-pub(crate) use resolve::lead_to_the_same;
+pub(crate) use resolve::urls_equivalent;
 pub(crate) use security::is_unset;
 pub use security::{TlsVersion, TransportSecurity};
 pub use tracing::Tracing;
 pub use url::{Scheme, Url};
 
-/// The version of etcd that this server equals, wherever clients read capabilities from it.
+/// The etcd version that this server reports, from which clients infer its capabilities.
 pub const ETCD_VERSION: &str = "3.7.3";
 
-/// The version that a cluster of such servers agrees on, and that of the data.
+/// The cluster version and storage version that this server reports.
 pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
 
 /// Reeve's own version.

@@ -1,8 +1,8 @@
-//! Integers as Go's flag package reads them.
+//! Parses integers as Go's flag package does.
 
 use std::num::IntErrorKind;
 
-/// Decimal, or with a prefix: `0x`, `0b`, `0o`, or `0` alone for octal; underscores may stand between digits. The errors are
+/// Accepts decimal, or the prefixes `0x`, `0b`, `0o` and a leading `0` for octal. Underscores may separate digits. The errors are
 /// Go's.
 pub(super) fn parse_number<T: TryFrom<i128>>(text: &str) -> Result<T, String> {
     let syntax = || "parse error".to_owned();
@@ -19,7 +19,7 @@ pub(super) fn parse_number<T: TryFrom<i128>>(text: &str) -> Result<T, String> {
         Some(start) if start.starts_with('0') => (8, &digits[1..]),
         _ => (10, digits),
     };
-    // Behind a prefix an underscore may stand at once.
+    // An underscore may directly follow a prefix.
     let is_separated = (radix != 10 || !digits.starts_with('_'))
         && !digits.ends_with('_')
         && !digits.contains("__");
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_gos() {
+    fn numbers_are_parsed_as_in_go() {
         for (text, value) in [
             ("0", 0),
             ("-0", 0),

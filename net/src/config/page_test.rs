@@ -1,9 +1,9 @@
-//! The table of flags in docs/reference/flags.md is what the server offers.
+//! Checks that the flag table in docs/reference/flags.md matches the server.
 
 use super::{table::SECTIONS, without_effect};
 use std::{fmt::Write as _, path::Path};
 
-/// Around the table in the page.
+/// The markers around the table in the page.
 const BEGIN: &str =
     "<!-- flags: written by REEVE_WRITE_DOCS=1 cargo test --workspace --lib settings_page -->\n";
 const END: &str = "<!-- end of flags -->\n";
@@ -33,10 +33,10 @@ fn table() -> String {
 }
 
 #[test]
-fn settings_page_tells_what_the_server_offers() {
+fn settings_page_matches_the_server() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/flags.md");
     let page = std::fs::read_to_string(&path).unwrap();
-    let (before, rest) = page.split_once(BEGIN).expect("the begin of the table");
+    let (before, rest) = page.split_once(BEGIN).expect("the start of the table");
     let (found, after) = rest.split_once(END).expect("the end of the table");
     let table = table();
     if std::env::var_os("REEVE_WRITE_DOCS").is_some() {

@@ -2,23 +2,23 @@
 
 use super::flags::{self, Flag, Kind};
 
-/// A flag with the value it was given.
+/// A flag and its value.
 #[derive(Clone)]
 pub(super) struct Given {
     pub(super) flag: &'static Flag,
     pub(super) value: String,
 }
 
-/// What stands on the command line.
+/// The parsed command line.
 #[derive(Default)]
 pub(super) struct CommandLine {
     pub(super) given: Vec<Given>,
     pub(super) help: bool,
-    /// The first argument that is no flag.
+    /// The first argument that is not a flag.
     pub(super) positional: Option<String>,
 }
 
-/// Splits the arguments (without the program's name). The error is Go's text; the usage follows it.
+/// Parses the arguments (without the program name). The error is Go's message, which is followed by the usage text.
 pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
     let mut line = CommandLine::default();
     let mut rest = arguments.iter();
@@ -60,7 +60,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
     Ok(line)
 }
 
-/// The text of a value that a flag refuses.
+/// Formats the error for an invalid flag value.
 pub(super) fn refused(given: &Given, reason: &str) -> String {
     let (name, value) = (given.flag.name, &given.value);
     if let Kind::Switch(_) = given.flag.kind {

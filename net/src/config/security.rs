@@ -1,52 +1,52 @@
-//! What the flags say about TLS.
+//! The TLS flags.
 
 use super::defaults::Config;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// Certificates, keys and rules of one kind of connection. Empty paths stand for flags that were not given.
+/// The TLS settings for client or peer connections. An empty path means that the flag is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransportSecurity {
-    /// The certificate that this member shows, with its chain.
+    /// This member's certificate, with its chain.
     pub cert_file: PathBuf,
     /// The key of that certificate.
     pub key_file: PathBuf,
-    /// The certificate that it shows when it dials, if another.
+    /// A separate certificate for outbound connections.
     pub client_cert_file: PathBuf,
     /// The key of that certificate.
     pub client_key_file: PathBuf,
-    /// Whether those who connect have to show a certificate.
+    /// Whether connecting clients must present a certificate.
     pub client_cert_auth: bool,
-    /// The authorities that are believed; empty for those of the system.
+    /// The trusted CAs; empty for the system's.
     pub trusted_ca_file: PathBuf,
-    /// Whether this member makes a certificate for itself.
+    /// Whether this member generates a self-signed certificate.
     pub auto_tls: bool,
-    /// Common names of which a certificate must have one; empty for any.
+    /// A client certificate must have one of these common names; empty allows any.
     pub allowed_names: Vec<String>,
-    /// Host names of which a certificate must be valid for one; empty for any.
+    /// A client certificate must be valid for one of these host names; empty allows any.
     pub allowed_hostnames: Vec<String>,
-    /// Whether the address of those who connect is not compared with their certificate.
+    /// Whether to skip checking a client's address against the SANs of its certificate.
     pub skip_client_address_check: bool,
-    /// Certificates that were revoked.
+    /// The certificate revocation list (CRL).
     pub revocation_list_file: PathBuf,
 }
 
 impl TransportSecurity {
-    /// Whether this member has no certificate to show.
+    /// Whether no certificate or key is configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         is_unset(&self.cert_file) && is_unset(&self.key_file)
     }
 
-    /// Whether those who connect have to show a certificate: naming authorities is enough, as with etcd.
+    /// Whether clients must present a certificate. As in etcd, setting a trusted CA implies this.
     #[must_use]
     pub fn asks_for_certificates(&self) -> bool {
         self.client_cert_auth || !is_unset(&self.trusted_ca_file)
     }
 
-    /// Whether anything is asked of the certificates of others.
+    /// Whether any setting requires verifying the other side's certificate.
     #[must_use]
-    pub fn judges_others(&self) -> bool {
+    pub fn verifies_certificates(&self) -> bool {
         self.asks_for_certificates()
             || !self.allowed_names.is_empty()
             || !self.allowed_hostnames.is_empty()
@@ -54,7 +54,7 @@ impl TransportSecurity {
     }
 }
 
-/// As etcd writes it into its log.
+/// etcd's format for the log.
 impl fmt::Display for TransportSecurity {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -71,12 +71,12 @@ impl fmt::Display for TransportSecurity {
     }
 }
 
-/// Whether the flag of a path was left out.
+/// Whether a path flag is unset.
 pub(crate) fn is_unset(path: &Path) -> bool {
     path.as_os_str().is_empty()
 }
 
-/// A version of TLS. Older ones are not spoken.
+/// A supported TLS version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
     /// TLS 1.2.
@@ -99,7 +99,7 @@ impl TlsVersion {
 }
 
 impl Config {
-    /// The oldest and the newest version of TLS. The errors are etcd's texts.
+    /// The minimum and maximum TLS version. The errors are etcd's.
     pub fn tls_versions(&self) -> Result<(TlsVersion, TlsVersion), String> {
         let oldest = TlsVersion::parse(&self.tls_min_version, TlsVersion::Tls12)?;
         let newest = TlsVersion::parse(&self.tls_max_version, TlsVersion::Tls13)?;

@@ -1,4 +1,4 @@
-//! The one table of flags: name, default, what it sets, and help.
+//! The table of all flags: name, default, setter and help text.
 
 use super::{
     defaults::{ClusterState, Config, DEFAULT_LOG_ROTATION},
@@ -9,7 +9,7 @@ use super::{
 };
 use std::{collections::BTreeSet, path::PathBuf};
 
-/// Names with commas.
+/// Splits a comma-separated list.
 fn list(value: &str) -> Vec<String> {
     let names = value.split(',').map(str::trim);
     names
@@ -27,7 +27,7 @@ fn state(config: &mut Config, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A setter for a field whose value is made by a function that may refuse the text.
+/// A setter for a field whose value comes from a fallible parser.
 macro_rules! text {
     ($($field:ident).+, $parse:expr) => {
         Kind::Text(|config, value| {
@@ -52,7 +52,7 @@ macro_rules! urls {
         })
     };
 }
-/// A setter for a field that takes any text.
+/// A setter for a field that accepts any string.
 macro_rules! any {
     ($($field:ident).+, $make:expr) => {
         Kind::Text(|config, value| {
@@ -72,7 +72,7 @@ macro_rules! time {
     };
 }
 
-/// Texts with commas between them, each once and in order, as etcd takes them.
+/// Splits a comma-separated list, then sorts and deduplicates it as etcd does.
 fn texts(value: &str) -> Vec<String> {
     if value.is_empty() {
         return Vec::new();
@@ -86,12 +86,12 @@ fn texts(value: &str) -> Vec<String> {
     texts
 }
 
-/// The same, where `*` stands for all.
+/// The same as a set, in which `*` matches everything.
 fn names(value: &str) -> BTreeSet<String> {
     texts(value).into_iter().collect()
 }
 
-/// Origins: URLs without a path, or `*` for all. The errors are etcd's texts.
+/// Parses CORS origins: URLs without a path, or `*` for all. The errors are etcd's.
 fn origins(value: &str) -> Result<BTreeSet<String>, String> {
     if value == "*" {
         return Ok(names(value));
@@ -100,7 +100,7 @@ fn origins(value: &str) -> Result<BTreeSet<String>, String> {
     Ok(urls.iter().map(Url::to_string).collect())
 }
 
-/// A number whose errors have other texts than those of other numbers.
+/// Parses `--max-concurrent-streams`, whose errors in etcd differ from those of other numbers.
 fn streams(value: &str) -> Result<u32, String> {
     parse_number(value).map_err(|reason| {
         let reason = reason.replace("parse error", "invalid syntax");
@@ -108,7 +108,7 @@ fn streams(value: &str) -> Result<u32, String> {
     })
 }
 
-/// The stages of the deprecation of etcd's API v2.
+/// The stages of etcd's v2 deprecation.
 const STAGES: [&str; 4] = [
     "gone",
     "write-only",
@@ -301,7 +301,7 @@ const fn ignored(name: &'static str) -> Flag {
     Flag::new(name, "", Kind::Ignored, "")
 }
 
-/// Flags that are read for the sake of who brings them along; `without_effect` says why they change nothing.
+/// Flags that are accepted only for compatibility. `without_effect` says why each has no effect.
 #[rustfmt::skip]
 const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("backend-batch-interval", "0s", Kind::Time(|_, _| {}), "Maximum time between bbolt commits."),

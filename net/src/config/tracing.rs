@@ -1,17 +1,17 @@
-//! What the flags say about OpenTelemetry traces.
+//! The OpenTelemetry tracing flags.
 
-/// Where traces go, and how many.
+/// The collector and the sampling rate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tracing {
     /// `--enable-distributed-tracing`.
     pub is_enabled: bool,
     /// Host and port of the collector.
     pub address: String,
-    /// What this service is called there.
+    /// The `service.name` attribute.
     pub service_name: String,
-    /// What this member is called there; empty for no name.
+    /// The `service.instance.id` attribute; empty to omit it.
     pub instance_id: String,
-    /// Of a million requests, how many are traced.
+    /// The number of traced requests per million.
     pub sampling_rate: i64,
 }
 
@@ -28,7 +28,7 @@ impl Default for Tracing {
 }
 
 impl Tracing {
-    /// The error is etcd's text.
+    /// Validates the sampling rate. The error is etcd's.
     pub(super) fn check(&self) -> Result<(), String> {
         let wrong = match self.sampling_rate {
             _ if !self.is_enabled => return Ok(()),

@@ -1,8 +1,8 @@
-//! URLs of members.
+//! Listen and advertise URLs.
 
 use std::{fmt, net::IpAddr, path::PathBuf};
 
-/// How a URL is reached.
+/// The transport of a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
     /// TCP.
@@ -18,14 +18,13 @@ pub enum Scheme {
 /// A URL of a listener or of a member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// The text, as it was given and as members compare it.
+    /// The original text, by which members compare URLs.
     text: String,
-    /// How it is reached.
+    /// The transport.
     pub scheme: Scheme,
     /// Host name or address, without the brackets of IPv6; empty for Unix sockets.
     pub host: String,
-    /// The port; 0 for Unix sockets. `None` for a number that is too large: nobody can listen there, and only who tries to
-    /// is refused.
+    /// The port; 0 for Unix sockets. `None` if the number is too large, which is an error only for listen URLs.
     pub port: Option<u16>,
     /// The path of a Unix socket.
     pub path: PathBuf,
@@ -38,7 +37,7 @@ impl fmt::Display for Url {
 }
 
 impl Url {
-    /// Parses one URL; the errors are etcd's texts.
+    /// Parses one URL. The errors are etcd's.
     pub fn parse(text: &str) -> Result<Url, String> {
         let text = text.trim();
         let Some((scheme, rest)) = text.split_once(':') else {
@@ -48,12 +47,13 @@ impl Url {
         if !scheme.starts_with(|first: char| first.is_ascii_alphabetic())
             || !scheme.chars().all(letters)
         {
-            return Err(match scheme.contains('/') {
-                true => wrong_scheme(text),
-                false => format!("parse {text:?}: first path segment in URL cannot contain colon"),
+            return Err(if scheme.contains('/') {
+                wrong_scheme(text)
+            } else {
+                format!("parse {text:?}: first path segment in URL cannot contain colon")
             });
         }
-        // A scheme may be written in any case, and is shown in lower case.
+        // The scheme is case-insensitive, and is stored in lowercase.
         let scheme = scheme.to_ascii_lowercase();
         let lowered = format!("{scheme}:{rest}");
         let text = lowered.as_str();
@@ -108,7 +108,7 @@ impl Url {
         })
     }
 
-    /// Parses a list with commas. Duplicates are dropped; the list is sorted, as etcd does.
+    /// Parses a comma-separated list, then sorts and deduplicates it as etcd does.
     pub(super) fn parse_list(text: &str) -> Result<Vec<Url>, String> {
         let urls: Result<Vec<Url>, String> = text.split(',').map(Url::parse).collect();
         let mut urls = urls?;
@@ -117,7 +117,7 @@ impl Url {
         Ok(urls)
     }
 
-    /// Whether it leads through TLS.
+    /// Whether it uses TLS.
     pub fn is_secure(&self) -> bool {
         matches!(self.scheme, Scheme::Https | Scheme::Unixs)
     }
@@ -127,7 +127,7 @@ impl Url {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
-    /// The address to bind, where the host is one; `localhost` is the IPv4 loopback.
+    /// The IP address to bind, if the host is one. `localhost` maps to the IPv4 loopback address.
     pub fn bind_address(&self) -> Option<IpAddr> {
         if self.host == "localhost" {
             return Some(IpAddr::from([127, 0, 0, 1]));

@@ -1,4 +1,4 @@
-//! Rules between the values, with etcd's texts.
+//! Validates the configuration as a whole, with etcd's messages.
 
 use super::defaults::{
     Config, DEFAULT_AUTH_TOKEN_TTL, DEFAULT_BCRYPT_COST, DEFAULT_CLUSTER, DEFAULT_NAME,
@@ -16,28 +16,27 @@ use std::time::Duration;
 /// Longest election timeout in milliseconds.
 const MAX_ELECTION_TIMEOUT: u64 = 50_000;
 
-/// Watchers are told of their progress no more often.
-const SHORTEST_PROGRESS: Duration = Duration::from_millis(100);
+/// The minimum interval of watch progress notifications.
+const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Costs of bcrypt that its algorithm knows.
+/// The costs that bcrypt supports.
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
-/// The largest request that can be allowed, in bytes: as a command it has to fit into an entry of the log.
-const LARGEST_REQUEST: u64 = 31 << 20;
+/// The upper limit for `--max-request-bytes`: the encoded command must fit into a log entry.
+const MAX_REQUEST_BYTES: u64 = 31 << 20;
 
-// What surrounds keys and values has room as well. (A transaction of very many small parts may need more; then it is refused
-// when it is proposed.)
+// This leaves space for the encoding overhead. A transaction with very many small operations may need more, and is then rejected
+// when it is proposed.
 const _: () =
-    assert!(LARGEST_REQUEST as usize + (512 << 10) < largest_entry(DEFAULT_SEGMENT_BYTES));
+    assert!(MAX_REQUEST_BYTES as usize + (512 << 10) < largest_entry(DEFAULT_SEGMENT_BYTES));
 
-/// Fills in what follows from other values.
+/// Fills in the values that are derived from others.
 pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Vec<Notice>) {
-    // Who listens elsewhere than by default has to say where clients find the server. With a file etcd does not insist.
+    // Setting `--listen-client-urls` requires `--advertise-client-urls`. etcd does not enforce this for a configuration file.
     let has = |flag: &str| config.given.contains(flag);
     match has("listen-client-urls") && !has("advertise-client-urls") {
         true if is_from_file => {
-            let message =
-                "advertise-client-urls is not in the file: clients are told the default address";
+            let message = "advertise-client-urls is not set in the configuration file; advertising the default address";
             notices.push(notice(Level::Warn, message, vec![]));
         }
         true => config.advertise_client_urls.clear(),
@@ -67,48 +66,48 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
     }
 }
 
-/// Replaces values that nobody could keep to, and says so.
+/// Replaces out-of-range values, with a warning for each.
 pub(super) fn bound(config: &mut Config, notices: &mut Vec<Notice>) {
-    let mut say = |flag: &str, given: &dyn Display, used: &dyn Display, reason: &str| {
-        let message = format!("--{flag} {given} is not possible; going on with {used}");
+    let mut warn = |flag: &str, given: &dyn Display, used: &dyn Display, reason: &str| {
+        let message = format!("--{flag} {given} is not supported; using {used}");
         let fields = vec![("reason", reason.to_owned())];
         notices.push(notice(Level::Warn, message, fields));
     };
     let bytes = &mut config.max_request_bytes;
-    if *bytes > LARGEST_REQUEST {
-        let reason = "the log takes requests of up to 31 MiB";
-        say("max-request-bytes", bytes, &LARGEST_REQUEST, reason);
-        *bytes = LARGEST_REQUEST;
+    if *bytes > MAX_REQUEST_BYTES {
+        let reason = "the WAL accepts requests of up to 31 MiB";
+        warn("max-request-bytes", bytes, &MAX_REQUEST_BYTES, reason);
+        *bytes = MAX_REQUEST_BYTES;
     }
     let cost = &mut config.bcrypt_cost;
     if !BCRYPT_COSTS.contains(cost) {
-        let reason = "bcrypt knows the costs from 4 to 31";
-        say("bcrypt-cost", cost, &DEFAULT_BCRYPT_COST, reason);
+        let reason = "the bcrypt cost must be between 4 and 31";
+        warn("bcrypt-cost", cost, &DEFAULT_BCRYPT_COST, reason);
         *cost = DEFAULT_BCRYPT_COST;
     }
     if config.auth_token_ttl == 0 {
-        let reason = "a token has to be valid for a while";
-        say("auth-token-ttl", &0, &DEFAULT_AUTH_TOKEN_TTL, reason);
+        let reason = "the TTL must be at least 1s";
+        warn("auth-token-ttl", &0, &DEFAULT_AUTH_TOKEN_TTL, reason);
         config.auth_token_ttl = DEFAULT_AUTH_TOKEN_TTL;
     }
     let progress = &mut config.watch_progress_notify_interval;
-    if !progress.is_zero() && *progress < SHORTEST_PROGRESS {
+    if !progress.is_zero() && *progress < MIN_PROGRESS_INTERVAL {
         let (given, used) = (
             format_duration(*progress),
-            format_duration(SHORTEST_PROGRESS),
+            format_duration(MIN_PROGRESS_INTERVAL),
         );
-        let reason = "it is the shortest time";
-        say("watch-progress-notify-interval", &given, &used, reason);
-        *progress = SHORTEST_PROGRESS;
+        let reason = "this is the minimum interval";
+        warn("watch-progress-notify-interval", &given, &used, reason);
+        *progress = MIN_PROGRESS_INTERVAL;
     }
     if !["basic", "extensive"].contains(&&*config.metrics) {
-        let reason = "there are 'basic' and 'extensive'";
-        say("metrics", &config.metrics, &"basic", reason);
+        let reason = "the valid values are 'basic' and 'extensive'";
+        warn("metrics", &config.metrics, &"basic", reason);
         "basic".clone_into(&mut config.metrics);
     }
 }
 
-/// Checks the values; the error is the text for the operator.
+/// Validates the configuration. The error is a message for the operator.
 pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
     if config.discovery_fallback == "proxy" {
         let text =
@@ -124,7 +123,7 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
     ] {
         check_bind(urls)?;
     }
-    check_apart(config)?;
+    check_disjoint(config)?;
     check_host(
         &config.initial_advertise_peer_urls,
         "--initial-advertise-peer-urls",
@@ -156,7 +155,7 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
     }
     if config.checkpoint_bytes != 0 && !(1 << 20..=1 << 34).contains(&config.checkpoint_bytes) {
         return Err(format!(
-            "--checkpoint-bytes {} must be 0 or lie between 1048576 (1 MiB) and 17179869184 (16 GiB)",
+            "--checkpoint-bytes {} must be 0 or between 1048576 (1 MiB) and 17179869184 (16 GiB)",
             config.checkpoint_bytes
         ));
     }
@@ -172,11 +171,11 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
         let message = "UNSAFE: --unsafe-no-fsync is set; a power failure or kernel crash can lose acknowledged writes and corrupt the data directory";
         notices.push(notice(Level::Warn, message, vec![]));
     }
-    without_effect::name(config, notices);
+    without_effect::warn(config, notices);
     Ok(())
 }
 
-/// What the log needs to be set up.
+/// Validates the logging flags.
 fn check_log(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
     match &*config.logger {
         "zap" => {}
@@ -189,29 +188,29 @@ fn check_log(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
     }
     let (_, unknown) = config.read_log_rotation()?;
     for key in unknown {
-        let message = "--log-rotation-config-json has a key without effect";
+        let message = "--log-rotation-config-json has a key that has no effect";
         notices.push(notice(Level::Warn, message, vec![("key", key)]));
     }
     Ok(())
 }
 
-/// At most one way to find the members, and that one complete.
+/// Checks that at most one bootstrap method is configured, and that it is complete.
 fn check_discovery(config: &Config) -> Result<(), String> {
     let discovery = &config.discovery;
-    let ways = [
+    let methods = [
         !config.initial_cluster.is_empty(),
         !config.discovery_srv.is_empty(),
         !discovery.endpoints.is_empty(),
     ];
     if !discovery.url.is_empty() {
-        if ways.contains(&true) {
+        if methods.contains(&true) {
             let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\"";
             return Err(text.to_owned());
         }
         let url = reeve_v2::client::parse_url(&discovery.url);
         url.map_err(|error| format!("--discovery: {error}"))?;
     }
-    if ways.iter().filter(|way| **way).count() > 1 {
+    if methods.iter().filter(|method| **method).count() > 1 {
         let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";
         return Err(text.to_owned());
     }
@@ -261,7 +260,7 @@ fn check_times(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Only addresses can be bound, not names.
+/// Listen URLs must contain IP addresses, not host names.
 fn check_bind(urls: &[Url]) -> Result<(), String> {
     for url in urls {
         if !url.is_unix() && url.bind_address().is_none() {
@@ -274,15 +273,15 @@ fn check_bind(urls: &[Url]) -> Result<(), String> {
     Ok(())
 }
 
-/// A port is for HTTP alone or for gRPC alone, not both.
-fn check_apart(config: &Config) -> Result<(), String> {
-    let place = |url: &Url| (url.bind_address(), url.port, url.path.clone());
+/// An address cannot be in both `--listen-client-urls` and `--listen-client-http-urls`.
+fn check_disjoint(config: &Config) -> Result<(), String> {
+    let address = |url: &Url| (url.bind_address(), url.port, url.path.clone());
     let mut http = config.listen_client_http_urls.iter();
     let taken = |url: &&Url| {
         config
             .listen_client_urls
             .iter()
-            .any(|it| place(it) == place(url))
+            .any(|listen| address(listen) == address(url))
     };
     match http.find(taken) {
         Some(url) => Err(format!(

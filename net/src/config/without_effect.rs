@@ -1,5 +1,5 @@
-//! Flags of etcd that ask for nothing that Reeve could do: why each changes nothing here. They are taken so that etcd's
-//! settings go on working, and the log names each that was given.
+//! etcd flags that have no effect in Reeve, with the reason for each. They are accepted so that existing configurations keep
+//! working, and each one that is set is logged.
 
 use super::{
     defaults::Config,
@@ -35,7 +35,7 @@ const NO_CALLS: &str = "the server does not connect to itself";
 const COMPACTION: &str = "compaction runs in short time slices between requests";
 const LINKS: &str = "heartbeats detect dead peer connections";
 
-/// etcd's words for flags that it will not take for ever; its tests wait for them.
+/// etcd's deprecation warnings. Its tests wait for these exact messages.
 const DEPRECATED: &[(&str, &str)] = &[
     (
         "max-snapshots",
@@ -47,8 +47,8 @@ const DEPRECATED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Notes which of them were given.
-pub(super) fn name(config: &Config, notices: &mut Vec<Notice>) {
+/// Adds a warning for each of these flags that is set.
+pub(super) fn warn(config: &Config, notices: &mut Vec<Notice>) {
     for (flag, reason) in REASONS
         .iter()
         .filter(|(flag, _)| config.given.contains(flag))
@@ -61,7 +61,7 @@ pub(super) fn name(config: &Config, notices: &mut Vec<Notice>) {
         let fields = vec![("reason", (*reason).to_owned())];
         notices.push(notice(Level::Warn, message, fields));
     }
-    config.feature_gates.name_idle(notices);
+    config.feature_gates.warn_about_no_effect(notices);
     let ignored = |flag: &&&str| find(flag).is_some_and(|flag| matches!(flag.kind, Kind::Ignored));
     for flag in config.given.iter().filter(ignored) {
         let message = "flag is no longer supported - ignoring";
@@ -70,7 +70,7 @@ pub(super) fn name(config: &Config, notices: &mut Vec<Notice>) {
     }
 }
 
-/// Why a flag changes nothing, if it does not.
+/// Why a flag has no effect; `None` if it has one.
 #[cfg(test)]
 pub(super) fn reason(flag: &str) -> Option<&'static str> {
     let found = REASONS.iter().find(|(known, _)| *known == flag);
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_its_reason() {
+    fn every_flag_without_effect_has_a_reason() {
         let of_table = SECTIONS
             .iter()
             .find(|(title, _)| title.starts_with("Without effect"));

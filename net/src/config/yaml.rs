@@ -1,11 +1,11 @@
-//! YAML 1.1 as etcd's library reads it: `no` is a switch, `05670` is octal, `1_000` a thousand.
+//! YAML 1.1 as etcd's library parses it: `no` is a boolean, `05670` is octal and `1_000` is a thousand.
 
 use super::number::parse_number;
 use std::collections::BTreeMap;
 use yaml_rust2::parser::{Event, Parser, Tag};
 use yaml_rust2::scanner::TScalarStyle;
 
-/// How deep a configuration may be nested, and how many values it may have when all aliases are followed.
+/// The maximum nesting depth, and the maximum number of values after expanding aliases.
 const MAX_DEPTH: usize = 32;
 const MAX_VALUES: usize = 100_000;
 
@@ -15,17 +15,17 @@ const MAX_COPIED_BYTES: usize = 4 << 20;
 /// A value of a document.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// A single one: as it is written, and what that means.
-    Scalar(String, Meaning),
+    /// A scalar's original text and its resolved type.
+    Scalar(String, ScalarType),
     List(Vec<Value>),
-    /// In the order of the file; a key may stand there more than once.
+    /// A mapping in file order, which may contain duplicate keys.
     Entries(Vec<(String, Value)>),
 }
 
-/// What a plain word means.
+/// The resolved type and value of a scalar.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Meaning {
-    Nothing,
+pub(super) enum ScalarType {
+    Null,
     Switch(bool),
     Integer(i128),
     Fraction(f64),
@@ -36,7 +36,7 @@ pub(super) enum Meaning {
 #[derive(Debug, PartialEq)]
 pub(super) struct Document {
     pub(super) value: Value,
-    /// Whether more documents follow, which nobody reads.
+    /// Whether more documents follow. They are ignored.
     pub(super) has_more: bool,
 }
 
@@ -57,19 +57,19 @@ pub(super) fn read(bytes: &[u8]) -> Result<Document, String> {
     };
     composer.next()?;
     if composer.next()? == Event::StreamEnd {
-        let value = Value::Scalar(String::new(), Meaning::Nothing);
+        let value = Value::Scalar(String::new(), ScalarType::Null);
         let has_more = false;
         return Ok(Document { value, has_more });
     }
     let first = composer.next()?;
     let value = composer.value(first, 0)?;
     composer.next()?;
-    // What follows may be anything: it is not read.
+    // The rest is ignored, even if it is invalid.
     let has_more = !matches!(composer.next(), Ok(Event::StreamEnd));
     Ok(Document { value, has_more })
 }
 
-/// The text with a blank in the place of tabs between a key and its value, where YAML allows them and the parser does not.
+/// Replaces tabs between a key and its value with a space. YAML allows tabs there, but the parser does not.
 fn without_tabs(text: &str) -> String {
     let in_key = |letter: char| letter == '-' || letter.is_alphanumeric();
     let line = |line: &str| match line.split_once(":\t") {
@@ -109,7 +109,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 
 struct Composer<'a> {
     parser: Parser<std::str::Chars<'a>>,
-    /// Values by the numbers of their anchors.
+    /// Anchored values, by anchor ID.
     anchors: BTreeMap<usize, Value>,
     values: usize,
     copied_bytes: usize,
@@ -142,7 +142,7 @@ impl Composer<'_> {
         self.count(size(value))
     }
 
-    /// The value that begins with an event.
+    /// Parses the value that starts with the event `first`.
     fn value(&mut self, first: Event, depth: usize) -> Result<Value, String> {
         if depth > MAX_DEPTH {
             return Err(format!("nested deeper than {MAX_DEPTH}"));
@@ -151,7 +151,7 @@ impl Composer<'_> {
         let (anchor, value) = match first {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor).cloned();
-                let known = known.ok_or("an alias stands within what it names")?;
+                let known = known.ok_or("an alias refers to the value that contains it")?;
                 self.count_copy(&known)?;
                 if depth + height(&known) > MAX_DEPTH {
                     return Err(format!("nested deeper than {MAX_DEPTH}"));
@@ -161,18 +161,18 @@ impl Composer<'_> {
             Event::Scalar(text, style, anchor, tag) => {
                 let is_plain =
                     style == TScalarStyle::Plain && !tag.is_some_and(|tag| is_text(&tag));
-                let meaning = if is_plain {
-                    meaning(&text)
+                let scalar_type = if is_plain {
+                    scalar_type(&text)
                 } else {
-                    Meaning::Text
+                    ScalarType::Text
                 };
-                (anchor, Value::Scalar(text, meaning))
+                (anchor, Value::Scalar(text, scalar_type))
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
             Event::MappingStart(anchor, _) => (anchor, self.entries(depth)?),
             other => return Err(format!("unexpected {other:?}")),
         };
-        // 0 stands for none.
+        // 0 means that there is no anchor.
         if anchor > 0 {
             self.count_copy(&value)?;
             self.anchors.insert(anchor, value.clone());
@@ -204,13 +204,13 @@ impl Composer<'_> {
                     entries.extend(merged);
                 }
                 (Value::Scalar(key, _), value) => entries.push((key, value)),
-                _ => return Err("a key is not a single word".to_owned()),
+                _ => return Err("a key is not a scalar".to_owned()),
             }
         }
     }
 }
 
-/// Whether a value is marked as a text.
+/// Whether a value has the `!!str` tag.
 fn is_text(tag: &Tag) -> bool {
     tag.handle == "tag:yaml.org,2002:" && tag.suffix == "str"
 }
@@ -243,44 +243,44 @@ fn height(value: &Value) -> usize {
     1 + heights.into_iter().max().unwrap_or(0)
 }
 
-/// What a word means that is not quoted.
-fn meaning(text: &str) -> Meaning {
+/// Resolves the type of an unquoted scalar.
+fn scalar_type(text: &str) -> ScalarType {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" => return Meaning::Nothing,
+        "" | "~" | "null" | "Null" | "NULL" => return ScalarType::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-            return Meaning::Switch(true);
+            return ScalarType::Switch(true);
         }
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-            return Meaning::Switch(false);
+            return ScalarType::Switch(false);
         }
         _ => {}
     }
     if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
-        return Meaning::Text;
+        return ScalarType::Text;
     }
     let plain = text.replace('_', "");
     if let Ok(number) = parse_number::<i64>(&plain) {
-        return Meaning::Integer(number.into());
+        return ScalarType::Integer(number.into());
     }
     if let Ok(number) = parse_number::<u64>(&plain) {
-        return Meaning::Integer(number.into());
+        return ScalarType::Integer(number.into());
     }
     let is_decimal = plain
         .bytes()
         .all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     match plain.parse::<f64>() {
-        Ok(number) if is_decimal && number.is_finite() => Meaning::Fraction(number),
-        _ => Meaning::Text,
+        Ok(number) if is_decimal && number.is_finite() => ScalarType::Fraction(number),
+        _ => ScalarType::Text,
     }
 }
 
-impl Meaning {
-    /// The integer that a value is, if it is one.
+impl ScalarType {
+    /// The value as an integer, if it is one.
     pub(super) fn as_integer(self) -> Option<i128> {
         match self {
-            Meaning::Integer(number) => Some(number),
-            // Larger ones are no integers for etcd's library either.
-            Meaning::Fraction(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
+            ScalarType::Integer(number) => Some(number),
+            // etcd's library does not treat larger values as integers either.
+            ScalarType::Fraction(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 Some(number as i128)
             }
             _ => None,
@@ -293,25 +293,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_mean_what_etcds_library_makes_of_them() {
+    fn scalars_resolve_as_in_etcds_library() {
         for (word, expected) in [
-            ("no", Meaning::Switch(false)),
-            ("Yes", Meaning::Switch(true)),
-            ("~", Meaning::Nothing),
-            ("05670", Meaning::Integer(3000)),
-            ("1_000", Meaning::Integer(1000)),
-            ("0x1F", Meaning::Integer(31)),
-            ("18446744073709551615", Meaning::Integer(u64::MAX.into())),
-            ("1.5", Meaning::Fraction(1.5)),
-            ("12e45678", Meaning::Text),
-            ("5s", Meaning::Text),
-            ("2026-01-02", Meaning::Text),
-            ("+inf", Meaning::Text),
-            ("nope", Meaning::Text),
+            ("no", ScalarType::Switch(false)),
+            ("Yes", ScalarType::Switch(true)),
+            ("~", ScalarType::Null),
+            ("05670", ScalarType::Integer(3000)),
+            ("1_000", ScalarType::Integer(1000)),
+            ("0x1F", ScalarType::Integer(31)),
+            ("18446744073709551615", ScalarType::Integer(u64::MAX.into())),
+            ("1.5", ScalarType::Fraction(1.5)),
+            ("12e45678", ScalarType::Text),
+            ("5s", ScalarType::Text),
+            ("2026-01-02", ScalarType::Text),
+            ("+inf", ScalarType::Text),
+            ("nope", ScalarType::Text),
         ] {
-            assert_eq!(meaning(word), expected, "{word}");
+            assert_eq!(scalar_type(word), expected, "{word}");
         }
-        let integer = |word| meaning(word).as_integer();
+        let integer = |word| scalar_type(word).as_integer();
         assert_eq!(integer("8.589934592e+09"), Some(8_589_934_592));
         assert_eq!(integer("089"), Some(89));
         assert_eq!(integer("1.5"), None);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_aliases_unfold_to_is_bounded() {
+    fn alias_expansion_is_bounded() {
         let mut text = "a: &a [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for (last, next) in "abcdefgh".chars().zip("bcdefghi".chars()) {
             let line = format!(
@@ -357,7 +357,7 @@ mod tests {
         let deep = "[".repeat(40);
         let refused = Err("nested deeper than 32".to_owned());
         assert_eq!(read(deep.as_bytes()), refused);
-        // The parser has a limit of its own, which it meets before it has read on.
+        // The parser's own depth limit is reached first, while it looks ahead.
         assert!(read("[".repeat(1 << 20).as_bytes()).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Who may ask from a browser, and under which names.
+//! Browser access control: CORS origins and the host whitelist.
 
 use crate::http::{Request, Response};
 use std::collections::BTreeSet;
@@ -9,9 +9,9 @@ const HEADERS: &str = "accept, content-type, authorization";
 /// What `--cors` and `--host-whitelist` allow. An empty list allows everything, as does `*`.
 #[derive(Clone, Debug, Default)]
 pub struct BrowserAccess {
-    /// Origins whose pages may read answers.
+    /// The origins whose pages may read responses.
     pub origins: BTreeSet<String>,
-    /// Names under which this server may be asked without encryption.
+    /// The `Host` names that are accepted on plaintext connections.
     pub hosts: BTreeSet<String>,
 }
 
@@ -20,8 +20,7 @@ fn allows(list: &BTreeSet<String>, name: &str) -> bool {
 }
 
 impl BrowserAccess {
-    /// The refusal of a request that names this server by a name that it does not know, as pages do that rebind a name of
-    /// their own to an address that is not theirs.
+    /// Rejects a request whose `Host` is not on the whitelist, which protects against DNS rebinding attacks.
     pub(super) fn refusal(&self, request: &Request) -> Option<Response> {
         let host = without_port(request.header("host").unwrap_or_default());
         if allows(&self.hosts, host) {
@@ -29,15 +28,15 @@ impl BrowserAccess {
         }
         crate::warn!("rejecting HTTP request to prevent DNS rebinding attacks", "host" => host);
         let text = format!(
-            "\nThis server does not answer to the Host {host:?}.\n\n\
-             Either\n- use TLS, where every Host is answered, or\n\
-             - name it to the server: --host-whitelist {host:?}\n\n\
-             It protects users of browsers from \"DNS rebinding\" (CVE-2018-5702).\n"
+            "\nThis server does not accept the Host {host:?}.\n\n\
+             Either\n- use TLS, where any Host is accepted, or\n\
+             - allow it with --host-whitelist {host:?}\n\n\
+             This check protects browser users from \"DNS rebinding\" (CVE-2018-5702).\n"
         );
         Some(Response::error(421, &text))
     }
 
-    /// Tells the browser whose pages may read the answer.
+    /// Adds the CORS headers.
     pub(crate) fn mark(&self, request: &Request, response: Response) -> Response {
         let origin = match request.header("origin") {
             _ if allows(&self.origins, "*") => "*",
@@ -51,7 +50,7 @@ impl BrowserAccess {
     }
 }
 
-/// The host in a `Host` header, as Go cuts it off.
+/// Strips the port from a `Host` header, as Go does.
 fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') && !name.contains(':') => name,
@@ -66,7 +65,7 @@ fn without_port(host: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn asked(host: &str, origin: &str) -> Request {
+    fn request(host: &str, origin: &str) -> Request {
         let text = format!("GET / HTTP/1.1\r\nHost: {host}\r\nOrigin: {origin}\r\n\r\n");
         Request::parse(text.as_bytes()).unwrap().0
     }
@@ -82,23 +81,25 @@ mod tests {
             ..BrowserAccess::default()
         };
         for known in ["known.example", "known.example:2379", "[::1]:2379"] {
-            assert!(access.refusal(&asked(known, "")).is_none(), "{known}");
+            assert!(access.refusal(&request(known, "")).is_none(), "{known}");
         }
         for other in ["other.example", "known.example.org:2379", "[::2]:2379", ""] {
-            let refusal = access.refusal(&asked(other, "")).map(|it| it.status);
+            let refusal = access
+                .refusal(&request(other, ""))
+                .map(|response| response.status);
             assert_eq!(refusal, Some(421), "{other}");
         }
         assert!(
             BrowserAccess::default()
-                .refusal(&asked("any", ""))
+                .refusal(&request("any", ""))
                 .is_none()
         );
     }
 
     #[test]
-    fn origins_are_named() {
+    fn allowed_origins_get_cors_headers() {
         let origin = |access: &BrowserAccess, origin: &str| {
-            let marked = access.mark(&asked("a", origin), Response::empty(200));
+            let marked = access.mark(&request("a", origin), Response::empty(200));
             let mut headers = marked.headers.into_iter();
             let found = headers.find(|(name, _)| *name == "Access-Control-Allow-Origin");
             found.map(|(_, value)| value.into_owned())

@@ -1,4 +1,4 @@
-//! `/debug/vars`: what the process says of itself, as Go's `expvar` shows it.
+//! `/debug/vars`: process information in the format of Go's `expvar`.
 
 use super::Source;
 use crate::config::without_secrets;

@@ -1,4 +1,4 @@
-//! What operators ask over HTTP on the ports for clients: health, metrics, versions, profiles, the console.
+//! The HTTP endpoints for operators on the client ports: health, metrics, versions, profiles and the console.
 
 mod access;
 mod debug;
@@ -6,6 +6,8 @@ mod probes;
 mod profiles;
 mod redirect;
 
+#[allow(deprecated, reason = "kept for programs that use it")]
+pub use crate::deprecated::Later;
 pub use access::BrowserAccess;
 pub(crate) use profiles::takes_long;
 
@@ -21,28 +23,28 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// What a health check asks for.
+/// The parameters of a health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthRequest {
-    /// Alarms that shall not count (`?exclude=NOSPACE`).
+    /// Alarms to ignore (`?exclude=NOSPACE`).
     pub exclude: Vec<String>,
-    /// Ask this member alone, not the cluster (`?serializable=true`).
+    /// Check only this member, without a quorum (`?serializable=true`).
     pub serializable: bool,
 }
 
 /// The outcome of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Whether the member serves.
+    /// Whether the member is healthy.
     pub healthy: bool,
-    /// Why not, in etcd's words, such as `ALARM NOSPACE` or `RAFT NO LEADER`; empty if it is healthy.
+    /// etcd's reason for an unhealthy member, such as `ALARM NOSPACE` or `RAFT NO LEADER`; empty if it is healthy.
     pub reason: String,
 }
 
-/// What `/version` answers.
+/// The response of `/version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The etcd version that this server equals.
+    /// The etcd version that this server is compatible with.
     pub server: String,
     /// The version the cluster has agreed on; `not_decided` until then.
     pub cluster: String,
@@ -50,71 +52,71 @@ pub struct Versions {
     pub storage: String,
 }
 
-/// One thing that `/livez` or `/readyz` looks at.
+/// One of the checks of `/livez` and `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// This member reads what it has.
+    /// A local read succeeds.
     SerializableRead,
-    /// The cluster answers.
+    /// A read through the quorum succeeds.
     LinearizableRead,
-    /// No alarm CORRUPT is raised.
+    /// No CORRUPT alarm is raised.
     DataCorruption,
-    /// This member has a vote.
+    /// This member is a voter.
     NonLearner,
 }
 
-/// What counts of those who ask.
+/// The properties of a client's connection that affect the response.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Asker<'a> {
-    /// Whether they ask over TLS.
+pub(crate) struct ClientInfo<'a> {
+    /// Whether the connection uses TLS.
     pub(crate) is_encrypted: bool,
-    /// The name in their certificate, if such names tell who somebody is.
+    /// The common name of the client certificate, if certificate authentication is enabled.
     pub(crate) certificate_name: Option<&'a str>,
 }
 
-/// Whoever logs in by a certificate would be nobody behind the gateway: etcd's words for it.
+/// etcd's error for a gateway request with a client certificate, whose identity the gateway would not pass on.
 const IGNORED_NAME: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// What the paths ask, later.
-pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
+/// A boxed future, as returned by the methods of [`Source`].
+pub type SourceFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// Who knows the answers.
+/// The data source behind the endpoints.
 pub trait Source {
-    /// What `/health` answers.
-    fn health(&self, request: HealthRequest) -> Later<Health>;
-    /// What `/version` answers.
+    /// The result for `/health`.
+    fn health(&self, request: HealthRequest) -> SourceFuture<Health>;
+    /// The versions for `/version`.
     fn versions(&self) -> Versions;
-    /// Whether everybody has to log in.
+    /// Whether authentication is enabled.
     fn has_authorization(&self) -> bool;
-    /// Why a check fails, if it does.
-    fn check(&self, check: Check) -> Later<Result<(), String>>;
-    /// The metrics that have to be looked up, as Prometheus reads them.
-    fn readings(&self) -> Later<String>;
+    /// Runs a check. The error says why it failed.
+    fn check(&self, check: Check) -> SourceFuture<Result<(), String>>;
+    /// The metrics that are read from the member's state at scrape time, in the Prometheus text format.
+    fn readings(&self) -> SourceFuture<String>;
     /// The state of Raft as JSON, for `/debug/vars`.
     fn raft_status(&self) -> String;
 }
 
-/// What flags say about HTTP.
+/// The flags that affect the HTTP endpoints.
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
-    /// Whether the JSON gateway is there.
+    /// Whether the JSON gateway is enabled.
     pub gateway: bool,
-    /// Whether there is nothing but metrics and health. Then anybody may ask, and browsers are told nothing.
+    /// Whether only metrics and health checks are served. If so, there is no host check and there are no CORS headers.
     pub only_observes: bool,
-    /// Whether there are profiles.
+    /// Whether `/debug/pprof` is enabled.
     pub profiles: bool,
-    /// Who may ask from a browser.
+    /// The CORS origins and the host whitelist.
     pub access: BrowserAccess,
 }
 
 impl HttpOptions {
-    /// Those of a configuration.
+    /// Takes the options from a configuration.
     #[must_use]
     pub fn new(config: &Config) -> Self {
         HttpOptions {
             gateway: config.enable_grpc_gateway,
             only_observes: false,
-            // As with etcd.
+            // As in etcd, debug logging also enables profiles.
             profiles: config.enable_pprof || config.log_level == Level::Debug,
             access: BrowserAccess {
                 origins: config.cors.clone(),
@@ -138,7 +140,7 @@ impl Default for HttpOptions {
 /// The HTTP/1 endpoints of a reactor.
 pub struct Endpoints {
     pub(super) source: Rc<dyn Source>,
-    /// What flags say about them.
+    /// The options from the flags.
     pub options: HttpOptions,
     /// The v2 API, with `--enable-v2`.
     pub(crate) v2: Option<V2Api>,
@@ -153,7 +155,7 @@ impl std::fmt::Debug for Endpoints {
 }
 
 impl Endpoints {
-    /// Endpoints that ask `source` each time.
+    /// Creates endpoints that query `source` on each request.
     pub fn new(source: Rc<dyn Source>) -> Self {
         Endpoints {
             source,
@@ -163,7 +165,7 @@ impl Endpoints {
         }
     }
 
-    /// The same for a port for metrics and health alone.
+    /// The endpoints for a port that serves only metrics and health checks.
     pub(crate) fn for_metrics(&self) -> Self {
         Endpoints {
             source: Rc::clone(&self.source),
@@ -179,38 +181,44 @@ impl Endpoints {
     }
 
     /// Responds to a request, or returns `None` if it is for the JSON gateway or the v2 API.
-    pub(crate) async fn answer(&self, request: &Request, asker: Asker<'_>) -> Option<Response> {
+    pub(crate) async fn answer(
+        &self,
+        request: &Request,
+        client_info: ClientInfo<'_>,
+    ) -> Option<Response> {
         let options = &self.options;
         if options.only_observes {
             return Some(match redirect::find(request, false) {
-                Some(elsewhere) => elsewhere,
-                None => self.look_up(request).await,
+                Some(redirect) => redirect,
+                None => self.route(request).await,
             });
         }
-        // A page cannot make a browser believe a certificate, so it is the plain connections that need this.
-        if !asker.is_encrypted
+        // A DNS rebinding attack cannot pass certificate verification, so only plaintext connections need this check.
+        if !client_info.is_encrypted
             && let Some(refusal) = options.access.refusal(request)
         {
             return Some(refusal);
         }
         if let Some(console) = self.console_for(request) {
-            return console.answer(request, asker.certificate_name);
+            return console.answer(request, client_info.certificate_name);
         }
         let is_for_gateway = options.gateway && request.is_for_gateway();
         if is_for_gateway
-            && asker.certificate_name.is_some_and(|name| !name.is_empty())
+            && client_info
+                .certificate_name
+                .is_some_and(|name| !name.is_empty())
             && self.source.has_authorization()
         {
             return Some(Response::error(400, IGNORED_NAME));
         }
         let response = if request.method == "OPTIONS" {
             Response::empty(200)
-        } else if let Some(elsewhere) = redirect::find(request, options.gateway) {
-            elsewhere
+        } else if let Some(redirect) = redirect::find(request, options.gateway) {
+            redirect
         } else if is_for_gateway || (self.v2.is_some() && request.is_for_v2()) {
             return None;
         } else {
-            self.look_up(request).await
+            self.route(request).await
         };
         Some(options.access.mark(request, response))
     }
@@ -222,7 +230,7 @@ impl Endpoints {
             .filter(|_| Console::owns(&request.path))
     }
 
-    async fn look_up(&self, request: &Request) -> Response {
+    async fn route(&self, request: &Request) -> Response {
         if let Some(probe) = probes::find(&request.path) {
             return probe.answer(&*self.source, request).await;
         }
@@ -241,23 +249,25 @@ impl Endpoints {
         }
     }
 
-    /// Adding up, writing and packing takes some milliseconds, which no client of this reactor shall wait for.
+    /// Summing, formatting and compressing take milliseconds, so they run on a blocking thread and do not delay this reactor's
+    /// clients.
     async fn metrics(&self, request: &Request) -> Response {
-        let takes_gzip = takes_gzip(request.header("accept-encoding").unwrap_or_default());
+        let accepts_gzip = accepts_gzip(request.header("accept-encoding").unwrap_or_default());
         let readings = self.source.readings().await;
         let made = reactor::spawn_blocking(move || {
             let text = metrics::expose(readings).into_bytes();
-            match takes_gzip.then(|| compress(&text)).flatten() {
-                Some(packed) => (packed.into(), true),
+            match accepts_gzip.then(|| compress(&text)).flatten() {
+                Some(compressed) => (compressed.into(), true),
                 None => (text, false),
             }
         });
-        let (body, is_packed): (Vec<u8>, bool) = made.await;
+        let (body, is_compressed): (Vec<u8>, bool) = made.await;
         let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
         let response = Response::new(200, kind, body);
-        match is_packed {
-            true => response.with("Content-Encoding", "gzip"),
-            false => response,
+        if is_compressed {
+            response.with("Content-Encoding", "gzip")
+        } else {
+            response
         }
     }
 
@@ -271,9 +281,10 @@ impl Endpoints {
             serializable: request.query_values("serializable").next() == Some("true"),
         });
         let health = health.await;
-        let outcome = match health.healthy {
-            true => Count::HealthSuccesses,
-            false => Count::HealthFailures,
+        let outcome = if health.healthy {
+            Count::HealthSuccesses
+        } else {
+            Count::HealthFailures
         };
         metrics::count(outcome, 1);
         let reason = serde_json::Value::from(health.reason);
@@ -293,8 +304,8 @@ impl Endpoints {
     }
 }
 
-/// Whether a client takes what is packed with gzip, by its `Accept-Encoding`.
-fn takes_gzip(accepted: &str) -> bool {
+/// Whether an `Accept-Encoding` header allows gzip.
+fn accepts_gzip(accepted: &str) -> bool {
     accepted.split(',').any(|encoding| {
         let (name, weight) = encoding.split_once(';').unwrap_or((encoding, ""));
         let weight = weight.trim().strip_prefix("q=").map(str::parse::<f32>);
@@ -303,7 +314,7 @@ fn takes_gzip(accepted: &str) -> bool {
 }
 
 impl Versions {
-    /// The answer of `/version`, on either port.
+    /// The response of `/version`, on both the client and the peer port.
     pub(crate) fn answer(&self) -> Response {
         let Versions {
             server,
@@ -311,7 +322,7 @@ impl Versions {
             storage,
         } = self;
         let [server, cluster, storage] =
-            [server, cluster, storage].map(|it| serde_json::Value::from(it.as_str()));
+            [server, cluster, storage].map(|version| serde_json::Value::from(version.as_str()));
         let body =
             format!("{{\"etcdserver\":{server},\"etcdcluster\":{cluster},\"storage\":{storage}}}");
         Response::new(200, "application/json", body)
@@ -327,15 +338,15 @@ pub(crate) use test_source::FixedSource;
 
 #[cfg(test)]
 mod tests {
-    use super::takes_gzip;
+    use super::accepts_gzip;
 
     #[test]
-    fn gzip_is_for_those_who_take_it() {
+    fn gzip_is_used_only_if_the_client_accepts_it() {
         for accepted in ["gzip", "deflate, gzip;q=0.5", "identity,GZIP; q=1"] {
-            assert!(takes_gzip(accepted), "{accepted}");
+            assert!(accepts_gzip(accepted), "{accepted}");
         }
         for refused in ["", "identity", "gzip;q=0", "xgzip", "br, gzip; q=0.0"] {
-            assert!(!takes_gzip(refused), "{refused}");
+            assert!(!accepts_gzip(refused), "{refused}");
         }
     }
 }

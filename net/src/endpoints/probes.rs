@@ -1,8 +1,8 @@
-//! `/livez` and `/readyz`, for whoever restarts members or sends them clients. Each check has a path of its own as well.
+//! `/livez` and `/readyz`, the liveness and readiness probes. Each check also has its own path.
 
 use super::{Check, Source};
 use crate::http::{Request, Response};
-use crate::metrics::note_check;
+use crate::metrics::record_check;
 use std::fmt::Write as _;
 
 type Named = (&'static str, Check);
@@ -17,25 +17,25 @@ const READY: [Named; 4] = [
 
 /// The checks behind a path.
 pub(super) struct Probe {
-    /// What metrics call the path.
+    /// The probe's label in metrics.
     kind: &'static str,
     checks: &'static [Named],
-    /// Some of them may be left out.
-    is_whole: bool,
+    /// Whether this is the full probe, from which `?exclude=` may remove checks.
+    is_full_probe: bool,
 }
 
-/// What a path looks at, if it is one of these.
+/// The probe for a path, if there is one.
 pub(super) fn find(path: &str) -> Option<Probe> {
     for (kind, checks) in [("livez", &LIVE[..]), ("readyz", &READY[..])] {
         let Some(rest) = path.strip_prefix('/')?.strip_prefix(kind) else {
             continue;
         };
         if rest.is_empty() {
-            let is_whole = true;
+            let is_full_probe = true;
             return Some(Probe {
                 kind,
                 checks,
-                is_whole,
+                is_full_probe,
             });
         }
         let name = rest.strip_prefix('/')?;
@@ -43,7 +43,7 @@ pub(super) fn find(path: &str) -> Option<Probe> {
         return Some(Probe {
             kind,
             checks: checks.get(at..=at)?,
-            is_whole: false,
+            is_full_probe: false,
         });
     }
     None
@@ -54,22 +54,26 @@ impl Probe {
         if request.method != "GET" {
             return Response::method_not_allowed("GET");
         }
-        let is_excluded =
-            |name: &str| self.is_whole && request.query_values("exclude").any(|it| it == name);
-        let (mut report, mut is_well) = (String::new(), true);
+        let is_excluded = |name: &str| {
+            self.is_full_probe
+                && request
+                    .query_values("exclude")
+                    .any(|excluded| excluded == name)
+        };
+        let (mut report, mut is_healthy) = (String::new(), true);
         for (name, check) in self.checks.iter().filter(|(name, _)| !is_excluded(name)) {
             let found = source.check(*check).await;
-            note_check(self.kind, name, found.is_ok());
+            record_check(self.kind, name, found.is_ok());
             // Writing to a string does not fail.
             let _ = match found {
                 Ok(()) => writeln!(report, "[+]{name} ok"),
                 Err(reason) => {
-                    is_well = false;
+                    is_healthy = false;
                     writeln!(report, "[-]{name} failed: {reason}")
                 }
             };
         }
-        if !is_well {
+        if !is_healthy {
             return Response::error(503, &report);
         }
         if request.query_values("verbose").next().is_none() {

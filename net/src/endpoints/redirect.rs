@@ -1,8 +1,8 @@
-//! Paths with too many or too few slashes lead to the right ones, as with Go's servers: scripts glue URLs together.
+//! Redirects non-canonical paths, as Go's HTTP servers do. Scripts that concatenate URLs often produce extra or missing slashes.
 
 use crate::http::{Request, Response};
 
-/// Where a request should go instead, if its path is not in order.
+/// A redirect to the canonical path, if the request's path is not canonical.
 pub(super) fn find(request: &Request, has_gateway: bool) -> Option<Response> {
     let mut path = clean(&request.path);
     if has_gateway && path == "/v3" {
@@ -25,7 +25,7 @@ pub(super) fn find(request: &Request, has_gateway: bool) -> Option<Response> {
     Some(response.with("Location", location))
 }
 
-/// The shortest path that means the same.
+/// The canonical form of a path.
 fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -44,7 +44,7 @@ fn clean(path: &str) -> String {
     clean
 }
 
-/// A path as it stands in a URL.
+/// Percent-encodes a path.
 fn encode(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_put_in_order() {
+    fn paths_are_redirected_to_their_canonical_form() {
         for target in ["/", "/health", "/v3/", "/v3/kv/range?a=//", "/a/"] {
             assert_eq!(location(target), None, "{target}");
         }

@@ -1,24 +1,24 @@
-//! Fixed answers for tests.
+//! A [`Source`] with fixed responses, for tests.
 
-use super::{Check, Health, HealthRequest, Later, Source, Versions};
+use super::{Check, Health, HealthRequest, Source, SourceFuture, Versions};
 use std::cell::RefCell;
 use std::future::ready;
 
-/// Says always the same.
+/// Always returns the configured results.
 #[derive(Debug, Default)]
 pub(crate) struct FixedSource {
     /// Why the member is not healthy; empty if it is.
     pub(crate) reason: &'static str,
     /// The check that fails.
     pub(crate) failing: Option<Check>,
-    /// Whether everybody has to log in.
+    /// Whether authentication is enabled.
     pub(crate) has_authorization: bool,
-    /// What was asked of `/health`.
+    /// The `/health` requests received so far.
     pub(crate) seen: RefCell<Vec<HealthRequest>>,
 }
 
 impl Source for FixedSource {
-    fn health(&self, request: HealthRequest) -> Later<Health> {
+    fn health(&self, request: HealthRequest) -> SourceFuture<Health> {
         self.seen.borrow_mut().push(request);
         Box::pin(ready(Health {
             healthy: self.reason.is_empty(),
@@ -38,15 +38,16 @@ impl Source for FixedSource {
         self.has_authorization
     }
 
-    fn check(&self, check: Check) -> Later<Result<(), String>> {
+    fn check(&self, check: Check) -> SourceFuture<Result<(), String>> {
         let failed = self.failing == Some(check);
-        Box::pin(ready(match failed {
-            true => Err("the reason".to_owned()),
-            false => Ok(()),
+        Box::pin(ready(if failed {
+            Err("the reason".to_owned())
+        } else {
+            Ok(())
         }))
     }
 
-    fn readings(&self) -> Later<String> {
+    fn readings(&self) -> SourceFuture<String> {
         Box::pin(ready(String::new()))
     }
 

@@ -1,4 +1,4 @@
-//! How long committed commands took to be applied, by what they do.
+//! The apply latency of committed commands, by operation.
 
 use super::{
     cells::{Sums, count_applied_cell},
@@ -7,7 +7,7 @@ use super::{
 };
 use std::time::Duration;
 
-/// etcd's names for what commands do. The last one stands for all others.
+/// etcd's operation names. The last one covers all other operations.
 const OPERATIONS: [&str; 23] = [
     "Put",
     "Txn",
@@ -40,35 +40,35 @@ const BOUNDS: Bounds = Bounds {
     count: 20,
 };
 
-/// Cells of a histogram: one for each bound, one beyond, and the sum in nanoseconds. There is one for failures and one for
-/// successes of each operation.
-const EACH: usize = BOUNDS.count + 2;
-pub(super) const CELLS: usize = 2 * OPERATIONS.len() * EACH;
+/// The cells per histogram: one per bucket, one for `+Inf`, and the sum in nanoseconds. Each operation has one histogram for
+/// failures and one for successes.
+const STRIDE: usize = BOUNDS.count + 2;
+pub(super) const CELLS: usize = 2 * OPERATIONS.len() * STRIDE;
 
-/// Notes so many commands, each of which took so long.
-pub(crate) fn note_applied(operation: &str, is_success: bool, count: u64, each: Duration) {
+/// Records `count` applied commands that took `each` on average.
+pub(crate) fn record_applied(operation: &str, is_success: bool, count: u64, each: Duration) {
     let known = OPERATIONS.iter().position(|known| *known == operation);
-    let place = known.unwrap_or(OPERATIONS.len() - 1);
-    let start = (2 * place + usize::from(is_success)) * EACH;
+    let index = known.unwrap_or(OPERATIONS.len() - 1);
+    let start = (2 * index + usize::from(is_success)) * STRIDE;
     count_applied_cell(start + BOUNDS.bucket(each), count);
     let nanoseconds = (each.as_nanos() as u64).wrapping_mul(count);
     count_applied_cell(start + BOUNDS.count + 1, nanoseconds);
 }
 
-/// Writes what has been applied.
+/// Writes the histograms of all operations that have occurred.
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let name = "etcd_server_apply_duration_seconds";
     let help = "Apply latency of committed entries, averaged over each batch.";
     to.family(Kind::Histogram, name, help);
-    for (place, cells) in sums.applied().chunks_exact(EACH).enumerate() {
+    for (index, cells) in sums.applied().chunks_exact(STRIDE).enumerate() {
         let Some((sum, buckets)) = cells.split_last() else {
             continue;
         };
         if buckets.iter().all(|count| *count == 0) {
             continue;
         }
-        let operation = OPERATIONS.get(place / 2).copied().unwrap_or_default();
-        let is_success = if place % 2 == 1 { "true" } else { "false" };
+        let operation = OPERATIONS.get(index / 2).copied().unwrap_or_default();
+        let is_success = if index % 2 == 1 { "true" } else { "false" };
         let labels = [
             ("op", operation),
             ("success", is_success),

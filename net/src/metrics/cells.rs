@@ -1,8 +1,8 @@
-//! Where threads count: each for itself, without locks and without a cache line that another one writes. A scrape adds up.
+//! Per-thread metric storage. Each thread writes its own cells, without locks or shared cache lines, and a scrape sums them.
 
 use super::{
     applied, clients, grpc,
-    names::{COUNTS, Count, LEVELS, Level, TIMES, Time},
+    names::{COUNTS, Count, GAUGES, Gauge, TIMES, Time},
     requests,
 };
 use std::{
@@ -13,20 +13,20 @@ use std::{
     time::Duration,
 };
 
-/// Every cell of a thread: counters, levels, histograms, then what is kept of each gRPC method, of the kinds of requests, of the
-/// versions of clients, and of what was applied.
+/// The layout of a thread's cells: counters, gauges and histograms, followed by the cells for gRPC methods, request kinds, client
+/// versions and applied commands.
 const COUNTERS: usize = COUNTS.len();
-const LEVEL_CELLS: usize = COUNTERS + LEVELS.len();
+const GAUGE_CELLS: usize = COUNTERS + GAUGES.len();
 const HISTOGRAMS: usize = histogram_start(TIMES.len());
 const REQUESTS: usize = HISTOGRAMS + grpc::CELLS;
 const CLIENTS: usize = REQUESTS + requests::CELLS;
 const APPLIED: usize = CLIENTS + clients::CELLS;
 const CELLS: usize = APPLIED + applied::CELLS;
 
-/// The first cell of a histogram: one for each bound, one beyond the last, and the sum in nanoseconds.
-const fn histogram_start(place: usize) -> usize {
-    let (mut start, mut before) = (LEVEL_CELLS, 0);
-    while before < place {
+/// The first cell of a histogram. It has one cell per bucket, one for `+Inf`, and the sum in nanoseconds.
+const fn histogram_start(index: usize) -> usize {
+    let (mut start, mut before) = (GAUGE_CELLS, 0);
+    while before < index {
         start += TIMES[before].2.count + 2;
         before += 1;
     }
@@ -35,7 +35,7 @@ const fn histogram_start(place: usize) -> usize {
 
 type Cells = [AtomicU64; CELLS];
 
-/// The cells of all threads that have ever counted.
+/// The cells of all threads that have ever recorded a metric.
 static ALL: Mutex<Vec<Arc<Cells>>> = Mutex::new(Vec::new());
 
 thread_local! {
@@ -46,7 +46,7 @@ thread_local! {
     };
 }
 
-/// Only this thread writes its cells, so that adding takes no more than a load and a store.
+/// Only the owning thread writes its cells, so a plain load and store is enough.
 #[inline]
 fn add(cells: &Cells, at: usize, amount: u64) {
     if let Some(cell) = cells.get(at) {
@@ -57,30 +57,30 @@ fn add(cells: &Cells, at: usize, amount: u64) {
     }
 }
 
-/// Counts something.
+/// Increments a counter.
 #[inline]
-pub(crate) fn count(what: Count, amount: u64) {
-    // A thread that is ending counts nothing any more.
-    let _ = OWN.try_with(|own| add(own, what as usize, amount));
+pub(crate) fn count(metric: Count, amount: u64) {
+    // Updates from a thread that is exiting are dropped.
+    let _ = OWN.try_with(|own| add(own, metric as usize, amount));
 }
 
-/// Raises a level, or lowers it by a negative number. Another thread may take back what this one has added.
+/// Adds a positive or negative amount to a gauge. One thread may subtract what another has added.
 #[inline]
-pub(crate) fn shift(what: Level, by: i64) {
-    let _ = OWN.try_with(|own| add(own, COUNTERS + what as usize, by as u64));
+pub(crate) fn shift(metric: Gauge, by: i64) {
+    let _ = OWN.try_with(|own| add(own, COUNTERS + metric as usize, by as u64));
 }
 
-/// Notes how long something took.
-pub(crate) fn observe(what: Time, took: Duration) {
-    observe_all(what, took, 1);
+/// Records a duration in a histogram.
+pub(crate) fn observe(metric: Time, took: Duration) {
+    observe_all(metric, took, 1);
 }
 
-/// Notes so many things, each of which took so long.
-pub(crate) fn observe_all(what: Time, each: Duration, count: u64) {
-    let Some((_, _, bounds)) = TIMES.get(what as usize) else {
+/// Records `count` observations of the same duration.
+pub(crate) fn observe_all(metric: Time, each: Duration, count: u64) {
+    let Some((_, _, bounds)) = TIMES.get(metric as usize) else {
         return;
     };
-    let start = histogram_start(what as usize);
+    let start = histogram_start(metric as usize);
     let _ = OWN.try_with(|own| {
         add(own, start + bounds.bucket(each), count);
         let nanoseconds = (each.as_nanos() as u64).wrapping_mul(count);
@@ -88,25 +88,25 @@ pub(crate) fn observe_all(what: Time, each: Duration, count: u64) {
     });
 }
 
-/// Counts in a cell of the gRPC methods.
+/// Adds to a cell of the gRPC method metrics.
 #[inline]
 pub(super) fn count_grpc(at: usize, amount: u64) {
     let _ = OWN.try_with(|own| add(own, HISTOGRAMS + at, amount));
 }
 
-/// Counts in a cell of the kinds of requests.
+/// Adds to a cell of the request latency metrics.
 #[inline]
 pub(super) fn count_request(at: usize, amount: u64) {
     let _ = OWN.try_with(|own| add(own, REQUESTS + at, amount));
 }
 
-/// Counts a call in a cell of the versions of clients.
+/// Increments a cell of the client version metrics.
 #[inline]
 pub(super) fn count_client_cell(at: usize) {
     let _ = OWN.try_with(|own| add(own, CLIENTS + at, 1));
 }
 
-/// Counts in a cell of what was applied.
+/// Adds to a cell of the apply latency metrics.
 #[inline]
 pub(super) fn count_applied_cell(at: usize, amount: u64) {
     let _ = OWN.try_with(|own| add(own, APPLIED + at, amount));
@@ -132,37 +132,37 @@ impl Sums {
         self.0.get(..COUNTERS).unwrap_or_default()
     }
 
-    /// The levels, in the order of their table.
-    pub(super) fn levels(&self) -> impl Iterator<Item = i64> {
-        let cells = self.0.get(COUNTERS..LEVEL_CELLS).unwrap_or_default();
-        // What one thread has raised and another lowered is right in the sum alone.
+    /// The gauges, in the order of their table.
+    pub(super) fn gauges(&self) -> impl Iterator<Item = i64> {
+        let cells = self.0.get(COUNTERS..GAUGE_CELLS).unwrap_or_default();
+        // One thread's cell may have wrapped below zero; only the sum is meaningful.
         cells.iter().map(|cell| *cell as i64)
     }
 
     /// The counts of a histogram's buckets, and its sum in seconds.
-    pub(super) fn histogram(&self, place: usize) -> (&[u64], f64) {
-        let (start, end) = (histogram_start(place), histogram_start(place + 1));
+    pub(super) fn histogram(&self, index: usize) -> (&[u64], f64) {
+        let (start, end) = (histogram_start(index), histogram_start(index + 1));
         let cells = self.0.get(start..end).unwrap_or_default();
         let (sum, buckets) = cells.split_last().unwrap_or((&0, &[]));
         (buckets, *sum as f64 / 1e9)
     }
 
-    /// The cells of gRPC methods.
+    /// The cells of the gRPC method metrics.
     pub(super) fn grpc(&self) -> &[u64] {
         self.0.get(HISTOGRAMS..REQUESTS).unwrap_or_default()
     }
 
-    /// The cells of the kinds of requests.
+    /// The cells of the request latency metrics.
     pub(super) fn requests(&self) -> &[u64] {
         self.0.get(REQUESTS..CLIENTS).unwrap_or_default()
     }
 
-    /// The cells of the versions of clients.
+    /// The cells of the client version metrics.
     pub(super) fn clients(&self) -> &[u64] {
         self.0.get(CLIENTS..APPLIED).unwrap_or_default()
     }
 
-    /// The cells of what was applied.
+    /// The cells of the apply latency metrics.
     pub(super) fn applied(&self) -> &[u64] {
         self.0.get(APPLIED..).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Calls by the version of the API that their clients say they speak: who is still to be upgraded?
+//! Requests by the API version that clients report, which shows which clients still need an upgrade.
 
 use super::{
     cells::{Sums, count_client_cell},
@@ -9,42 +9,42 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Clients may say what they like: so many versions are told apart, and the calls of all others are counted together.
-const KEPT: usize = 8;
-const OTHERS: usize = KEPT - 1;
-const LONGEST: usize = 32;
+/// Clients can report any string, so only this many labels are kept. The last one collects all other versions.
+const MAX_LABELS: usize = 8;
+const OTHERS: usize = MAX_LABELS - 1;
+const MAX_VERSION_BYTES: usize = 32;
 
-/// Who calls a version so is among them: no line of the metrics may come twice.
+/// A client that reports this name is counted among the others, because a series must not appear twice.
 const NAME_OF_OTHERS: &str = "others";
 
-/// One for calls and one for streams of each version.
-pub(super) const CELLS: usize = 2 * KEPT;
+/// Each version has one cell for unary requests and one for streams.
+pub(super) const CELLS: usize = 2 * MAX_LABELS;
 
-/// Those that have been met, in the order of their cells.
+/// The versions seen so far, in the order of their cells.
 static VERSIONS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// What this thread knows of them, so that it need not ask.
+    /// This thread's copy of `VERSIONS`, which avoids the lock.
     static KNOWN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Counts a call or a stream.
+/// Counts a unary request or a stream.
 pub(crate) fn count_client(version: &str, is_stream: bool) {
-    let known = |all: &Vec<String>| all.iter().position(|it| it == version);
-    // Once no more can be told apart, what this thread knows is all that there is.
+    let known = |all: &Vec<String>| all.iter().position(|seen| seen == version);
+    // Once the table is full, this thread's copy is complete.
     let is_other = |all: &Vec<String>| {
-        all.len() == OTHERS || version.len() > LONGEST || version == NAME_OF_OTHERS
+        all.len() == OTHERS || version.len() > MAX_VERSION_BYTES || version == NAME_OF_OTHERS
     };
-    let place = KNOWN.with_borrow(|all| known(all).or_else(|| is_other(all).then_some(OTHERS)));
-    let place = place.unwrap_or_else(|| meet(version));
-    count_client_cell(2 * place + usize::from(is_stream));
+    let index = KNOWN.with_borrow(|all| known(all).or_else(|| is_other(all).then_some(OTHERS)));
+    let index = index.unwrap_or_else(|| register(version));
+    count_client_cell(2 * index + usize::from(is_stream));
 }
 
-/// The place of a version that this thread does not know.
-fn meet(version: &str) -> usize {
+/// Finds or registers a version that is not in this thread's copy, and returns its index.
+fn register(version: &str) -> usize {
     let mut all = VERSIONS.lock().unwrap_or_else(PoisonError::into_inner);
-    let place = all.iter().position(|it| it == version);
-    let place = place.unwrap_or_else(|| {
+    let index = all.iter().position(|seen| seen == version);
+    let index = index.unwrap_or_else(|| {
         if all.len() == OTHERS {
             return OTHERS;
         }
@@ -52,7 +52,7 @@ fn meet(version: &str) -> usize {
         all.len() - 1
     });
     KNOWN.with_borrow_mut(|known| known.clone_from(&all));
-    place
+    index
 }
 
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
@@ -63,10 +63,10 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    for (place, counts) in sums.clients().chunks_exact(2).enumerate() {
-        let version = match place {
+    for (index, counts) in sums.clients().chunks_exact(2).enumerate() {
+        let version = match index {
             OTHERS => NAME_OF_OTHERS,
-            place => all.get(place).map_or("", String::as_str),
+            index => all.get(index).map_or("", String::as_str),
         };
         for (kind, count) in ["unary", "stream"].into_iter().zip(counts) {
             if *count > 0 {
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_versions_are_told_apart() {
+    fn the_number_of_version_labels_is_limited() {
         count_client("others", false);
         for number in 0..20 {
             count_client(&format!("t{number}"), number % 2 == 0);

@@ -1,14 +1,14 @@
-//! Which of etcd's feature gates are on.
+//! The metric that shows which feature gates are enabled.
 
 use super::text::{Exposition, Kind};
 use crate::config::FeatureGates;
 use std::sync::OnceLock;
 
-/// They are those of the process's one server, and do not change.
+/// A process runs one server, whose gates never change.
 static GATES: OnceLock<FeatureGates> = OnceLock::new();
 
-/// Says what `--feature-gates` has made of them.
-pub(crate) fn tell_features(gates: &FeatureGates) {
+/// Records the values from `--feature-gates`.
+pub(crate) fn record_features(gates: &FeatureGates) {
     GATES.get_or_init(|| gates.clone());
 }
 

@@ -1,4 +1,4 @@
-//! What is counted of each gRPC method, under the names that all Go servers use.
+//! Per-method gRPC metrics, under the standard names of Go's gRPC servers.
 
 use super::cells::{Sums, count, count_grpc};
 use super::names::Count;
@@ -9,7 +9,7 @@ use reeve_http2::grpc::Code;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The codes by Go's names.
+/// Go's names of the status codes.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -30,41 +30,41 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Upper bounds of the times, in seconds: those of Go's library, when nothing else is said.
-const TIMES: [f64; 11] = [
+/// The bucket bounds in seconds: the defaults of the Go Prometheus client.
+const BUCKETS: [f64; 11] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
 
-/// Cells of one method: calls begun, messages received and sent, ends by code, and how long the calls took: one for each
-/// bound, one beyond, and the sum in nanoseconds.
+/// The cells of one method: RPCs started, messages received and sent, completions by status code, and the latency histogram (one
+/// cell per bucket, one for `+Inf`, and the sum in nanoseconds).
 const STARTED: usize = 0;
 const RECEIVED: usize = 1;
 const SENT: usize = 2;
 const HANDLED: usize = 3;
-const TOOK: usize = HANDLED + CODES.len();
-const TOOK_IN_ALL: usize = TOOK + TIMES.len() + 1;
-const EACH: usize = TOOK_IN_ALL + 1;
+const LATENCY: usize = HANDLED + CODES.len();
+const LATENCY_SUM: usize = LATENCY + BUCKETS.len() + 1;
+const STRIDE: usize = LATENCY_SUM + 1;
 
-/// The last row is for the methods that tests have of their own, which nobody is told of.
-pub(super) const CELLS: usize = (METHODS.len() + 1) * EACH;
+/// The extra row collects test-only methods, and is not exported.
+pub(super) const CELLS: usize = (METHODS.len() + 1) * STRIDE;
 
-/// Whether calls are timed, which asks for the time twice a call.
+/// Whether RPCs are timed, which reads the clock twice per RPC.
 static IS_TIMED: AtomicBool = AtomicBool::new(false);
 
-/// Times all calls from now on (`--metrics=extensive`).
+/// Times all RPCs from now on (`--metrics=extensive`).
 pub(crate) fn time_calls() {
     IS_TIMED.store(true, Ordering::Relaxed);
 }
 
-/// Counts for one method.
+/// The metrics of one method.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MethodCounts {
     start: usize,
-    /// The kind of its requests, if that is told.
+    /// The request kind for the latency metrics, if the method has one.
     kind: Option<usize>,
 }
 
-/// A call that has begun, and will end.
+/// The metrics of an RPC in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallCounts {
     method: MethodCounts,
@@ -72,15 +72,15 @@ pub(crate) struct CallCounts {
 }
 
 impl MethodCounts {
-    /// For the method with this path.
+    /// The metrics of the method with this path.
     pub(crate) fn of(path: &str) -> Self {
-        let place = METHODS.iter().position(|method| method.path == path);
-        let start = place.unwrap_or(METHODS.len()) * EACH;
+        let index = METHODS.iter().position(|method| method.path == path);
+        let start = index.unwrap_or(METHODS.len()) * STRIDE;
         let kind = requests::kind_of(path);
         MethodCounts { start, kind }
     }
 
-    /// A call begins.
+    /// Records the start of an RPC.
     pub(crate) fn begin(self) -> CallCounts {
         count_grpc(self.start + STARTED, 1);
         let is_timed = IS_TIMED.load(Ordering::Relaxed);
@@ -90,26 +90,26 @@ impl MethodCounts {
         }
     }
 
-    /// The same for a transaction that only reads.
+    /// The same metrics, with the request kind of a read-only transaction.
     pub(crate) fn of_read_only_txn(self) -> Self {
         let kind = Some(requests::READ_ONLY_TXN);
         MethodCounts { kind, ..self }
     }
 
-    /// A request was answered after so long.
+    /// Records the latency of a request.
     pub(crate) fn answered(self, took: Duration, is_success: bool) {
         if let Some(kind) = self.kind {
-            requests::note(kind, took, is_success);
+            requests::record(kind, took, is_success);
         }
     }
 
-    /// A message of so many bytes has come.
+    /// Records a received message.
     pub(crate) fn received(self, bytes: usize) {
         count_grpc(self.start + RECEIVED, 1);
         count(Count::ClientReceivedBytes, bytes as u64);
     }
 
-    /// A message of so many bytes is sent.
+    /// Records a sent message.
     pub(crate) fn sent(self, bytes: usize) {
         count_grpc(self.start + SENT, 1);
         count(Count::ClientSentBytes, bytes as u64);
@@ -117,20 +117,20 @@ impl MethodCounts {
 }
 
 impl CallCounts {
-    /// The call has ended.
+    /// Records the end of the RPC.
     pub(crate) fn end(self, code: Code) {
         let start = self.method.start;
         count_grpc(start + HANDLED + code as usize, 1);
         if let Some(begun) = self.begun {
             let took = begun.elapsed();
             let seconds = took.as_secs_f64();
-            let bucket = TIMES.iter().position(|bound| seconds <= *bound);
-            count_grpc(start + TOOK + bucket.unwrap_or(TIMES.len()), 1);
-            count_grpc(start + TOOK_IN_ALL, took.as_nanos() as u64);
+            let bucket = BUCKETS.iter().position(|bound| seconds <= *bound);
+            count_grpc(start + LATENCY + bucket.unwrap_or(BUCKETS.len()), 1);
+            count_grpc(start + LATENCY_SUM, took.as_nanos() as u64);
         }
     }
 
-    /// The call has ended well with one message.
+    /// Records a successful end with one response message.
     pub(crate) fn end_with_message(self, bytes: usize) {
         self.method.sent(bytes);
         self.end(Code::Ok);
@@ -152,9 +152,9 @@ fn labels(method: &'static Method) -> [(&'static str, &'static str); 3] {
     ]
 }
 
-/// Writes `grpc_server_*`: every method, also those that nobody has called.
+/// Writes `grpc_server_*` for every method, including those that were never called.
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
-    let rows = || METHODS.iter().zip(sums.grpc().chunks_exact(EACH));
+    let rows = || METHODS.iter().zip(sums.grpc().chunks_exact(STRIDE));
     let name = "grpc_server_handled_total";
     to.family(Kind::Counter, name, "RPCs completed, by status code.");
     for (method, cells) in rows() {
@@ -183,9 +183,9 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
         let name = "grpc_server_handling_seconds";
         to.family(Kind::Histogram, name, "RPC latency.");
         for (method, cells) in rows() {
-            let buckets = cells.get(TOOK..TOOK_IN_ALL).unwrap_or_default();
-            let sum = cells.get(TOOK_IN_ALL).copied().unwrap_or_default();
-            to.histogram(name, &labels(method), &TIMES, buckets, sum as f64 / 1e9);
+            let buckets = cells.get(LATENCY..LATENCY_SUM).unwrap_or_default();
+            let sum = cells.get(LATENCY_SUM).copied().unwrap_or_default();
+            to.histogram(name, &labels(method), &BUCKETS, buckets, sum as f64 / 1e9);
         }
     }
 }

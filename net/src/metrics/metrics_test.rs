@@ -1,8 +1,8 @@
-//! Counting on several threads, and the text that comes of it.
+//! Tests of recording metrics on several threads, and of the exposition text.
 
 use super::{
     Count, Exposition, Kind, MethodCounts, Time, begin_transfer, count, end_transfer, expose,
-    note_applied, observe,
+    observe, record_applied,
 };
 use crate::grpc::Code;
 use std::{thread, time::Duration};
@@ -10,20 +10,25 @@ use std::{thread, time::Duration};
 fn value(text: &str, name: &str) -> f64 {
     let mut lines = text.lines();
     let found = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    found.map_or_else(|| panic!("no {name} in {text}"), |it| it.parse().unwrap())
+    found.map_or_else(
+        || panic!("no {name} in {text}"),
+        |text| text.parse().unwrap(),
+    )
 }
 
 #[test]
-fn threads_are_added_up() {
+fn counters_are_summed_across_threads() {
     let before = value(&expose(String::new()), "etcd_mvcc_txn_total");
     let threads = [1, 2, 3].map(|amount| thread::spawn(move || count(Count::Txns, amount)));
-    threads.into_iter().for_each(|it| it.join().unwrap());
+    threads
+        .into_iter()
+        .for_each(|thread| thread.join().unwrap());
     let after = value(&expose(String::new()), "etcd_mvcc_txn_total");
     assert!(after >= before + 6.0, "{before} {after}");
 }
 
 #[test]
-fn histograms_count_up_to_each_bound() {
+fn histogram_buckets_are_cumulative() {
     for milliseconds in [1, 2, 3, 100_000] {
         observe(Time::Commit, Duration::from_millis(milliseconds));
     }
@@ -72,16 +77,16 @@ fn requests_are_timed_by_kind_and_success() {
 }
 
 #[test]
-fn snapshots_are_counted_by_the_other_member() {
+fn snapshots_are_counted_per_peer() {
     begin_transfer(0xab, true);
-    let under_way = expose(String::new());
+    let in_progress = expose(String::new());
     end_transfer(0xab, true, false);
     begin_transfer(0xab, true);
     end_transfer(0xab, true, true);
     let text = expose(String::new());
     let of =
         |text: &str, name: &str| value(text, &format!("etcd_network_snapshot_{name}{{To=\"ab\"}}"));
-    assert_eq!(of(&under_way, "send_inflights_total"), 1.0);
+    assert_eq!(of(&in_progress, "send_inflights_total"), 1.0);
     assert_eq!(of(&text, "send_inflights_total"), 0.0);
     assert_eq!(of(&text, "send_failures"), 1.0);
     assert_eq!(of(&text, "send_success"), 1.0);
@@ -89,10 +94,10 @@ fn snapshots_are_counted_by_the_other_member() {
 }
 
 #[test]
-fn what_is_applied_together_counts_with_its_mean() {
+fn a_batch_of_applies_is_recorded_with_its_mean_latency() {
     let each = Duration::from_micros(250);
-    note_applied("AuthRoleDelete", false, 3, each);
-    note_applied("a later one", true, 1, each);
+    record_applied("AuthRoleDelete", false, 3, each);
+    record_applied("a later one", true, 1, each);
     let text = expose(String::new());
     let of = |name: &str, labels: &str| {
         value(

@@ -1,8 +1,8 @@
-//! The table of what is counted and timed: one line each.
+//! The tables of counters, gauges and histograms, one line per metric.
 
 use std::time::Duration;
 
-/// Upper bounds of a histogram, each so many times the one before.
+/// Exponential bucket bounds of a histogram.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) first: f64,
@@ -11,7 +11,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// All of them.
+    /// All upper bounds, in ascending order.
     pub(super) fn all(&self) -> Vec<f64> {
         let next = |bound: &f64| Some(bound * self.factor);
         std::iter::successors(Some(self.first), next)
@@ -19,14 +19,14 @@ impl Bounds {
             .collect()
     }
 
-    /// The place of the first that is not below; that behind the last if there is none.
+    /// The index of the bucket for a duration; `count` for the `+Inf` bucket.
     pub(super) fn bucket(&self, took: Duration) -> usize {
-        let (mut place, mut bound, seconds) = (0, self.first, took.as_secs_f64());
-        while place < self.count && seconds > bound {
-            place += 1;
+        let (mut index, mut bound, seconds) = (0, self.first, took.as_secs_f64());
+        while index < self.count && seconds > bound {
+            index += 1;
             bound *= self.factor;
         }
-        place
+        index
     }
 }
 
@@ -39,12 +39,12 @@ const fn bounds(first: f64, count: usize) -> Bounds {
     }
 }
 
-/// A time as it is told to a histogram in milliseconds, which counts one for each second.
+/// Scales a duration for a histogram whose unit is milliseconds, because histograms record seconds.
 pub(crate) fn milliseconds(took: Duration) -> Duration {
     took.saturating_mul(1000)
 }
 
-/// Makes an enum of names, and the table that they are places in.
+/// Defines an enum of metrics, and the table that its variants index.
 macro_rules! table {
     ($(#[$doc:meta])* $name:ident, $table:ident: $row:ty { $($entry:ident => $value:expr,)* }) => {
         $(#[$doc])*
@@ -58,7 +58,7 @@ macro_rules! table {
 }
 
 table! {
-    /// What only grows: name and help.
+    /// Counters: name and help text.
     Count, COUNTS: (&'static str, &'static str) {
         LearnerPromotions => ("etcd_server_learner_promote_successes", "Learner promotions that succeeded on this member."),
         LeaderChanges => ("etcd_server_leader_changes_seen_total", "Leader changes seen by this member."),
@@ -85,8 +85,8 @@ table! {
 }
 
 table! {
-    /// What rises and falls: name and help.
-    Level, LEVELS: (&'static str, &'static str) {
+    /// Gauges: name and help text.
+    Gauge, GAUGES: (&'static str, &'static str) {
         ProposalsPending => ("etcd_server_proposals_pending", "Proposals from this member's clients that are not yet applied."),
         WatchStreams => ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
         Watchers => ("etcd_debugging_mvcc_watcher_total", "Active watchers."),
@@ -100,7 +100,7 @@ table! {
 }
 
 table! {
-    /// What takes time: name, help and bounds, in seconds, or as [`milliseconds`] says.
+    /// Histograms: name, help text and bucket bounds. The unit is seconds, unless values are scaled with [`milliseconds`].
     Time, TIMES: (&'static str, &'static str, Bounds) {
         LogFsync => ("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency per group commit.", bounds(0.001, 14)),
         LogWrite => ("etcd_disk_wal_write_duration_seconds", "WAL write latency per group commit, including the fsync.", bounds(0.001, 14)),

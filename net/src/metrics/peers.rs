@@ -1,4 +1,4 @@
-//! What goes to and comes from each other member.
+//! Network metrics per peer.
 
 use super::{
     names::Bounds,
@@ -13,17 +13,17 @@ use std::{
     time::Duration,
 };
 
-/// More peers than a cluster has: beyond, those that have no link any more are forgotten.
-const KEPT: usize = 64;
+/// Above this many entries, which is more than any cluster has, peers without a link are dropped.
+const MAX_PEERS: usize = 64;
 
-/// How long a sign of life takes there and back.
+/// The buckets for ping round-trip times.
 const ROUND_TRIP: Bounds = Bounds {
     first: 0.0001,
     factor: 2.0,
     count: 16,
 };
 
-/// The counts of one peer. Only the reactor of the links writes them.
+/// The counters of one peer. Only the sequencer's reactor writes them.
 #[derive(Debug, Default)]
 pub(crate) struct PeerCounts {
     sent_bytes: AtomicU64,
@@ -31,17 +31,17 @@ pub(crate) struct PeerCounts {
     received_bytes: AtomicU64,
     received_failures: AtomicU64,
     disconnections: AtomicU64,
-    /// One for each bound and one beyond.
+    /// One per bucket, plus `+Inf`.
     round_trips: [AtomicU64; ROUND_TRIP.count + 1],
     round_trip_nanoseconds: AtomicU64,
 }
 
 static PEERS: Mutex<BTreeMap<u64, Arc<PeerCounts>>> = Mutex::new(BTreeMap::new());
 
-/// The counts of the peer with this id, to be kept as long as there is a link.
+/// The counters of a peer. Hold them for as long as there is a link.
 pub(crate) fn peer(id: u64) -> Arc<PeerCounts> {
     let mut peers = PEERS.lock().unwrap_or_else(PoisonError::into_inner);
-    if peers.len() >= KEPT {
+    if peers.len() >= MAX_PEERS {
         peers.retain(|_, counts| Arc::strong_count(counts) > 1);
     }
     Arc::clone(peers.entry(id).or_default())
@@ -67,17 +67,17 @@ impl PeerCounts {
         add(&self.received_bytes, bytes as u64);
     }
 
-    /// What came made no sense, and the link was ended.
+    /// Counts a link that was closed because of a malformed message.
     pub(crate) fn failed_to_receive(&self) {
         add(&self.received_failures, 1);
     }
 
-    /// A link to it has ended.
+    /// Counts a closed outbound link.
     pub(crate) fn disconnected(&self) {
         add(&self.disconnections, 1);
     }
 
-    /// How many links to it have ended.
+    /// The number of closed outbound links.
     pub(crate) fn disconnections(&self) -> u64 {
         self.disconnections.load(Ordering::Relaxed)
     }
@@ -90,7 +90,7 @@ impl PeerCounts {
     }
 }
 
-/// Writes all of them.
+/// Writes the metrics of all peers.
 pub(super) fn write(to: &mut Exposition) {
     let peers = PEERS.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let peers = peers
@@ -103,25 +103,25 @@ pub(super) fn write(to: &mut Exposition) {
             "etcd_network_peer_received_bytes_total",
             "Bytes received from a peer.",
             "From",
-            |it| &it.received_bytes,
+            |counts| &counts.received_bytes,
         ),
         (
             "etcd_network_peer_received_failures_total",
             "Peer connections closed because of a malformed message.",
             "From",
-            |it| &it.received_failures,
+            |counts| &counts.received_failures,
         ),
         (
             "etcd_network_peer_sent_bytes_total",
             "Bytes sent to a peer.",
             "To",
-            |it| &it.sent_bytes,
+            |counts| &counts.sent_bytes,
         ),
         (
             "etcd_network_peer_sent_failures_total",
             "Messages that could not be sent to a peer.",
             "To",
-            |it| &it.sent_failures,
+            |counts| &counts.sent_failures,
         ),
     ];
     for (name, help, label, cell) in counters {
@@ -139,7 +139,7 @@ pub(super) fn write(to: &mut Exposition) {
         let buckets = counts
             .round_trips
             .each_ref()
-            .map(|it| it.load(Ordering::Relaxed));
+            .map(|bucket| bucket.load(Ordering::Relaxed));
         let sum = counts.round_trip_nanoseconds.load(Ordering::Relaxed) as f64 / 1e9;
         to.histogram(name, &[("To", id.as_str())], &bounds, &buckets, sum);
     }

@@ -1,22 +1,22 @@
-//! What the kernel says of this process.
+//! Process metrics from the kernel.
 
 use super::text::{Exposition, Kind};
 use rustix::process::{Resource, getrlimit};
 use std::{fs, sync::OnceLock};
 
-/// Bytes of memory that it has.
+/// The resident set size.
 pub(crate) fn resident_bytes() -> u64 {
     memory().1
 }
 
-/// How many files it may open.
+/// The file descriptor limit.
 pub(crate) fn open_file_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// How many it has open.
+/// The number of open file descriptors.
 fn open_files() -> u64 {
-    // One of them is the folder that is being read.
+    // One of them is the directory being read.
     fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1) as u64)
 }
 
@@ -25,16 +25,19 @@ fn memory() -> (u64, u64) {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let number = line.and_then(|it| it.trim().strip_suffix(" kB"));
-        number.and_then(|it| it.parse::<u64>().ok()).unwrap_or(0) * 1024
+        let number = line.and_then(|text| text.trim().strip_suffix(" kB"));
+        number
+            .and_then(|text| text.parse::<u64>().ok())
+            .unwrap_or(0)
+            * 1024
     };
     (bytes("VmSize:"), bytes("VmRSS:"))
 }
 
-/// Bytes that have come and gone over the network: as Go's library has it, those of all processes that share it.
+/// Bytes received and sent. As in the Go client, this covers the whole network namespace.
 fn network_bytes() -> (u64, u64) {
     let text = fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
-    // A line with names, then one with their values.
+    // A line of names is followed by a line of values.
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let names = lines.next().unwrap_or_default().split(' ');
     let values: Vec<(&str, &str)> = names
@@ -47,24 +50,24 @@ fn network_bytes() -> (u64, u64) {
     (of("InOctets"), of("OutOctets"))
 }
 
-/// Linux counts processor time for programs in hundredths of a second, whatever its own clock does.
+/// USER_HZ: Linux reports CPU time in hundredths of a second, whatever the kernel's tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Seconds of processor time, threads, and when it started, in seconds since 1970.
+/// The CPU time in seconds, the number of threads, and the start time as Unix time.
 fn times() -> (f64, u64, f64) {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may hold anything.
-    let behind = text.rsplit_once(") ").map_or("", |(_, behind)| behind);
+    // The command name in parentheses may contain any character.
+    let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
     let field = |number: usize| {
-        let text = behind.split(' ').nth(number - 3);
-        text.and_then(|it| it.parse::<u64>().ok()).unwrap_or(0)
+        let text = fields.split(' ').nth(number - 3);
+        text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0)
     };
     let used = (field(14) + field(15)) as f64 / TICKS_PER_SECOND;
     static BOOTED: OnceLock<f64> = OnceLock::new();
     let booted = BOOTED.get_or_init(|| {
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         let line = stat.lines().find_map(|line| line.strip_prefix("btime "));
-        line.and_then(|it| it.parse().ok()).unwrap_or(0.0)
+        line.and_then(|text| text.parse().ok()).unwrap_or(0.0)
     });
     (
         used,
@@ -73,13 +76,13 @@ fn times() -> (f64, u64, f64) {
     )
 }
 
-/// Writes `process_*` and the numbers of files.
+/// Writes `process_*` and `os_fd_*`.
 #[rustfmt::skip]
 pub(super) fn write(to: &mut Exposition) {
     let (used, threads, started) = times();
     let (virtual_bytes, resident) = memory();
     let (received, sent) = network_bytes();
-    let most = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
+    let max_virtual = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
     let (open, limit) = (open_files() as f64, open_file_limit() as f64);
     for (kind, name, help, value) in [
         (Kind::Counter, "process_cpu_seconds_total", "CPU time used, in seconds.", used),
@@ -91,7 +94,7 @@ pub(super) fn write(to: &mut Exposition) {
         (Kind::Gauge, "process_start_time_seconds", "Unix time at which the process started.", started),
         (Kind::Gauge, "process_threads", "Threads of the process.", threads as f64),
         (Kind::Gauge, "process_virtual_memory_bytes", "Virtual memory size, in bytes.", virtual_bytes as f64),
-        (Kind::Gauge, "process_virtual_memory_max_bytes", "Virtual memory limit, in bytes.", most as f64),
+        (Kind::Gauge, "process_virtual_memory_max_bytes", "Virtual memory limit, in bytes.", max_virtual as f64),
         (Kind::Gauge, "os_fd_limit", "File descriptor limit.", limit),
         (Kind::Gauge, "os_fd_used", "Open file descriptors.", open),
     ] {

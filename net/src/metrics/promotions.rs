@@ -1,4 +1,4 @@
-//! Learners that got no vote, by the reason.
+//! Failed learner promotions, by reason.
 
 use super::text::{Exposition, Kind};
 use std::{
@@ -6,11 +6,11 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// The reasons are those that this server gives, so they are few.
+/// The reasons are this server's own messages, so there are few of them.
 static FAILURES: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
 
-/// Counts one.
-pub(crate) fn note_failed_promotion(reason: &str) {
+/// Counts a failed promotion.
+pub(crate) fn count_failed_promotion(reason: &str) {
     let mut all = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
     *all.entry(reason.to_owned()).or_default() += 1;
 }

@@ -1,59 +1,59 @@
-//! Where the time of a lone put goes: `--trace-puts`.
+//! `--trace-puts`: a latency breakdown of puts that run alone.
 //!
-//! A put goes through threads that know nothing of each other, and each notes when it had it. That is possible with one set of
-//! notes because only those puts are looked at beside which there was no other. Without the flag each note is one comparison.
+//! A put passes through several independent threads, and each records a timestamp. One global set of timestamps is enough, because
+//! only puts that overlap with no other are sampled. Without the flag, each timestamp costs one comparison.
 
 use crate::duration::format_duration;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Puts are told of together: so many, or those of so long.
-const PUTS: usize = 500;
-const TIME: Duration = Duration::from_secs(10);
+/// A summary is logged after this many puts, or after this much time.
+const REPORT_PUTS: usize = 500;
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a put has reached. Its stages lie between two of these.
+/// The points that a put passes. A stage is the time between two consecutive marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// Its handler has it.
+    /// The handler has received it.
     Received,
-    /// The sequencer has it.
+    /// The sequencer has received it.
     Taken,
-    /// The log begins to write it.
+    /// The WAL write has started.
     Written,
-    /// The sequencer knows that it is durable.
+    /// The sequencer has seen the fsync complete.
     Durable,
-    /// It is applied, and its answer leaves the sequencer.
+    /// It is applied, and the reply leaves the sequencer.
     Applied,
-    /// Its answer is handed to the connection.
+    /// The response is handed to the connection.
     Answered,
-    /// The socket has its answer.
+    /// The response is written to the socket.
     Sent,
 }
 
 const MARKS: usize = 7;
 
-/// The stages, each up to its mark, and the whole.
+/// The names of the stages, followed by the total.
 const STAGES: [&str; MARKS] = [
     "reach the sequencer",
     "propose",
-    "write and flush the log",
+    "write and fsync the WAL",
     "apply",
     "reach the connection",
-    "send the answer",
-    "all of it",
+    "send the response",
+    "total",
 ];
 
-/// When the first put could come; nothing is noted without it.
+/// The origin of the timestamps. Tracing is off while it is unset.
 static START: OnceLock<Instant> = OnceLock::new();
 
-/// When the present put has reached each mark, in nanoseconds since then; 0 if it has not.
+/// When the current put reached each mark, in nanoseconds since `START`; 0 if it has not.
 static REACHED: [AtomicU64; MARKS] = [const { AtomicU64::new(0) }; MARKS];
 
-/// Puts that have begun and are not answered.
-static UNDER_WAY: AtomicUsize = AtomicUsize::new(0);
+/// The number of puts in flight.
+static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-/// There was no other beside the present one.
+/// Whether the current put has overlapped with no other.
 static IS_ALONE: AtomicBool = AtomicBool::new(false);
 
 static SAMPLES: Mutex<Samples> = Mutex::new(Samples {
@@ -67,12 +67,12 @@ struct Samples {
     stages: [Vec<u64>; MARKS],
 }
 
-/// Has the stages of lone puts told from now on. To be called before there are any.
+/// Enables tracing. Call it before any put is served.
 pub(crate) fn trace_puts() {
     START.get_or_init(Instant::now);
 }
 
-/// The present put has reached this.
+/// Records that the current put has reached a mark.
 pub(crate) fn mark(mark: Mark) {
     if let Some(start) = START.get() {
         let at = start.elapsed().as_nanos() as u64;
@@ -80,12 +80,12 @@ pub(crate) fn mark(mark: Mark) {
     }
 }
 
-/// A put has come. It is to be followed by [`end_put`].
+/// Records the start of a put. [`end_put`] must follow.
 pub(crate) fn begin_put() {
     if START.get().is_none() {
         return;
     }
-    let is_alone = UNDER_WAY.fetch_add(1, Ordering::Relaxed) == 0;
+    let is_alone = IN_FLIGHT.fetch_add(1, Ordering::Relaxed) == 0;
     IS_ALONE.store(is_alone, Ordering::Relaxed);
     if is_alone {
         REACHED
@@ -95,16 +95,16 @@ pub(crate) fn begin_put() {
     }
 }
 
-/// A put is answered.
+/// Records that a put's response is ready.
 pub(crate) fn end_put() {
     if START.get().is_some() {
-        UNDER_WAY.fetch_sub(1, Ordering::Relaxed);
+        IN_FLIGHT.fetch_sub(1, Ordering::Relaxed);
         mark(Mark::Answered);
     }
 }
 
-/// A connection has written what it had.
-pub(crate) fn note_sent() {
+/// Records that a connection has written its output, which completes the sample.
+pub(crate) fn mark_sent() {
     let is_answered = || REACHED[Mark::Answered as usize].load(Ordering::Relaxed) > 0;
     if START.get().is_none() || !is_answered() || !IS_ALONE.swap(false, Ordering::Relaxed) {
         return;
@@ -115,12 +115,12 @@ pub(crate) fn note_sent() {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((count, steps)) = samples.add(stages, Instant::now()) {
             drop(samples);
-            crate::info!("stages of lone puts", "puts" => count, "steps" => &steps);
+            crate::info!("put latency by stage", "puts" => count, "steps" => &steps);
         }
     }
 }
 
-/// How long each stage took, and all of it; `None` if something else than the put has reached a mark in between.
+/// The duration of each stage, and the total; `None` if another write has set a mark in between.
 fn stages(reached: [u64; MARKS]) -> Option<[u64; MARKS]> {
     let mut stages = [0; MARKS];
     for (stage, pair) in stages.iter_mut().zip(reached.windows(2)) {
@@ -131,32 +131,39 @@ fn stages(reached: [u64; MARKS]) -> Option<[u64; MARKS]> {
 }
 
 impl Samples {
-    /// Takes in a put. If there are enough, says how many there were and what their stages took, and begins anew.
+    /// Adds a sample. When a summary is due, returns the number of puts and a line per stage, and resets.
     fn add(&mut self, stages: [u64; MARKS], now: Instant) -> Option<(usize, Vec<String>)> {
         let begun = *self.begun.get_or_insert(now);
         for (all, stage) in self.stages.iter_mut().zip(stages) {
             all.push(stage);
         }
         let count = self.stages[0].len();
-        if count < PUTS && now.duration_since(begun) < TIME {
+        if count < REPORT_PUTS && now.duration_since(begun) < REPORT_INTERVAL {
             return None;
         }
         self.begun = None;
         let steps = STAGES.iter().zip(&mut self.stages);
-        Some((count, steps.map(|(name, all)| tell(name, all)).collect()))
+        Some((
+            count,
+            steps.map(|(name, all)| summarize(name, all)).collect(),
+        ))
     }
 }
 
-/// What a stage took, of which nothing is kept.
-fn tell(name: &str, all: &mut Vec<u64>) -> String {
+/// Formats a stage's percentiles, and clears its samples.
+fn summarize(name: &str, all: &mut Vec<u64>) -> String {
     all.sort_unstable();
-    let part = |percent: usize| {
+    let percentile = |percent: usize| {
         let nanoseconds = all.get(all.len() * percent / 100).copied();
         format_duration(Duration::from_nanos(nanoseconds.unwrap_or(0) / 100 * 100))
     };
-    let told = format!("'{name}' (p50: {}, p99: {})", part(50), part(99));
+    let summary = format!(
+        "'{name}' (p50: {}, p99: {})",
+        percentile(50),
+        percentile(99)
+    );
     all.clear();
-    told
+    summary
 }
 
 #[cfg(test)]
@@ -164,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stages_lie_between_marks() {
+    fn stages_are_the_intervals_between_marks() {
         let reached = [10, 11, 13, 100, 104, 105, 111];
         assert_eq!(stages(reached), Some([1, 2, 87, 4, 1, 6, 101]));
         let mut other = reached;
@@ -174,20 +181,20 @@ mod tests {
     }
 
     #[test]
-    fn many_puts_are_told_together() {
+    fn samples_are_summarized_in_batches() {
         let now = Instant::now();
         let mut samples = Samples {
             begun: None,
             stages: [const { Vec::new() }; MARKS],
         };
-        for number in 1..PUTS as u64 {
+        for number in 1..REPORT_PUTS as u64 {
             assert_eq!(samples.add([number * 1000; MARKS], now), None);
         }
         let (count, steps) = samples.add([1_000_000; MARKS], now).unwrap();
-        assert_eq!((count, steps.len()), (PUTS, MARKS));
+        assert_eq!((count, steps.len()), (REPORT_PUTS, MARKS));
         assert_eq!(steps[3], "'apply' (p50: 251µs, p99: 496µs)");
         assert_eq!(samples.add([1; MARKS], now), None);
-        let (count, _) = samples.add([1; MARKS], now + TIME).unwrap();
+        let (count, _) = samples.add([1; MARKS], now + REPORT_INTERVAL).unwrap();
         assert_eq!(count, 2);
     }
 }

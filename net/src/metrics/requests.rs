@@ -1,4 +1,4 @@
-//! How long requests for keys and leases took, by their kind: etcd tells this whatever `--metrics` says.
+//! Request latency by kind of request. As in etcd, it is recorded regardless of `--metrics`.
 
 use super::{
     cells::{Sums, count_request},
@@ -8,7 +8,7 @@ use super::{
 use reeve_api::etcdserverpb::{auth_methods, kv_methods, lease_methods, maintenance_methods};
 use std::time::Duration;
 
-/// The methods with etcd's names for what they ask. Ranges come first.
+/// The methods, with etcd's label for each. Range must come first.
 const KINDS: [(&str, &str); 26] = [
     (kv_methods::RANGE, "Range"),
     (kv_methods::PUT, "Put"),
@@ -41,13 +41,13 @@ const KINDS: [(&str, &str); 26] = [
         auth_methods::ROLE_REVOKE_PERMISSION,
         "AuthRoleRevokePermission",
     ),
-    // No method of its own: which transactions only read shows when they are looked at.
+    // Not a method: a transaction is classified as read-only after it is decoded.
     ("", "ReadonlyTxn"),
 ];
 const RANGE: usize = 0;
 pub(super) const READ_ONLY_TXN: usize = KINDS.len() - 1;
 
-/// Of all kinds, and more closely of ranges.
+/// The buckets for all kinds, and finer ones for ranges.
 const BOUNDS: Bounds = Bounds {
     first: 0.001,
     factor: 2.0,
@@ -59,24 +59,24 @@ const RANGE_BOUNDS: Bounds = Bounds {
     count: 20,
 };
 
-/// Cells of a histogram: one for each bound, one beyond, and the sum in nanoseconds. There is one for successes and one for
-/// failures of each kind, and then the two of ranges.
-const EACH: usize = BOUNDS.count + 2;
-const RANGE_EACH: usize = RANGE_BOUNDS.count + 2;
-const RANGES: usize = 2 * KINDS.len() * EACH;
-pub(super) const CELLS: usize = RANGES + 2 * RANGE_EACH;
+/// The cells per histogram: one per bucket, one for `+Inf`, and the sum in nanoseconds. Each kind has one histogram for failures
+/// and one for successes, and the two finer range histograms follow.
+const STRIDE: usize = BOUNDS.count + 2;
+const RANGE_STRIDE: usize = RANGE_BOUNDS.count + 2;
+const RANGES: usize = 2 * KINDS.len() * STRIDE;
+pub(super) const CELLS: usize = RANGES + 2 * RANGE_STRIDE;
 
 /// The kind of a method's requests, if it has one.
 pub(super) fn kind_of(path: &str) -> Option<usize> {
     KINDS.iter().position(|(known, _)| *known == path)
 }
 
-/// Notes how long a request took.
-pub(super) fn note(kind: usize, took: Duration, is_success: bool) {
+/// Records the latency of a request.
+pub(super) fn record(kind: usize, took: Duration, is_success: bool) {
     let outcome = usize::from(is_success);
-    add((2 * kind + outcome) * EACH, &BOUNDS, took);
+    add((2 * kind + outcome) * STRIDE, &BOUNDS, took);
     if kind == RANGE {
-        add(RANGES + outcome * RANGE_EACH, &RANGE_BOUNDS, took);
+        add(RANGES + outcome * RANGE_STRIDE, &RANGE_BOUNDS, took);
     }
 }
 
@@ -85,20 +85,20 @@ fn add(start: usize, bounds: &Bounds, took: Duration) {
     count_request(start + bounds.count + 1, took.as_nanos() as u64);
 }
 
-/// Writes what has been asked for.
+/// Writes the histograms of all kinds that have occurred.
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let (all, ranges) = sums.requests().split_at(RANGES);
     let name = "etcd_server_request_duration_seconds";
     let help = "Request latency, from arrival to response.";
     to.family(Kind::Histogram, name, help);
-    for (place, cells) in all.chunks_exact(EACH).enumerate() {
-        let kind = KINDS.get(place / 2).map_or("", |(_, kind)| kind);
-        histogram(name, &[("type", kind)], place % 2, &BOUNDS, cells, to);
+    for (index, cells) in all.chunks_exact(STRIDE).enumerate() {
+        let kind = KINDS.get(index / 2).map_or("", |(_, kind)| kind);
+        histogram(name, &[("type", kind)], index % 2, &BOUNDS, cells, to);
     }
     let name = "etcd_server_range_duration_seconds";
     let help = "Range latency, from arrival to response.";
     to.family(Kind::Histogram, name, help);
-    for (outcome, cells) in ranges.chunks_exact(RANGE_EACH).enumerate() {
+    for (outcome, cells) in ranges.chunks_exact(RANGE_STRIDE).enumerate() {
         histogram(name, &[], outcome, &RANGE_BOUNDS, cells, to);
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots on their way between members, by who the other one is.
+//! Snapshot transfer metrics per peer.
 
 use super::{
     names::Bounds,
@@ -16,35 +16,35 @@ const BOUNDS: Bounds = Bounds {
     count: 10,
 };
 
-/// What goes to another member, or comes from there.
+/// The transfers to or from one peer.
 #[derive(Clone, Debug, Default)]
 struct Counts {
-    /// Since when one is under way.
+    /// The start of the transfer in progress, if any.
     begun: Option<Instant>,
     successes: u64,
     failures: u64,
-    /// One for each bound and one beyond.
+    /// One per bucket, plus `+Inf`.
     buckets: [u64; BOUNDS.count + 1],
     took: Duration,
 }
 
-/// By whether they are sent, and the other member. They are rare enough for a lock.
+/// Keyed by direction (true for sent) and peer. Transfers are rare, so a lock is cheap enough.
 static ALL: Mutex<BTreeMap<(bool, u64), Counts>> = Mutex::new(BTreeMap::new());
 
-/// A snapshot begins to be sent to a member, or to come from it.
+/// Records the start of a transfer.
 pub(crate) fn begin_transfer(peer: u64, is_sent: bool) {
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     all.entry((is_sent, peer)).or_default().begun = Some(Instant::now());
 }
 
-/// It has come to its end; how long it took.
+/// Records the end of a transfer, and returns its duration.
 pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Duration {
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     let counts = all.entry((is_sent, peer)).or_default();
     let took = counts
         .begun
         .take()
-        .map_or(Duration::ZERO, |it| it.elapsed());
+        .map_or(Duration::ZERO, |begun| begun.elapsed());
     if is_success {
         counts.successes += 1;
         counts.took += took;
@@ -57,7 +57,7 @@ pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Durati
     took
 }
 
-/// Writes all of them.
+/// Writes the metrics of all peers.
 pub(super) fn write(to: &mut Exposition) {
     let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
     for (is_sent, verb, label, what) in [
@@ -70,15 +70,17 @@ pub(super) fn write(to: &mut Exposition) {
             .collect();
         type Value = fn(&Counts) -> u64;
         let single: [(Kind, &str, &str, Value); 3] = [
-            (Kind::Counter, "success", "that were", |it| it.successes),
-            (Kind::Counter, "failures", "that could not be", |it| {
-                it.failures
+            (Kind::Counter, "success", "that were", |counts| {
+                counts.successes
+            }),
+            (Kind::Counter, "failures", "that could not be", |counts| {
+                counts.failures
             }),
             (
                 Kind::Gauge,
                 "inflights_total",
                 "that are just being",
-                |it| u64::from(it.begun.is_some()),
+                |counts| u64::from(counts.begun.is_some()),
             ),
         ];
         for (kind, ending, state, value) in single {

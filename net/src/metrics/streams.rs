@@ -1,4 +1,4 @@
-//! Streams that ended because of what a client sent.
+//! Streams that failed because of an invalid client message.
 
 use super::text::{Exposition, Kind};
 use std::{
@@ -6,11 +6,11 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// By etcd's names for the streams. A lock harms nobody here: each ends a call.
+/// Keyed by etcd's name for the stream type. Each update ends an RPC, so a lock is cheap enough.
 static FAILURES: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
-/// Counts one.
-pub(crate) fn note_failed_stream(streams: &'static str) {
+/// Counts a failed stream.
+pub(crate) fn count_failed_stream(streams: &'static str) {
     let mut all = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
     *all.entry(streams).or_default() += 1;
 }

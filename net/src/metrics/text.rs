@@ -1,8 +1,8 @@
-//! The text that Prometheus reads.
+//! The Prometheus text exposition format.
 
 use std::fmt::{Display, Write as _};
 
-/// What a metric is.
+/// A metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Counter,
@@ -16,7 +16,7 @@ pub(crate) struct Exposition {
     text: String,
 }
 
-/// A value as Go writes it, as far as Prometheus tells a difference.
+/// Formats a value as Go does, wherever the difference matters to Prometheus.
 struct Value(f64);
 
 impl Display for Value {
@@ -29,7 +29,7 @@ impl Display for Value {
     }
 }
 
-/// A bound as Go writes it: queries name the label by its text.
+/// Formats a bucket bound exactly as Go does, because queries match the `le` label as text.
 fn bound(value: f64) -> String {
     if !(1e6..f64::INFINITY).contains(&value) {
         return Value(value).to_string();
@@ -40,12 +40,12 @@ fn bound(value: f64) -> String {
 }
 
 impl Exposition {
-    /// What goes on behind this text.
-    pub(crate) fn behind(text: String) -> Self {
+    /// Continues an existing exposition text.
+    pub(crate) fn appending_to(text: String) -> Self {
         Exposition { text }
     }
 
-    /// A metric begins; its samples follow.
+    /// Starts a metric family. Its samples follow.
     pub(crate) fn family(&mut self, kind: Kind, name: &str, help: &str) {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -56,11 +56,11 @@ impl Exposition {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// A value of the metric that began last.
+    /// Writes a sample of the current family.
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         self.text.push_str(name);
-        for (place, (label, text)) in labels.iter().enumerate() {
-            self.text.push(if place == 0 { '{' } else { ',' });
+        for (index, (label, text)) in labels.iter().enumerate() {
+            self.text.push(if index == 0 { '{' } else { ',' });
             self.text.push_str(label);
             self.text.push_str("=\"");
             for character in text.chars() {
@@ -79,13 +79,13 @@ impl Exposition {
         let _ = writeln!(self.text, " {}", Value(value));
     }
 
-    /// A metric with one value.
+    /// Writes a family with a single sample.
     pub(crate) fn single(&mut self, kind: Kind, name: &str, help: &str, value: f64) {
         self.family(kind, name, help);
         self.sample(name, &[], value);
     }
 
-    /// The samples of a histogram: `counts` for each bound, and beyond the last.
+    /// Writes the samples of a histogram. `counts` has one entry per bound, plus one for `+Inf`.
     pub(crate) fn histogram(
         &mut self,
         name: &str,
@@ -107,7 +107,7 @@ impl Exposition {
         self.sample(&format!("{name}_count"), labels, below as f64);
     }
 
-    /// Everything.
+    /// Returns the text.
     pub(crate) fn finish(self) -> String {
         self.text
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_written_as_by_go() {
+    fn bounds_are_formatted_as_in_go() {
         let all = [
             0.001,
             0.0032,

@@ -1,13 +1,13 @@
-//! Which members can be reached, and since when.
+//! Tracks which peers are reachable, and since when.
 
 use reeve_raft::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Written by the links; any reactor may look. Clones share it.
+/// Written by the peer links and readable from any reactor. Clones share their state.
 ///
-/// A peer is active from when it took the link's prompt lane until that ends or gives no sign of life for some seconds.
+/// A peer is active from when it accepts the prompt lane until that connection closes or is silent for several seconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Activity(Arc<Mutex<BTreeMap<MemberId, Option<Instant>>>>);
 
@@ -21,14 +21,14 @@ impl Activity {
         self.peers().get(&peer).copied().flatten()
     }
 
-    /// The peers that cannot be reached now.
+    /// The peers that are currently unreachable.
     pub(crate) fn unreachable(&self) -> Vec<MemberId> {
         let peers = self.peers();
         let unreachable = peers.iter().filter(|(_, since)| since.is_none());
         unreachable.map(|(peer, _)| *peer).collect()
     }
 
-    /// Every peer, and whether it can be reached.
+    /// Every peer, and whether it is reachable.
     pub(crate) fn all(&self) -> Vec<(MemberId, bool)> {
         let peers = self.peers();
         peers
@@ -44,14 +44,14 @@ impl Activity {
         since.is_some_and(|since| since.elapsed() >= duration)
     }
 
-    /// Whether this member and the peers that were reachable from `since` on without interruption are a majority.
+    /// Whether this member and the peers that have been continuously reachable since `since` form a majority.
     pub(crate) fn has_had_quorum_since(&self, since: Instant) -> bool {
         let peers = self.peers();
         let reached = peers.values().flatten().filter(|from| **from <= since);
         (1 + reached.count()) * 2 > 1 + peers.len()
     }
 
-    /// These are the peers from now on.
+    /// Replaces the set of tracked peers.
     pub(super) fn set_peers(&self, wanted: &BTreeSet<MemberId>) {
         let mut peers = self.peers();
         peers.retain(|peer, _| wanted.contains(peer));
@@ -60,14 +60,14 @@ impl Activity {
         }
     }
 
-    /// The peer can be reached from now on.
+    /// Marks a peer as reachable.
     pub(super) fn became_active(&self, peer: MemberId) {
         if let Some(since) = self.peers().get_mut(&peer) {
             since.get_or_insert_with(Instant::now);
         }
     }
 
-    /// The peer cannot be reached any more.
+    /// Marks a peer as unreachable.
     pub(super) fn became_inactive(&self, peer: MemberId) {
         if let Some(since) = self.peers().get_mut(&peer) {
             *since = None;
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_counts_this_member_and_those_that_were_there_all_the_time() {
+    fn a_quorum_counts_this_member_and_continuously_reachable_peers() {
         let activity = Activity::default();
         assert!(activity.has_had_quorum_since(Instant::now()), "alone");
         activity.set_peers(&BTreeSet::from([2, 3, 4, 5]));
@@ -98,6 +98,6 @@ mod tests {
         activity.set_peers(&BTreeSet::from([2]));
         assert!(activity.has_had_quorum_since(after));
         activity.became_active(9);
-        assert_eq!(activity.active_since(9), None, "no member");
+        assert_eq!(activity.active_since(9), None, "not a member");
     }
 }

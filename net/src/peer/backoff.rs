@@ -1,15 +1,15 @@
-//! Pauses between attempts to reach a peer.
+//! Exponential backoff between attempts to connect to a peer.
 
 use reeve_random::SplitMix64;
 use std::time::Duration;
 
-/// The first pause, about.
-const SHORTEST: Duration = Duration::from_millis(50);
+/// The initial delay, before jitter.
+const MIN_DELAY: Duration = Duration::from_millis(50);
 
-/// The longest pause, about.
-const LONGEST: Duration = Duration::from_secs(2);
+/// The maximum delay, before jitter.
+const MAX_DELAY: Duration = Duration::from_secs(2);
 
-/// Pauses that double, each varied by up to a half so that members do not dial in step.
+/// Delays that double, with up to 50% jitter so that members do not dial in lockstep.
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
@@ -17,25 +17,25 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Pauses that vary with `seed`.
+    /// `seed` determines the jitter.
     pub(super) fn new(seed: u64) -> Self {
         Backoff {
-            next: SHORTEST,
+            next: MIN_DELAY,
             random: SplitMix64::new(seed),
         }
     }
 
-    /// How long to wait now.
+    /// Returns the next delay.
     pub(super) fn pause(&mut self) -> Duration {
         let part = (self.random.draw() >> 32) as u32;
         let pause = self.next / 2 + self.next.mul_f64(f64::from(part) / f64::from(u32::MAX));
-        self.next = (self.next * 2).min(LONGEST);
+        self.next = (self.next * 2).min(MAX_DELAY);
         pause
     }
 
-    /// The peer was reached, or is known to be there: the next pause is short again.
+    /// Returns to the initial delay, because the peer is known to be up.
     pub(super) fn reset(&mut self) {
-        self.next = SHORTEST;
+        self.next = MIN_DELAY;
     }
 }
 
@@ -44,20 +44,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_up_to_a_limit_and_vary() {
+    fn delays_grow_up_to_a_limit_and_have_jitter() {
         let mut backoff = Backoff::new(7);
         let pauses: Vec<Duration> = (0..40).map(|_| backoff.pause()).collect();
-        let mut expected = SHORTEST;
+        let mut expected = MIN_DELAY;
         for pause in &pauses {
             assert!(
                 *pause >= expected / 2 && *pause <= expected + expected / 2,
                 "{pauses:?}"
             );
-            expected = (expected * 2).min(LONGEST);
+            expected = (expected * 2).min(MAX_DELAY);
         }
         let last = &pauses[20..];
-        assert!(last.iter().max() > last.iter().min().map(|least| *least + LONGEST / 4).as_ref());
+        assert!(
+            last.iter().max()
+                > last
+                    .iter()
+                    .min()
+                    .map(|least| *least + MAX_DELAY / 4)
+                    .as_ref()
+        );
         backoff.reset();
-        assert!(backoff.pause() <= SHORTEST + SHORTEST / 2);
+        assert!(backoff.pause() <= MIN_DELAY + MIN_DELAY / 2);
     }
 }

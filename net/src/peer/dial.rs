@@ -1,4 +1,4 @@
-//! From a member's peer URL to a connection that it has taken.
+//! Connects to a peer URL and performs the handshake.
 
 use super::links::LinkOptions;
 use crate::config::Url;
@@ -15,42 +15,41 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Until then a peer has to have taken the connection and answered the greeting.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for connecting and completing the handshake.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a peer was not reached.
+/// Why a connection to a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
-    /// The socket.
+    /// A socket operation failed.
     #[error("{0}")]
     Socket(#[from] io::Error),
-    /// The name of its host.
-    #[error("cannot find the host of {url}: {source}")]
+    /// The host name cannot be resolved.
+    #[error("cannot resolve the host of {url}: {source}")]
     Host {
         /// The peer URL.
         url: String,
-        /// What the resolver says.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// TLS cannot begin: a file or the URL.
+    /// TLS cannot be set up, because of a certificate file or the URL.
     #[error("{0}")]
     Credentials(String),
-    /// It took too long.
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    #[error("no response within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     TimedOut,
-    /// It has ended the connection without a word.
-    #[error("the peer ended the connection during the greeting")]
+    /// The peer closed the connection without responding.
+    #[error("the peer closed the connection during the handshake")]
     Ended,
-    /// Something else listens there.
-    #[error("no member of reeve listens there{0}")]
+    /// The listener does not speak Reeve's peer protocol.
+    #[error("the listener is not a Reeve member{0}")]
     Foreign(&'static str),
-    /// Its answer makes no sense.
-    #[error("the answer to the greeting cannot be read: {0}")]
+    /// The response is not a valid frame.
+    #[error("invalid handshake response: {0}")]
     Frame(#[from] FrameError),
-    /// Its answer makes no sense.
-    #[error("the answer to the greeting cannot be read: {0}")]
-    Answer(#[from] Malformed),
-    /// It says no.
+    /// The response frame has invalid content.
+    #[error("invalid handshake response: {0}")]
+    Response(#[from] Malformed),
+    /// The peer rejected the connection.
     #[error("{0}")]
     Refused(#[from] Refusal),
 }
@@ -70,58 +69,59 @@ impl DialError {
     }
 }
 
-/// Waits for `work`, but not for ever.
-pub(super) async fn within<T>(
-    patience: Duration,
+/// Runs `work` with a timeout.
+pub(super) async fn with_timeout<T>(
+    timeout: Duration,
     work: impl Future<Output = Result<T, DialError>>,
 ) -> Result<T, DialError> {
     futures_lite::future::or(work, async {
-        reactor::sleep(patience).await;
+        reactor::sleep(timeout).await;
         Err(DialError::TimedOut)
     })
     .await
 }
 
-/// Connects to `url` and greets; its host is looked up for this requester.
+/// Connects to `url` and performs the handshake. The DNS lookup is attributed to `requester`.
 pub(super) async fn dial(
     url: &Url,
     hello: &Hello,
     options: &LinkOptions,
     requester: Requester,
 ) -> Result<(TransportStream, Welcome), DialError> {
-    let end = Instant::now() + PATIENCE;
-    within(PATIENCE, async {
+    let end = Instant::now() + HANDSHAKE_TIMEOUT;
+    with_timeout(HANDSHAKE_TIMEOUT, async {
         let socket = if url.is_unix() {
             connect_unix(&url.path)?
         } else {
             let addresses = resolve(url, options, requester).await?;
             connect(&addresses, options.local_address, end).await?
         };
-        let stream = match url.is_secure() {
-            true => encrypt(socket, url, options).await?,
-            false => TransportStream::plain(socket),
+        let stream = if url.is_secure() {
+            encrypt(socket, url, options).await?
+        } else {
+            TransportStream::plain(socket)
         };
-        let welcome = greet(&stream, hello).await?;
+        let welcome = exchange_hello(&stream, hello).await?;
         Ok((stream, welcome))
     })
     .await
 }
 
-/// Makes the connection one of TLS. The files are read by a thread that may wait.
+/// Performs the TLS handshake. The certificate files are read on a blocking thread.
 async fn encrypt(
     socket: Rc<Socket>,
     url: &Url,
     options: &LinkOptions,
 ) -> Result<TransportStream, DialError> {
-    let (credentials, place) = (Arc::clone(&options.credentials), url.clone());
-    let session = reactor::spawn_blocking(move || credentials.client_session(&place)).await;
+    let (credentials, target) = (Arc::clone(&options.credentials), url.clone());
+    let session = reactor::spawn_blocking(move || credentials.client_session(&target)).await;
     let session = session.map_err(DialError::Credentials)?;
     let stream = TlsStream::connected(socket, session);
     stream.handshake().await?;
     Ok(TransportStream::encrypted(stream))
 }
 
-/// Connects at once or not at all: who has no room for one more is dialled again later.
+/// Connects without waiting. If the listener's backlog is full, the caller retries later.
 fn connect_unix(path: &Path) -> io::Result<Rc<Socket>> {
     let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
@@ -129,8 +129,8 @@ fn connect_unix(path: &Path) -> io::Result<Rc<Socket>> {
     Ok(Rc::new(Socket::new(Stream::Unix(socket.into()))))
 }
 
-/// Connects to the first of the addresses that takes the connection before `end`. Each has its share of the time that is
-/// left: one that drops what comes must not be all that is tried.
+/// Connects to the first address that accepts before `end`. Each address gets an equal share of the remaining time, so that one
+/// that drops packets cannot use it all.
 pub(super) async fn connect(
     addresses: &[SocketAddr],
     from: Option<IpAddr>,
@@ -140,7 +140,7 @@ pub(super) async fn connect(
     for (address, left) in addresses.iter().zip((1..=addresses.len()).rev()) {
         let time = end.saturating_duration_since(Instant::now());
         let share = time / u32::try_from(left).unwrap_or(u32::MAX);
-        match within(share, async { Ok(connect_tcp(*address, from).await?) }).await {
+        match with_timeout(share, async { Ok(connect_tcp(*address, from).await?) }).await {
             Ok(socket) => return Ok(socket),
             Err(error) => last = Some(error),
         }
@@ -149,7 +149,7 @@ pub(super) async fn connect(
     Err(last.unwrap_or_else(|| none().into()))
 }
 
-/// The addresses of the host.
+/// Resolves the URL's host.
 async fn resolve(
     url: &Url,
     options: &LinkOptions,
@@ -164,7 +164,9 @@ async fn resolve(
         url: url.to_string(),
         source,
     })?;
-    addresses.iter_mut().for_each(|it| it.set_port(port));
+    addresses
+        .iter_mut()
+        .for_each(|address| address.set_port(port));
     Ok(addresses)
 }
 
@@ -188,14 +190,14 @@ async fn connect_tcp(address: SocketAddr, from: Option<IpAddr>) -> io::Result<Rc
     }
 }
 
-/// How a server of TLS answers what is none: the content type of an alert, and the major version.
+/// How a TLS server responds to plaintext: the alert content type and the major version.
 const TLS_ALERT: &[u8] = &[21, 3];
 
-/// EINPROGRESS: a connection that is being made.
+/// EINPROGRESS: a non-blocking connect has started.
 const IN_PROGRESS: i32 = rustix::io::Errno::INPROGRESS.raw_os_error();
 
-/// Says who dials, and reads the answer.
-async fn greet(stream: &TransportStream, hello: &Hello) -> Result<Welcome, DialError> {
+/// Sends the hello and reads the response.
+async fn exchange_hello(stream: &TransportStream, hello: &Hello) -> Result<Welcome, DialError> {
     let mut output = Output::default();
     hello.push(&mut output);
     stream.write_all(&output.to_vec()).await?;
@@ -218,21 +220,21 @@ async fn greet(stream: &TransportStream, hello: &Hello) -> Result<Welcome, DialE
                 _ => Err(DialError::Foreign("")),
             };
         }
-        // A reader takes bytes once: it starts over with all that has come.
+        // The reader has consumed the partial frame. Start over, because the next attempt parses everything received so far.
         reader = FrameReader::new(HANDSHAKE_BYTES);
     }
 }
 
-/// What follows the magic; `None` as long as it is not complete.
+/// The bytes after the magic; `None` while the magic is incomplete.
 fn after_magic(received: &[u8]) -> Result<Option<&[u8]>, DialError> {
     match received.strip_prefix(MAGIC) {
         Some(rest) => Ok(Some(rest)),
         None if MAGIC.starts_with(received) => Ok(None),
         None if received.starts_with(b"HTTP/") => {
-            Err(DialError::Foreign(": an HTTP server answers"))
+            Err(DialError::Foreign(": it responds with HTTP"))
         }
         None if received.starts_with(TLS_ALERT) => Err(DialError::Foreign(
-            ": it takes TLS alone, so its peer URL begins with https",
+            ": it accepts only TLS, so its peer URL must start with https",
         )),
         None => Err(DialError::Foreign("")),
     }

@@ -1,8 +1,8 @@
-//! Peers whose hosts have names.
+//! Tests of name resolution and address selection when dialing peers.
 
 use super::dial::connect;
 use super::links::PeerAddress;
-use super::peer_test::{Plan, local, on_reactor, secured, side, until};
+use super::peer_test::{MemberBuilder, local, on_reactor, secured, start_member, until};
 use crate::config::Url;
 use crate::reactor::{self, Names};
 use crate::tls::test_certificates::Authority;
@@ -16,7 +16,7 @@ fn port(address: &PeerAddress) -> u16 {
     address.urls[0].port.unwrap()
 }
 
-/// A member that is found at this URL.
+/// The address of a member at `url`.
 fn at(member: u64, url: &str) -> PeerAddress {
     PeerAddress {
         member,
@@ -25,18 +25,18 @@ fn at(member: u64, url: &str) -> PeerAddress {
 }
 
 #[test]
-fn an_address_that_drops_what_comes_is_not_the_only_one_that_is_tried() {
+fn the_next_address_is_tried_if_one_drops_packets() {
     on_reactor(|| async {
-        let two = side(local(2));
+        let two = start_member(local(2));
         let port = port(&two.address);
         let gone: SocketAddr = ([127, 0, 0, 2], 0).into();
         let _deaf = Deaf::at(SocketAddr::new(gone.ip(), port));
-        let mut plan = Plan::new(local(1));
-        plan.names = Names::with(move |host| {
+        let mut builder = MemberBuilder::new(local(1));
+        builder.names = Names::with(move |host| {
             assert_eq!(host, "two.example");
             Ok(vec![gone, ([127, 0, 0, 1], 0).into()])
         });
-        let one = plan.start();
+        let one = builder.start();
         two.links.set_peers(vec![one.address.clone()]);
         let named = at(2, &format!("http://two.example:{port}"));
         one.links.set_peers(vec![named]);
@@ -45,30 +45,30 @@ fn an_address_that_drops_what_comes_is_not_the_only_one_that_is_tried() {
 }
 
 #[test]
-fn a_resolver_that_does_not_answer_keeps_nobody_else_waiting() {
+fn a_hung_resolver_does_not_delay_other_peers() {
     on_reactor(|| async {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("ours");
-        let believed = authority.write(folder.path());
+        let trusted_ca = authority.write(folder.path());
         let asked = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&asked);
-        // Nothing is ever sent: the resolver answers at the end of the test.
+        // Nothing is ever sent on this channel, so the resolver blocks until the end of the test.
         let (end, ends) = mpsc::channel::<()>();
         let ends = Mutex::new(ends);
-        let mut plan = secured(folder.path(), 1, &authority, &believed);
-        plan.names = Names::with(move |_| {
+        let mut builder = secured(folder.path(), 1, &authority, &trusted_ca);
+        builder.names = Names::with(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
             let _ = ends.lock().map(|ends| ends.recv());
             Ok(Vec::new())
         });
-        let one = plan.start();
+        let one = builder.start();
         let unknown = |member: u64| at(member, &format!("https://m{member}.example:1"));
         let mut peers: Vec<PeerAddress> = (10..18).map(unknown).collect();
         one.links.set_peers(peers.clone());
-        // Until both lanes to each have been given up once, and dialled again.
+        // Wait until both lanes to each peer have timed out once and been dialed again.
         reactor::sleep(Duration::from_secs(8)).await;
         assert_eq!(asked.load(Ordering::SeqCst), peers.len());
-        let two = secured(folder.path(), 2, &authority, &believed).start();
+        let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
         two.links.set_peers(vec![one.address.clone()]);
         peers.push(two.address.clone());
         one.links.set_peers(peers);
@@ -79,7 +79,7 @@ fn a_resolver_that_does_not_answer_keeps_nobody_else_waiting() {
 }
 
 #[test]
-fn a_member_dials_from_its_own_address_if_it_is_to() {
+fn a_member_dials_from_its_configured_local_address() {
     on_reactor(|| async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let at = [listener.local_addr().unwrap()];

@@ -1,4 +1,4 @@
-//! What has arrived from other members and waits for the sequencer.
+//! The queue of received peer messages and link events that wait for the sequencer.
 
 use crate::reactor::Signal;
 use bytes::Bytes;
@@ -9,36 +9,34 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-/// Bytes of each lane that may wait, about: beyond it nothing more is read from the sockets of that lane.
-const WAITING_BYTES: usize = 32 << 20;
+/// The approximate queue limit per lane. Above it, the lane's sockets are no longer read.
+const MAX_QUEUED_BYTES: usize = 32 << 20;
 
-/// What a message counts for besides the data that it carries.
+/// The memory overhead of a message, in addition to its payload.
 const MESSAGE_BYTES: usize = 128;
 
-/// Something that has arrived.
+/// A received message or a link event.
 #[derive(Debug)]
 pub(crate) enum Arrived {
-    /// A message of Raft.
+    /// A Raft message.
     Message {
-        /// The member whose link it came by.
+        /// The peer whose link delivered it.
         from: MemberId,
-        /// The message.
         message: Message,
     },
-    /// Bytes for the node.
+    /// A message for the node that is not part of Raft.
     Parcel {
-        /// The member whose link it came by.
+        /// The peer whose link delivered it.
         from: MemberId,
-        /// The bytes.
         bytes: Bytes,
     },
-    /// What was on its way to this member may be lost.
+    /// Messages to this peer may have been lost.
     Unreachable(MemberId),
-    /// This member's connections have closed, and it refuses new ones.
+    /// This peer's connections have closed, and it refuses new ones.
     Down(MemberId),
-    /// Another member says that this one was removed from the cluster.
+    /// A peer reports that this member was removed from the cluster.
     Removed {
-        /// Who says so.
+        /// The reporting peer.
         by: MemberId,
     },
 }
@@ -68,7 +66,7 @@ pub(super) struct Inbox {
     queue: RefCell<VecDeque<(Lane, Arrived)>>,
     bytes: [Cell<usize>; 2],
     arrival: Signal,
-    /// Tasks that wait for room.
+    /// Reader tasks that wait for the queue to drain.
     readers: RefCell<Vec<Waker>>,
 }
 
@@ -77,24 +75,24 @@ impl Inbox {
         &self.bytes[usize::from(lane.to_byte())]
     }
 
-    /// Takes what has arrived by a lane. The sequencer is woken by [`announce`](Self::announce).
+    /// Queues an item from a lane. Call [`announce`](Self::announce) to wake the sequencer.
     pub(super) fn put(&self, lane: Lane, arrived: Arrived) {
         let count = self.count(lane);
         count.set(count.get() + arrived.bytes());
         self.queue.borrow_mut().push_back((lane, arrived));
     }
 
-    /// Wakes the sequencer if something has arrived.
+    /// Wakes the sequencer if the queue is not empty.
     pub(super) fn announce(&self) {
         if !self.queue.borrow().is_empty() {
             self.arrival.raise();
         }
     }
 
-    /// Waits until the lane has room again.
-    pub(super) async fn room(&self, lane: Lane) {
+    /// Waits until the lane is below its queue limit.
+    pub(super) async fn wait_for_capacity(&self, lane: Lane) {
         poll_fn(|context| {
-            if self.count(lane).get() < WAITING_BYTES {
+            if self.count(lane).get() < MAX_QUEUED_BYTES {
                 return Poll::Ready(());
             }
             self.readers.borrow_mut().push(context.waker().clone());
@@ -103,7 +101,7 @@ impl Inbox {
         .await;
     }
 
-    /// The next arrival, the oldest first.
+    /// Removes the oldest item.
     pub(super) fn take(&self) -> Option<Arrived> {
         let (lane, arrived) = self.queue.borrow_mut().pop_front()?;
         let count = self.count(lane);
@@ -111,13 +109,13 @@ impl Inbox {
         Some(arrived)
     }
 
-    /// Lets those read on who have waited for room. To be called after a run of [`take`](Self::take).
-    pub(super) fn make_room(&self) {
+    /// Wakes the readers that wait for capacity. Call this after a series of [`take`](Self::take) calls.
+    pub(super) fn wake_readers(&self) {
         let readers = std::mem::take(&mut *self.readers.borrow_mut());
         readers.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether something has arrived; if not, this task is woken when it has.
+    /// Whether the queue has items. If not, the current task is woken when it does.
     pub(super) fn poll(&self, context: &Context<'_>) -> bool {
         self.arrival.poll(context) || !self.queue.borrow().is_empty()
     }

@@ -1,15 +1,15 @@
-//! Links that other members have dialled.
+//! Inbound links: connections that other members have dialed.
 
-use super::dial::{PATIENCE, within};
+use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};
 use super::inbox::Arrived;
 use super::links::Links;
-use super::outgoing::SILENCE;
+use super::outgoing::READ_TIMEOUT;
 use crate::metrics::{self, PeerCounts};
 use crate::reactor;
 use crate::transport::TransportStream;
 use reeve_peer::{
-    FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, MAGIC, Output, Refusal, Standing,
-    decode_message, judge,
+    DialerStatus, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, MAGIC, Output, Refusal,
+    check_hello, decode_message,
 };
 use reeve_raft::MemberId;
 use std::cell::Cell;
@@ -18,22 +18,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bytes that are read at a time.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
-/// Bytes of one link that are taken before others have their turn.
+/// How many bytes are read from one link before yielding to other tasks.
 const BYTES_PER_TURN: usize = 1 << 20;
 
-/// A second process with a member's id is refused as long as the first has spoken within this time: two pings.
-const ALIVE: Duration = Duration::from_millis(2500);
+/// A second process with the same member ID is rejected if the first has sent anything within this time, which covers two pings.
+const LIVENESS_WINDOW: Duration = Duration::from_millis(2500);
 
-/// One link that a member has dialled.
+/// An inbound link.
 #[derive(Debug)]
 pub(super) struct Inbound {
     process: u64,
     lane: Lane,
     stream: Rc<TransportStream>,
-    heard: Cell<Instant>,
+    last_received: Cell<Instant>,
     ended: Cell<bool>,
 }
 
@@ -48,24 +48,24 @@ impl Inbound {
     }
 
     fn is_alive(&self) -> bool {
-        !self.ended.get() && self.heard.get().elapsed() < ALIVE
+        !self.ended.get() && self.last_received.get().elapsed() < LIVENESS_WINDOW
     }
 
-    /// Ends the link if nothing was heard for too long; whether it goes on.
+    /// Closes the link if it has been silent for too long. Returns whether it is still open.
     pub(super) fn check(&self) -> bool {
-        if self.heard.get().elapsed() > 2 * SILENCE {
+        if self.last_received.get().elapsed() > 2 * READ_TIMEOUT {
             self.close();
         }
         !self.ended.get()
     }
 }
 
-/// A link that was taken. It ends when this is dropped.
+/// An accepted link, which is closed when this is dropped.
 pub(super) struct Accepted {
     inbound: Rc<Inbound>,
     from: MemberId,
     reader: FrameReader,
-    /// What was read beyond the greeting.
+    /// Bytes that were read after the hello.
     rest: Vec<u8>,
     counts: Arc<PeerCounts>,
 }
@@ -76,13 +76,13 @@ impl Drop for Accepted {
     }
 }
 
-/// Serves a link to its end.
+/// Serves a link until it closes.
 pub(super) async fn serve(links: &Rc<Links>, mut link: Accepted) {
-    links.hurry(link.from);
+    links.redial_now(link.from);
     if let Err(reason) = receive(links, &mut link).await {
         link.counts.failed_to_receive();
         crate::warn!(
-            "ended a link that a peer had dialled",
+            "closed an inbound peer connection",
             "remote-peer-id" => format!("{:x}", link.from),
             "lane" => link.inbound.lane.to_string(),
             "error" => reason,
@@ -93,61 +93,61 @@ pub(super) async fn serve(links: &Rc<Links>, mut link: Accepted) {
     links.report_if_down(peer);
 }
 
-/// Tells a dialler that its certificate is good, but not from where it comes.
-pub(super) async fn refuse(stream: &TransportStream, objection: &str) {
+/// Rejects a peer whose certificate is valid but does not match its source address.
+pub(super) async fn refuse(stream: &TransportStream, rejection: &str) {
     let mut output = Output::default();
     output.push_bytes(MAGIC);
-    Refusal::Other(objection.to_owned()).push(&mut output);
-    let _ = within(PATIENCE, async {
+    Refusal::Other(rejection.to_owned()).push(&mut output);
+    let _ = with_timeout(HANDSHAKE_TIMEOUT, async {
         Ok(stream.write_all(&output.to_vec()).await?)
     })
     .await;
-    // It shall arrive before the connection ends.
+    // Give the rejection time to arrive before the connection closes.
     reactor::sleep(Duration::from_millis(50)).await;
 }
 
-/// Reads the greeting of a link whose first bytes, the magic, are in `first`, and answers it. Refusals are told to the peer
-/// and to the operator.
+/// Reads the hello of a link whose first bytes, including the magic, are in `first`, and responds to it. A rejection is sent to the
+/// peer and logged.
 pub(super) async fn accept(
     links: &Rc<Links>,
     stream: Rc<TransportStream>,
     first: Vec<u8>,
 ) -> Option<Accepted> {
-    let accepted = greet(links, &stream, first).await;
+    let accepted = handshake(links, &stream, first).await;
     if accepted.is_none() {
-        // What was said last shall arrive before the connection ends.
+        // Give the response time to arrive before the connection closes.
         reactor::sleep(Duration::from_millis(50)).await;
         stream.close();
     }
     accepted
 }
 
-async fn greet(
+async fn handshake(
     links: &Rc<Links>,
     stream: &Rc<TransportStream>,
     first: Vec<u8>,
 ) -> Option<Accepted> {
     let mut reader = FrameReader::new(HANDSHAKE_BYTES);
-    let greeting = within(PATIENCE, async {
+    let hello = with_timeout(HANDSHAKE_TIMEOUT, async {
         Ok(read_hello(stream, first, &mut reader).await)
     });
-    let judged = match greeting.await {
-        Ok(Ok((hello, rest))) => links.judge(&hello).map(|answer| (hello, answer, rest)),
+    let decision = match hello.await {
+        Ok(Ok((hello, rest))) => links.admit(&hello).map(|welcome| (hello, welcome, rest)),
         Ok(Err(refusal)) => Err(refusal),
-        // It has gone, or never spoke.
+        // The peer timed out without completing its hello.
         Err(_) => return None,
     };
     let mut output = Output::default();
     output.push_bytes(MAGIC);
-    let accepted = match judged {
-        Ok((hello, answer, rest)) => {
-            answer.push(&mut output);
+    let accepted = match decision {
+        Ok((hello, welcome, rest)) => {
+            welcome.push(&mut output);
             if !links.is_peer(hello.from.member) {
                 links.add_remote(&hello);
             }
             reader.set_limit(links.options.frame_bytes);
             Some(Accepted {
-                inbound: links.enrol(&hello, stream),
+                inbound: links.register(&hello, stream),
                 from: hello.from.member,
                 reader,
                 rest,
@@ -157,7 +157,7 @@ async fn greet(
         Err(refusal) => {
             if let Some(repeated) = links.rejections.tell(refusal.to_string()) {
                 crate::warn!(
-                    "rejected a link that a peer has dialled",
+                    "rejected an inbound peer connection",
                     "local-member-id" => format!("{:x}", links.local.member),
                     "error" => refusal.to_string(),
                     "repeated" => repeated,
@@ -167,13 +167,13 @@ async fn greet(
             None
         }
     };
-    let sent = within(PATIENCE, async {
+    let sent = with_timeout(HANDSHAKE_TIMEOUT, async {
         Ok(stream.write_all(&output.to_vec()).await?)
     });
     sent.await.ok().and(accepted)
 }
 
-/// The greeting, and what was read beyond it.
+/// Reads the hello. Also returns any bytes that were read after it.
 async fn read_hello(
     stream: &TransportStream,
     first: Vec<u8>,
@@ -187,7 +187,7 @@ async fn read_hello(
         let frame = reader.next(&mut rest).map_err(|error| unreadable(&error))?;
         if let Some(frame) = frame {
             if frame.kind != FrameKind::Hello {
-                return Err(unreadable(&"it begins with another frame"));
+                return Err(unreadable(&"the first frame is not a hello"));
             }
             let hello = Hello::read(&frame.content).map_err(|error| unreadable(&error))?;
             return Ok((hello, rest.to_vec()));
@@ -195,31 +195,33 @@ async fn read_hello(
         let count = stream.read(&mut buffer).await;
         let count = count.map_err(|error| unreadable(&error))?;
         if count == 0 {
-            return Err(unreadable(&"the connection ended within it"));
+            return Err(unreadable(
+                &"the connection closed before the hello was complete",
+            ));
         }
         bytes = buffer.get(..count).unwrap_or_default().to_vec();
     }
 }
 
 impl Links {
-    /// Whether a link is taken.
-    fn judge(&self, hello: &Hello) -> Result<reeve_peer::Welcome, Refusal> {
+    /// Decides whether to accept a link.
+    fn admit(&self, hello: &Hello) -> Result<reeve_peer::Welcome, Refusal> {
         let member = hello.from.member;
-        let standing = if self.is_removed(member) {
-            Standing::Removed
-        } else if self.is_doubled(member, hello.from.process) {
-            Standing::Doubled
+        let status = if self.is_removed(member) {
+            DialerStatus::Removed
+        } else if self.is_duplicate(member, hello.from.process) {
+            DialerStatus::Doubled
         } else if self.is_peer(member) {
-            Standing::Member
-        } else if self.takes_remote(hello) {
-            Standing::Remote
+            DialerStatus::Member
+        } else if self.accepts_remote(hello) {
+            DialerStatus::Remote
         } else {
-            Standing::Unknown
+            DialerStatus::Unknown
         };
-        judge(hello, &self.local, standing)
+        check_hello(hello, &self.local, status)
     }
 
-    fn is_doubled(&self, member: MemberId, process: u64) -> bool {
+    fn is_duplicate(&self, member: MemberId, process: u64) -> bool {
         let inbound = self.inbound.borrow();
         let others = inbound.get(&member).into_iter().flatten();
         others
@@ -227,13 +229,13 @@ impl Links {
             .any(|other| other.is_alive())
     }
 
-    /// Takes a link in, in place of an earlier one of its kind.
-    fn enrol(&self, hello: &Hello, stream: &Rc<TransportStream>) -> Rc<Inbound> {
+    /// Registers a link, replacing the member's earlier link on the same lane and any links of an earlier process.
+    fn register(&self, hello: &Hello, stream: &Rc<TransportStream>) -> Rc<Inbound> {
         let inbound = Rc::new(Inbound {
             process: hello.from.process,
             lane: hello.lane,
             stream: Rc::clone(stream),
-            heard: Cell::new(Instant::now()),
+            last_received: Cell::new(Instant::now()),
             ended: Cell::new(false),
         });
         let mut all = self.inbound.borrow_mut();
@@ -250,20 +252,20 @@ impl Links {
     }
 }
 
-/// Receives until the link ends; the error says what was wrong with it.
+/// Receives frames until the link closes. An error describes a protocol violation.
 async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
     let rest = std::mem::take(&mut link.rest);
-    take(links, link, &rest)?;
+    process_frames(links, link, &rest)?;
     links.inbox.announce();
     let mut buffer = vec![0; READ_BYTES];
     loop {
-        links.inbox.room(link.inbound.lane).await;
+        links.inbox.wait_for_capacity(link.inbound.lane).await;
         let mut taken = 0;
         while taken < BYTES_PER_TURN {
             match link.inbound.stream.try_read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(count) => {
-                    take(links, link, buffer.get(..count).unwrap_or_default())?;
+                    process_frames(links, link, buffer.get(..count).unwrap_or_default())?;
                     taken += count;
                     if count < buffer.len() {
                         break;
@@ -282,8 +284,8 @@ async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
     }
 }
 
-/// Takes the frames in `bytes`.
-fn take(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Result<(), String> {
+/// Parses the frames in `bytes` and queues them.
+fn process_frames(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Result<(), String> {
     if bytes.is_empty() {
         return Ok(());
     }
@@ -296,7 +298,7 @@ fn take(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Result<(), Stri
     } = link;
     counts.received(bytes.len());
     let from = *from;
-    inbound.heard.set(Instant::now());
+    inbound.last_received.set(Instant::now());
     while let Some(frame) = reader.next(&mut bytes).map_err(|error| error.to_string())? {
         let arrived = match frame.kind {
             FrameKind::Message => {
@@ -310,13 +312,13 @@ fn take(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Result<(), Stri
             FrameKind::Ping => {
                 let mut output = Output::default();
                 output.push_frame(FrameKind::Pong, &frame.content);
-                // A socket without room for so little is not read by its peer: the next ping is answered then.
+                // If even this does not fit into the socket, the peer is not reading. Its next ping gets a pong instead.
                 let _ = inbound
                     .stream
                     .try_write_pieces(&[IoSlice::new(&output.to_vec())]);
                 continue;
             }
-            kind => return Err(format!("a frame of kind {kind:?} after the greeting")),
+            kind => return Err(format!("unexpected {kind:?} frame after the handshake")),
         };
         links.inbox.put(inbound.lane, arrived);
     }

@@ -1,10 +1,10 @@
-//! All links of this member: who the peers are, what goes to them, and what has come.
+//! All of this member's peer links: the set of peers, and the messages to and from them.
 
 use super::activity::Activity;
 use super::inbox::{Arrived, Inbox};
 use super::incoming::Inbound;
+use super::no_inbound::NoInboundWarning;
 use super::outgoing::Outgoing;
-use super::unheard::Unheard;
 use crate::config::Url;
 use crate::reactor::{self, Names, Requester};
 use crate::tls::Credentials;
@@ -21,19 +21,18 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-/// Members that are linked to without being known, at a time.
-const REMOTES: usize = 8;
+/// The maximum number of remotes (unknown members with a link).
+const MAX_REMOTES: usize = 8;
 
-/// How long such a member stays after its last link.
-const REMOTE_LIFE: Duration = Duration::from_secs(30);
+/// How long a remote is kept after its last inbound link has closed.
+const REMOTE_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often peers are asked for a sign of life.
+/// How often peers are pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a peer is found.
+/// A peer's ID and URLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerAddress {
-    /// The member.
     pub(crate) member: MemberId,
     /// Its peer URLs, tried in turn.
     pub(crate) urls: Vec<Url>,
@@ -46,24 +45,24 @@ impl fmt::Display for PeerAddress {
     }
 }
 
-/// What all links have in common.
+/// Settings shared by all links.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkOptions {
-    /// Bytes of the largest frame that is taken: the largest request, and what may be grouped with it.
+    /// The maximum accepted frame size: the largest request plus whatever may be batched with it.
     pub(crate) frame_bytes: usize,
-    /// Seed of the variation of pauses.
+    /// The seed for backoff jitter.
     pub(crate) seed: u64,
-    /// For peers that are dialled over TLS.
+    /// The credentials for peers that use TLS.
     pub(crate) credentials: Arc<Credentials>,
-    /// The address from which peers are dialled; none if that does not matter.
+    /// The source address for outbound connections; `None` lets the kernel choose.
     pub(crate) local_address: Option<IpAddr>,
-    /// Where the hosts of peers are looked up.
+    /// The resolver for peer host names.
     pub(crate) names: Names,
 }
 
 struct Peer {
     lanes: [Rc<Outgoing>; 2],
-    /// Dropping them ends the lanes.
+    /// Dropping these tasks closes the lanes.
     _tasks: Vec<reactor::Task<()>>,
 }
 
@@ -72,7 +71,7 @@ impl Peer {
         &self.lanes[usize::from(lane.to_byte())]
     }
 
-    /// It is found there from now on.
+    /// Updates the peer's address.
     fn set_address(&self, address: &PeerAddress) {
         for lane in &self.lanes {
             lane.set_address(address.clone());
@@ -80,10 +79,10 @@ impl Peer {
     }
 }
 
-/// A member that this one has not heard of, but which says that it belongs to the cluster: see [`Links::takes_remote`].
+/// A member that is not in the local membership but claims to belong to the cluster; see [`Links::accepts_remote`].
 struct Remote {
     peer: Peer,
-    /// When it had a link to this member.
+    /// When it last had an inbound link.
     seen: Instant,
 }
 
@@ -95,17 +94,17 @@ pub(crate) struct Links {
     peers: RefCell<BTreeMap<MemberId, Peer>>,
     remotes: RefCell<BTreeMap<MemberId, Remote>>,
     removed: RefCell<BTreeSet<MemberId>>,
-    /// Where this member is found by others.
+    /// This member's peer URLs.
     own_urls: RefCell<Vec<String>>,
     has_leader: Cell<bool>,
     pub(super) rejections: Rejections,
-    unheard: Unheard,
+    no_inbound: NoInboundWarning,
     activity: Activity,
     encoder: RefCell<Encoder>,
 }
 
 impl Links {
-    /// Links of the member `local`, without peers yet.
+    /// Creates the links of member `local`, initially without peers.
     pub(crate) fn new(local: Local, options: LinkOptions, activity: Activity) -> Rc<Self> {
         let links = Rc::new(Links {
             local,
@@ -118,7 +117,7 @@ impl Links {
             own_urls: RefCell::default(),
             has_leader: Cell::new(false),
             rejections: Rejections::default(),
-            unheard: Unheard::default(),
+            no_inbound: NoInboundWarning::default(),
             activity,
             encoder: RefCell::default(),
         });
@@ -136,7 +135,7 @@ impl Links {
         links
     }
 
-    /// From now on these are the other members. Links to new ones begin, those to others end.
+    /// Replaces the set of peers. Connects to new ones and disconnects from those no longer listed.
     pub(crate) fn set_peers(self: &Rc<Self>, addresses: Vec<PeerAddress>) {
         let mut peers = self.peers.borrow_mut();
         let own = self.local.member;
@@ -158,7 +157,7 @@ impl Links {
             self.close_inbound(id);
             crate::info!("stopped remote peer", "remote-peer-id" => format!("{id:x}"));
         }
-        // First, because every greeting says where this member is found.
+        // Do this first, because every hello contains this member's URLs.
         if let Some(itself) = addresses.iter().find(|address| address.member == own) {
             *self.own_urls.borrow_mut() = itself.urls.iter().map(Url::to_string).collect();
         }
@@ -174,7 +173,7 @@ impl Links {
         }
     }
 
-    /// Lanes to a member that is known from now on: those that it has already, if it was a remote one.
+    /// Returns the lanes for a new peer, reusing the existing ones if it was a remote.
     fn become_peer(self: &Rc<Self>, address: &PeerAddress) -> Peer {
         let remote = self.remotes.borrow_mut().remove(&address.member);
         let Some(Remote { peer, .. }) = remote else {
@@ -188,29 +187,29 @@ impl Links {
         peer
     }
 
-    /// Whether this member follows somebody, or leads.
+    /// Records whether this member knows a leader, which may be itself.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
         self.has_leader.set(has_leader);
     }
 
-    /// Where this member is found by others.
+    /// This member's peer URLs.
     pub(super) fn own_urls(&self) -> Vec<String> {
         self.own_urls.borrow().clone()
     }
 
-    /// Whether a member that is not known here is linked to nevertheless. One that was away while others came may know
-    /// nobody any more who is still there: who belongs to the cluster it can then only hear from a leader whom it does not
-    /// know. (etcd's "remotes"; who dials says in its greeting where it is found.) Such a link carries messages and counts
-    /// for nothing; a member with a leader needs none, and those that it knows to be removed are refused.
-    pub(super) fn takes_remote(&self, hello: &Hello) -> bool {
+    /// Whether to accept a link from a member that is not in the local membership (etcd's "remotes"). A member that was down during
+    /// membership changes may not know any current member, and can learn the membership only from a leader that it does not know.
+    /// The hello contains the dialer's URLs. Such a link carries messages but does not count towards a quorum. A member that has a
+    /// leader needs no remotes, and members known to be removed are rejected.
+    pub(super) fn accepts_remote(&self, hello: &Hello) -> bool {
         let remotes = self.remotes.borrow();
         if remotes.contains_key(&hello.from.member) {
             return true;
         }
-        !self.has_leader.get() && remotes.len() < REMOTES && !remote_urls(hello).is_empty()
+        !self.has_leader.get() && remotes.len() < MAX_REMOTES && !remote_urls(hello).is_empty()
     }
 
-    /// Links to a member that is not known here, where it says that it is found now.
+    /// Connects back to a remote at the URLs in its hello, or updates its address.
     pub(super) fn add_remote(self: &Rc<Self>, hello: &Hello) {
         let address = PeerAddress {
             member: hello.from.member,
@@ -251,7 +250,7 @@ impl Links {
         }
     }
 
-    /// These members were removed from the cluster and are told so when they dial.
+    /// Sets the removed members. Their links are closed, and they are told of their removal when they dial.
     pub(crate) fn set_removed(&self, removed: impl IntoIterator<Item = MemberId>) {
         let removed: BTreeSet<MemberId> = removed.into_iter().collect();
         for id in &removed {
@@ -274,8 +273,8 @@ impl Links {
         closed.iter().flatten().for_each(|inbound| inbound.close());
     }
 
-    /// Sends messages with the next [`flush`](Self::flush), as far as their recipients can be reached and keep up. For
-    /// proposals that certainly do not leave, `refused` gets the refusal that their leader would have sent.
+    /// Queues messages for the next [`flush`](Self::flush), dropping those for peers that are disconnected or too slow. For each
+    /// dropped proposal, `refused` gets the rejection that the leader would have sent.
     pub(crate) fn send(&self, messages: impl Iterator<Item = Message>, refused: &mut Vec<Message>) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         let mut encoder = self.encoder.borrow_mut();
@@ -289,13 +288,14 @@ impl Links {
         }
     }
 
-    /// Sends parcels with the next [`flush`](Self::flush), as far as their recipients can be reached and keep up.
+    /// Queues parcels for the next [`flush`](Self::flush), dropping those for peers that are disconnected or too slow.
     pub(crate) fn send_parcels(&self, parcels: impl Iterator<Item = Parcel>) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         for parcel in parcels {
-            let lane = match parcel.bulk {
-                true => Lane::Bulk,
-                false => Lane::Prompt,
+            let lane = if parcel.bulk {
+                Lane::Bulk
+            } else {
+                Lane::Prompt
             };
             if let Some(peer) = find(&peers, &remotes, parcel.to) {
                 peer.lane(lane).push_parcel(&parcel.bytes);
@@ -303,7 +303,7 @@ impl Links {
         }
     }
 
-    /// Writes what was sent: once for each lane.
+    /// Writes the queued messages, with one write per lane.
     pub(crate) fn flush(&self) {
         for (id, peer) in self.peers.borrow().iter() {
             self.flush_peer(*id, peer);
@@ -323,12 +323,12 @@ impl Links {
         }
     }
 
-    /// Whether something has arrived; if not, this task is woken when it has.
+    /// Whether the inbox has items. If not, the current task is woken when it does.
     pub(crate) fn poll_arrived(&self, context: &Context<'_>) -> bool {
         self.inbox.poll(context)
     }
 
-    /// Takes up to `budget` arrivals; whether there are more.
+    /// Takes up to `budget` items from the inbox. Returns whether there may be more.
     pub(crate) fn take_arrived(&self, budget: usize, mut take: impl FnMut(Arrived)) -> bool {
         let mut left = budget;
         while left > 0 {
@@ -338,7 +338,7 @@ impl Links {
             take(arrived);
             left -= 1;
         }
-        self.inbox.make_room();
+        self.inbox.wake_readers();
         left == 0
     }
 
@@ -351,13 +351,13 @@ impl Links {
             connections.retain(|connection| connection.check());
             !connections.is_empty()
         });
-        self.complain_if_unheard(!inbound.is_empty());
+        self.warn_if_no_inbound(!inbound.is_empty());
         self.remotes.borrow_mut().retain(|id, remote| {
             remote.peer.lanes.iter().for_each(|lane| lane.check());
             if inbound.contains_key(id) {
                 remote.seen = Instant::now();
             }
-            let stays = remote.seen.elapsed() < REMOTE_LIFE;
+            let stays = remote.seen.elapsed() < REMOTE_IDLE_TIMEOUT;
             if !stays {
                 crate::info!("removed remote peer", "remote-peer-id" => format!("{id:x}"));
             }
@@ -365,38 +365,38 @@ impl Links {
         });
     }
 
-    fn complain_if_unheard(&self, is_reached: bool) {
+    fn warn_if_no_inbound(&self, is_reached: bool) {
         let peers = self.peers.borrow();
         let mut lanes = peers.values().map(|peer| peer.lane(Lane::Prompt));
         let reaches_others = !self.has_leader.get() && lanes.any(|lane| lane.is_connected());
         if !self
-            .unheard
-            .look(reaches_others, is_reached, Instant::now())
+            .no_inbound
+            .should_warn(reaches_others, is_reached, Instant::now())
         {
             return;
         }
         let (id, urls) = (self.local.member, self.own_urls());
         crate::warn!(
-            "this member reaches others, and none of them reaches it: the cluster looks for it at the address that it knows",
+            "this member can reach its peers, but no peer connects to it at its registered peer URLs",
             "local-member-id" => format!("{id:x}"),
             "known-peer-urls" => urls,
             "what-to-do" => format!(
-                "start it so that it listens there (--listen-peer-urls), or tell the cluster where it is: etcdctl member update \
+                "make it listen on those URLs (--listen-peer-urls), or register its current address: etcdctl member update \
                  {id:x} --peer-urls=..., with --endpoints of another member"
             ),
         );
     }
 
-    /// A peer has dialled, so it is there: it is dialled back at once.
-    pub(super) fn hurry(&self, member: MemberId) {
+    /// Redials a peer immediately, because its inbound connection shows that it is up.
+    pub(super) fn redial_now(&self, member: MemberId) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         if let Some(peer) = find(&peers, &remotes, member) {
-            peer.lanes.iter().for_each(|lane| lane.hurry.raise());
+            peer.lanes.iter().for_each(|lane| lane.redial_now.raise());
         }
     }
 
-    /// Tells the sequencer that a peer is down if it refuses connections and all of its own have ended. Its last messages are
-    /// in the inbox by then, so none of them can make it look alive again.
+    /// Tells the sequencer that a peer is down if it refuses connections and all its inbound links have closed. Its last messages
+    /// are in the inbox by then, so none of them can make it look alive again.
     pub(super) fn report_if_down(&self, member: MemberId) {
         let peers = self.peers.borrow();
         let peer = peers.get(&member);
@@ -453,7 +453,7 @@ fn find<'a>(
     peers.get(&member).or_else(remote)
 }
 
-/// Where somebody says that it is found, as far as that can be dialled.
+/// The valid peer URLs in a hello.
 fn remote_urls(hello: &Hello) -> Vec<Url> {
     let urls = hello.peer_urls.iter();
     urls.filter_map(|url| Url::parse(url).ok()).collect()

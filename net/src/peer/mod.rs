@@ -1,13 +1,13 @@
-//! Links to the other members, on the sequencer's reactor.
+//! Connections to the other members, running on the sequencer's reactor.
 //!
-//! This member dials every other one, once for each lane, and sends on what it has dialled; what others have dialled it
-//! receives on. What `reeve-peer` makes of bytes is driven here over sockets: bounded queues, one write for each lane and
-//! turn, pauses between attempts, signs of life. A peer that is slow or gone loses messages, which Raft makes up for; it
-//! never costs memory or delays another.
+//! This member dials every other member once per lane. It sends on the connections that it has dialed, and receives on those that
+//! its peers have dialed. This module drives the `reeve-peer` protocol over sockets, with bounded queues, one write per lane and
+//! turn, reconnect backoff and pings. Messages to a slow or unreachable peer are dropped, and Raft retransmits them; such a peer
+//! never holds unbounded memory or delays the others.
 //!
-//! What members and tools ask each other over HTTP/1 on the same port stands in `http`.
+//! `http` serves the HTTP/1 requests that members and tools send to the same port.
 //!
-//! Where the peer URL says so, all of this goes through TLS (`crate::tls`).
+//! If the peer URL's scheme requires it, all of this runs over TLS (`crate::tls`).
 
 mod activity;
 mod backoff;
@@ -16,10 +16,10 @@ pub(crate) mod http;
 mod inbox;
 mod incoming;
 mod links;
+mod no_inbound;
 mod outgoing;
 mod pending;
 mod port;
-mod unheard;
 
 pub(crate) use activity::Activity;
 pub(crate) use inbox::Arrived;

@@ -1,4 +1,4 @@
-//! One lane to one peer: dialling, what waits to be written, signs of life.
+//! One outbound lane to one peer: dialing, the send queue and pings.
 
 use super::backoff::Backoff;
 use super::dial::{DialError, dial};
@@ -17,41 +17,41 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bytes that may wait for a slow peer, by lane. What comes beyond is dropped.
-const WAITING_BYTES: [usize; 2] = [16 << 20, 64 << 20];
+/// The send queue limit for each lane. Messages beyond it are dropped.
+const MAX_QUEUED_BYTES: [usize; 2] = [16 << 20, 64 << 20];
 
-/// Pieces of one write.
-const PIECES: usize = 64;
+/// The maximum number of buffers in one vectored write.
+const MAX_IO_SLICES: usize = 64;
 
-/// A peer that has given no sign of life for so long is taken for gone (etcd's read timeout of streams).
-pub(super) const SILENCE: Duration = Duration::from_secs(5);
+/// A peer that has been silent for this long is considered down. etcd uses the same read timeout for its streams.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection that lasted so long was a good one: the next attempt comes soon.
-const GOOD: Duration = Duration::from_secs(1);
+/// A connection that lasted this long counts as stable, so the backoff is reset when it closes.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The same failure is logged again after so long.
-const REMINDER: Duration = Duration::from_secs(30);
+/// The minimum interval between log lines for the same failure.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Outgoing {
     peer: MemberId,
     pub(super) lane: Lane,
     address: RefCell<PeerAddress>,
-    /// For whom its host is looked up.
+    /// Whether DNS lookups for this peer count as those of a member or of a remote.
     requester: Cell<Requester>,
     state: RefCell<State>,
-    /// The last pong, or the welcome.
-    heard: Cell<Instant>,
+    /// When the last pong or the welcome was received.
+    last_received: Cell<Instant>,
     /// The last attempt to connect was refused.
     pub(super) is_refused: Cell<bool>,
-    /// Another attempt is worth it now.
-    pub(super) hurry: Signal,
-    /// The socket has no room: somebody has to wait for it.
+    /// Raised to skip the backoff and dial immediately.
+    pub(super) redial_now: Signal,
+    /// Raised when the socket buffer is full, so that the writer task waits for it.
     blocked: Signal,
-    /// When the ping left that is not answered yet.
+    /// When the oldest unanswered ping was sent.
     pinged: Cell<Option<Instant>>,
     counts: Arc<PeerCounts>,
-    /// Failures to reach the peer.
-    complaints: RepeatedLines,
+    /// Rate-limits the warnings about failed connection attempts.
+    warnings: RepeatedLines,
 }
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ struct State {
     is_blocked: bool,
     /// Why this side has closed the connection.
     closed_for: Option<String>,
-    /// Something was dropped, and Raft does not know it yet.
+    /// Messages were dropped, and Raft has not been told yet.
     has_dropped: bool,
 }
 
@@ -74,77 +74,80 @@ impl Outgoing {
             address: RefCell::new(address),
             requester: Cell::new(requester),
             state: RefCell::default(),
-            heard: Cell::new(Instant::now()),
+            last_received: Cell::new(Instant::now()),
             is_refused: Cell::new(false),
-            hurry: Signal::default(),
+            redial_now: Signal::default(),
             blocked: Signal::default(),
             pinged: Cell::default(),
             counts: metrics::peer(peer),
-            complaints: RepeatedLines::every(REMINDER),
+            warnings: RepeatedLines::every(WARNING_INTERVAL),
         })
     }
 
-    /// The peer is found there from now on.
+    /// Updates the peer's address, and redials immediately if it has changed.
     pub(super) fn set_address(&self, address: PeerAddress) {
         if *self.address.borrow() != address {
             *self.address.borrow_mut() = address;
-            self.hurry.raise();
+            self.redial_now.raise();
         }
     }
 
-    /// The peer was a stranger, and is a member now.
+    /// Records that a remote has become a member.
     pub(super) fn became_member(&self) {
         self.requester.set(Requester::Member);
     }
 
-    /// Whether the peer has taken the lane.
+    /// Whether the peer has accepted the connection.
     pub(super) fn is_connected(&self) -> bool {
         self.state.borrow().stream.is_some()
     }
 
-    /// Whether a frame of about `bytes` can be put in; if not, it is lost.
-    fn takes(&self, bytes: usize) -> bool {
+    /// Whether a frame of about `bytes` can be queued. If not, it is counted as dropped.
+    fn can_queue(&self, bytes: usize) -> bool {
         let mut state = self.state.borrow_mut();
-        let limit = WAITING_BYTES[usize::from(self.lane.to_byte())];
-        // One frame is always taken, however large.
+        let limit = MAX_QUEUED_BYTES[usize::from(self.lane.to_byte())];
+        // An empty queue accepts a frame of any size.
         let fits = state.output.is_empty() || state.output.len() + bytes <= limit;
-        let taken = state.stream.is_some() && fits;
-        state.has_dropped |= !taken && state.stream.is_some();
-        if !taken {
+        let is_queued = state.stream.is_some() && fits;
+        state.has_dropped |= !is_queued && state.stream.is_some();
+        if !is_queued {
             self.counts.failed();
         }
-        taken
+        is_queued
     }
 
     /// Puts a message in the queue; false if it is dropped.
     pub(super) fn push_message(&self, message: &Message, encoder: &mut Encoder) -> bool {
-        let taken = self.takes(0);
+        let is_queued = self.can_queue(0);
         let is_heartbeat = matches!(message.body, Body::Heartbeat { .. });
-        // A member that is away says nothing about this one, whose disk or processors the number is read for.
-        let is_late = is_heartbeat && !taken && self.is_connected();
+        // Count only connected peers: this metric indicates overload of this member's disk or CPU, not a peer that is down.
+        let is_late = is_heartbeat && !is_queued && self.is_connected();
         count(Count::HeartbeatsFailed, u64::from(is_late));
-        if taken {
+        if is_queued {
             encoder.push_message(message, &mut self.state.borrow_mut().output);
         }
-        taken
+        is_queued
     }
 
     /// Puts a parcel in the queue, or drops it.
     pub(super) fn push_parcel(&self, bytes: &Bytes) {
-        if self.takes(bytes.len()) {
+        if self.can_queue(bytes.len()) {
             let mut state = self.state.borrow_mut();
             state.output.push_frame(FrameKind::Parcel, bytes);
         }
     }
 
-    /// Asks for a sign of life, and ends the connection if there was none for too long.
+    /// Sends a ping, or closes the connection if the peer has been silent for too long.
     pub(super) fn check(&self) {
         let mut state = self.state.borrow_mut();
         let Some(stream) = state.stream.clone() else {
             return;
         };
-        if self.heard.get().elapsed() > SILENCE {
-            state.closed_for = Some(format!("no sign of life for {} s", SILENCE.as_secs()));
+        if self.last_received.get().elapsed() > READ_TIMEOUT {
+            state.closed_for = Some(format!(
+                "no response to pings for {} s",
+                READ_TIMEOUT.as_secs()
+            ));
             stream.close();
             return;
         }
@@ -157,12 +160,12 @@ impl Outgoing {
         self.flush();
     }
 
-    /// Whether messages were dropped since the last time.
+    /// Whether messages were dropped since the last call.
     pub(super) fn take_dropped(&self) -> bool {
         std::mem::take(&mut self.state.borrow_mut().has_dropped)
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much as the socket accepts.
     pub(super) fn flush(&self) {
         let mut state = self.state.borrow_mut();
         if !state.is_blocked {
@@ -173,7 +176,7 @@ impl Outgoing {
         }
     }
 
-    /// Keeps the lane connected, for ever.
+    /// Keeps the lane connected until the links are dropped.
     pub(super) async fn run(self: Rc<Self>, links: Weak<Links>, seed: u64) {
         let mut backoff = Backoff::new(seed);
         let mut attempt = 0_usize;
@@ -186,9 +189,9 @@ impl Outgoing {
             match outcome {
                 Ok(reason) => {
                     self.lost(&links, &reason);
-                    if began.elapsed() > GOOD {
+                    if began.elapsed() > STABLE_AFTER {
                         backoff.reset();
-                        // Reconnect at once: the result tells a crashed peer from a reset connection.
+                        // Reconnect at once: the result distinguishes a crashed peer from a reset connection.
                         continue;
                     }
                 }
@@ -196,28 +199,28 @@ impl Outgoing {
                     self.is_refused.set(error.is_refused_connection());
                     links.report_if_down(self.peer);
                     attempt = attempt.wrapping_add(1);
-                    self.complain(&links, &error);
+                    self.report_failure(&links, &error);
                 }
             }
             drop(links);
             let pause = reactor::sleep(backoff.pause());
-            let hurried = futures_lite::future::or(
+            let skipped = futures_lite::future::or(
                 async {
                     pause.await;
                     false
                 },
                 async {
-                    self.hurry.wait().await;
+                    self.redial_now.wait().await;
                     true
                 },
             );
-            if hurried.await {
+            if skipped.await {
                 backoff.reset();
             }
         }
     }
 
-    /// Dials and serves one connection to its end; answers why it ended.
+    /// Dials and serves one connection until it closes. Returns the reason why it closed.
     async fn connect(
         self: &Rc<Self>,
         links: &Weak<Links>,
@@ -228,8 +231,8 @@ impl Outgoing {
         };
         let url = {
             let address = self.address.borrow();
-            let place = attempt.checked_rem(address.urls.len()).unwrap_or(0);
-            address.urls.get(place).cloned()
+            let index = attempt.checked_rem(address.urls.len()).unwrap_or(0);
+            address.urls.get(index).cloned()
         };
         let Some(url) = url else {
             let none = io::Error::new(io::ErrorKind::NotFound, "the member has no peer URL");
@@ -239,26 +242,26 @@ impl Outgoing {
         let hello = hello.with_peer_urls(owner.own_urls());
         let (stream, welcome) = dial(&url, &hello, &owner.options, self.requester.get()).await?;
         let stream = Rc::new(stream);
-        self.heard.set(Instant::now());
+        self.last_received.set(Instant::now());
         self.pinged.take();
         self.is_refused.set(false);
         *self.state.borrow_mut() = State {
             stream: Some(Rc::clone(&stream)),
             ..State::default()
         };
-        self.complaints.forget();
+        self.warnings.forget();
         owner.connected(self.peer, self.lane, &welcome);
         drop(owner);
         let writer = reactor::spawn(Rc::clone(self).write_when_possible(Rc::clone(&stream)));
-        let ended = self.listen(&stream).await;
+        let ended = self.read_pongs(&stream).await;
         writer.cancel().await;
         stream.close();
         let state = std::mem::take(&mut *self.state.borrow_mut());
         let reason = state.closed_for.or_else(|| ended.err());
-        Ok(reason.unwrap_or_else(|| "the peer ended the connection".to_owned()))
+        Ok(reason.unwrap_or_else(|| "the peer closed the connection".to_owned()))
     }
 
-    /// Goes on writing whenever the socket has room again.
+    /// Resumes writing whenever the socket becomes writable.
     async fn write_when_possible(self: Rc<Self>, stream: Rc<TransportStream>) {
         loop {
             self.blocked.wait().await;
@@ -266,8 +269,8 @@ impl Outgoing {
                 if stream.writable().await.is_err() {
                     return;
                 }
-                // The peer takes bytes, so it lives; the next ping may lie far behind.
-                self.heard.set(Instant::now());
+                // The peer is reading, so it is alive, even though the next ping may be far back in the queue.
+                self.last_received.set(Instant::now());
                 let mut state = self.state.borrow_mut();
                 state.is_blocked = false;
                 self.counts.sent(state.write());
@@ -275,8 +278,8 @@ impl Outgoing {
         }
     }
 
-    /// Hears the answers to pings, until the connection ends.
-    async fn listen(&self, stream: &TransportStream) -> Result<(), String> {
+    /// Reads pongs until the connection closes.
+    async fn read_pongs(&self, stream: &TransportStream) -> Result<(), String> {
         let mut reader = FrameReader::new(reeve_peer::HANDSHAKE_BYTES);
         let mut buffer = [0; 512];
         loop {
@@ -289,12 +292,12 @@ impl Outgoing {
             while let Some(frame) = reader.next(&mut bytes).map_err(|error| error.to_string())? {
                 match frame.kind {
                     FrameKind::Pong => {
-                        self.heard.set(Instant::now());
+                        self.last_received.set(Instant::now());
                         if let Some(left) = self.pinged.take() {
                             self.counts.answered_after(left.elapsed());
                         }
                     }
-                    kind => return Err(format!("the peer answers with a frame of kind {kind:?}")),
+                    kind => return Err(format!("unexpected {kind:?} frame from the peer")),
                 }
             }
         }
@@ -305,9 +308,9 @@ impl Outgoing {
         links.disconnected(self.peer, self.lane, reason);
     }
 
-    /// Logs a failure, unless it is known.
-    fn complain(&self, links: &Links, error: &DialError) {
-        // A stranger is not believed, and gets no more than a line in the log.
+    /// Handles a failed connection attempt, and logs it unless it was logged recently.
+    fn report_failure(&self, links: &Links, error: &DialError) {
+        // Trust a removal notice only from a known member. One from a remote is only logged.
         if let DialError::Refused(Refusal::RemovedMember { member }) = error
             && *member == links.local.member
             && links.is_peer(self.peer)
@@ -318,8 +321,8 @@ impl Outgoing {
             links.inbox.announce();
         }
         let text = error.to_string();
-        // The prompt lane speaks for both.
-        if self.lane != Lane::Prompt || self.complaints.tell(text.clone()).is_none() {
+        // Only the prompt lane logs, to avoid duplicate lines.
+        if self.lane != Lane::Prompt || self.warnings.tell(text.clone()).is_none() {
             return;
         }
         crate::warn!(
@@ -333,7 +336,7 @@ impl Outgoing {
 }
 
 impl State {
-    /// Writes until everything is written, or the socket takes no more; says how many bytes it took.
+    /// Writes until the queue is empty or the socket is full. Returns the number of bytes written.
     fn write(&mut self) -> usize {
         let mut sent = 0;
         let Some(stream) = &self.stream else {
@@ -343,7 +346,7 @@ impl State {
             let written = if self.output.is_empty() {
                 stream.try_flush().map(|()| None)
             } else {
-                let mut slices = [IoSlice::new(&[]); PIECES];
+                let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
                 let count = self.output.slices(&mut slices);
                 let slices = slices.get(..count).unwrap_or_default();
                 stream.try_write_pieces(slices).map(Some)
@@ -359,7 +362,7 @@ impl State {
                     return sent;
                 }
                 Err(error) => {
-                    // The task that listens sees the end, and dials again.
+                    // The reading task sees the closed connection and redials.
                     self.closed_for.get_or_insert(error.to_string());
                     stream.close();
                     self.stream = None;

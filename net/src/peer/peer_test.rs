@@ -1,4 +1,4 @@
-//! Links between members in one reactor.
+//! Tests of peer links between members that run on one reactor.
 
 use super::links::{LinkOptions, Links, PeerAddress};
 use super::port::{HttpHandler, PeerPort};
@@ -24,17 +24,17 @@ use std::time::{Duration, Instant};
 
 const CLUSTER: u64 = 0xc1;
 
-pub(super) struct Side {
+pub(super) struct TestMember {
     pub(super) links: Rc<Links>,
     pub(super) activity: Activity,
     pub(super) address: PeerAddress,
     _port: PeerPort,
 }
 
-impl Side {
-    /// Ends it like its process, although the reactor goes on.
+impl TestMember {
+    /// Simulates the exit of the member's process, although the reactor keeps running.
     fn end(self) {
-        // Else it would take a link that is on its way for that of a stranger, and live on for it.
+        // Otherwise it would accept an in-flight connection as a remote, which would keep it alive.
         self.links.set_has_leader(true);
         self.links.set_peers(Vec::new());
     }
@@ -50,24 +50,24 @@ pub(super) fn local(member: u64) -> Local {
     }
 }
 
-pub(super) fn side(local: Local) -> Side {
-    Plan::new(local).start()
+pub(super) fn start_member(local: Local) -> TestMember {
+    MemberBuilder::new(local).start()
 }
 
-/// A member to be started.
-pub(super) struct Plan {
+/// The settings of a member that has not been started.
+pub(super) struct MemberBuilder {
     local: Local,
     scheme: &'static str,
     credentials: Arc<Credentials>,
-    /// How it looks up the hosts of the others.
+    /// The resolver for peer host names.
     pub(super) names: Names,
-    /// What becomes of those who ask over HTTP.
+    /// The handler for HTTP connections.
     pub(super) http: HttpHandler,
 }
 
-impl Plan {
-    /// One that speaks without encryption, and knows no answer to any question.
-    pub(super) fn new(local: Local) -> Plan {
+impl MemberBuilder {
+    /// A member without TLS that responds to all HTTP requests with 404.
+    pub(super) fn new(local: Local) -> MemberBuilder {
         let http: HttpHandler = Rc::new(|stream, _| {
             Box::pin(async move {
                 let answer = b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n";
@@ -75,7 +75,7 @@ impl Plan {
                 stream.close();
             })
         });
-        Plan {
+        MemberBuilder {
             local,
             scheme: "http",
             credentials: Credentials::for_peers(&Config::default()).unwrap(),
@@ -84,7 +84,7 @@ impl Plan {
         }
     }
 
-    pub(super) fn start(self) -> Side {
+    pub(super) fn start(self) -> TestMember {
         let address = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
         let listener = Listener::bind(&address, false).unwrap();
         let at = listener.address().unwrap();
@@ -108,7 +108,7 @@ impl Plan {
             is_secure,
             traffic: Traffic::Any,
         }];
-        Side {
+        TestMember {
             _port: PeerPort::start(listeners, &links, self.http),
             links,
             activity,
@@ -117,14 +117,14 @@ impl Plan {
     }
 }
 
-/// Runs `work` on a reactor, for a minute at most.
+/// Runs `work` on a reactor, with a timeout of one minute.
 pub(super) fn on_reactor<F: Future<Output = ()> + 'static>(
     work: impl FnOnce() -> F + Send + 'static,
 ) {
     reactor::run_apart(move || async move {
         let late = async {
             reactor::sleep(Duration::from_secs(60)).await;
-            panic!("it takes too long");
+            panic!("the test timed out");
         };
         futures_lite::future::or(work(), late).await;
     });
@@ -136,16 +136,19 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// The next arrival that is not about lost connections.
-async fn next(side: &Side) -> Arrived {
+/// The next inbox item, skipping events about lost connections.
+async fn next(member: &TestMember) -> Arrived {
     loop {
-        poll_fn(|context| match side.links.poll_arrived(context) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        poll_fn(|context| {
+            if member.links.poll_arrived(context) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         })
         .await;
         let mut arrived = None;
-        side.links.take_arrived(1, |one| arrived = Some(one));
+        member.links.take_arrived(1, |one| arrived = Some(one));
         match arrived {
             Some(Arrived::Unreachable(_) | Arrived::Down(_)) | None => {}
             Some(arrived) => return arrived,
@@ -181,15 +184,15 @@ fn heartbeat(from: u64, to: u64) -> Message {
     }
 }
 
-fn send(side: &Side, message: Message) -> Vec<Message> {
+fn send(member: &TestMember, message: Message) -> Vec<Message> {
     let mut refused = Vec::new();
-    side.links.send([message].into_iter(), &mut refused);
-    side.links.flush();
+    member.links.send([message].into_iter(), &mut refused);
+    member.links.flush();
     refused
 }
 
-/// Messages of the members 1 and 2 to each other, small and large.
-async fn assert_messages_arrive(one: &Side, two: &Side) {
+/// Checks that small and large messages get through between members 1 and 2.
+async fn assert_messages_arrive(one: &TestMember, two: &TestMember) {
     for bytes in [1, 100, 20_000, 2_000_000] {
         let message = append(1, 2, bytes);
         assert!(send(one, message.clone()).is_empty());
@@ -208,7 +211,7 @@ async fn assert_messages_arrive(one: &Side, two: &Side) {
 #[test]
 fn messages_and_parcels_arrive_whole_in_both_directions() {
     on_reactor(|| async {
-        let (one, two) = (side(local(1)), side(local(2)));
+        let (one, two) = (start_member(local(1)), start_member(local(2)));
         one.links
             .set_peers(vec![one.address.clone(), two.address.clone()]);
         two.links
@@ -234,14 +237,14 @@ fn messages_and_parcels_arrive_whole_in_both_directions() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_loses_messages_and_no_memory_is_held_for_it() {
+fn messages_to_a_peer_that_does_not_read_are_dropped() {
     on_reactor(|| async {
-        let (one, two) = (side(local(1)), side(local(2)));
+        let (one, two) = (start_member(local(1)), start_member(local(2)));
         one.links.set_peers(vec![two.address.clone()]);
         two.links.set_peers(vec![one.address.clone()]);
         until(|| one.activity.active_since(2).is_some()).await;
         reactor::sleep(Duration::from_millis(50)).await;
-        // Nobody takes what arrives at two: its inbox fills, then the sockets, then the queue.
+        // Member 2 does not drain its inbox, so the inbox fills up, then the sockets, then the send queue.
         let message = append(1, 2, 1 << 20);
         let mut unreachable = false;
         for _ in 0..200 {
@@ -265,7 +268,7 @@ fn a_peer_that_does_not_read_loses_messages_and_no_memory_is_held_for_it() {
             matches!(refused[0].body, Body::ProposeRefused { id: 77 }),
             "{refused:?}"
         );
-        // What is urgent passes by.
+        // Heartbeats use the other lane and still get through.
         send(&one, heartbeat(1, 2));
         let mut found = false;
         while !found {
@@ -280,14 +283,14 @@ fn a_peer_that_does_not_read_loses_messages_and_no_memory_is_held_for_it() {
     });
 }
 
-/// Greets a member by hand, and hears its answer.
-pub(super) async fn greet(at: &Side, hello: Hello) -> Result<Welcome, Refusal> {
+/// Sends a hello to a member over a raw socket, and returns the response.
+pub(super) async fn send_hello(at: &TestMember, hello: Hello) -> Result<Welcome, Refusal> {
     let url = at.address.urls[0].to_string();
     let address = url.trim_start_matches("http://").to_owned();
     let asked = std::thread::spawn(move || {
         let mut stream = std::net::TcpStream::connect(&address).unwrap();
-        let patience = Some(Duration::from_secs(20));
-        stream.set_read_timeout(patience).unwrap();
+        let timeout = Some(Duration::from_secs(20));
+        stream.set_read_timeout(timeout).unwrap();
         let mut output = Output::default();
         hello.push(&mut output);
         stream.write_all(&output.to_vec()).unwrap();
@@ -313,10 +316,11 @@ pub(super) async fn greet(at: &Side, hello: Hello) -> Result<Welcome, Refusal> {
 }
 
 #[test]
-fn strangers_get_no_link_and_are_told_why() {
+fn invalid_hellos_are_rejected_with_a_reason() {
     on_reactor(|| async {
-        let here = side(local(1));
-        here.links.set_peers(vec![side(local(2)).address.clone()]);
+        let here = start_member(local(1));
+        here.links
+            .set_peers(vec![start_member(local(2)).address.clone()]);
         here.links.set_removed([3]);
         here.links.set_has_leader(true);
         let right = Hello::new(&local(2), 1, Lane::Prompt);
@@ -345,24 +349,26 @@ fn strangers_get_no_link_and_are_told_why() {
                 "another process is connected as member 1",
             ),
         ] {
-            let refusal = greet(&here, hello).await.unwrap_err();
+            let refusal = send_hello(&here, hello).await.unwrap_err();
             assert!(refusal.to_string().contains(text), "{refusal}");
         }
-        assert!(greet(&here, right).await.is_ok());
-        let removed = side(local(3));
+        assert!(send_hello(&here, right).await.is_ok());
+        let removed = start_member(local(3));
         removed.links.set_peers(vec![here.address.clone()]);
         assert!(matches!(next(&removed).await, Arrived::Removed { by: 1 }));
     });
 }
 
 #[test]
-fn a_member_without_a_leader_takes_a_link_from_one_that_it_does_not_know() {
+fn a_member_without_a_leader_accepts_an_unknown_peer() {
     on_reactor(|| async {
-        let here = side(local(1));
-        // The only peer that it knows is no longer there.
-        here.links
-            .set_peers(vec![here.address.clone(), side(local(2)).address.clone()]);
-        let newcomer = side(local(4));
+        let here = start_member(local(1));
+        // The only peer that it knows is down.
+        here.links.set_peers(vec![
+            here.address.clone(),
+            start_member(local(2)).address.clone(),
+        ]);
+        let newcomer = start_member(local(4));
         newcomer
             .links
             .set_peers(vec![here.address.clone(), newcomer.address.clone()]);
@@ -372,7 +378,7 @@ fn a_member_without_a_leader_takes_a_link_from_one_that_it_does_not_know() {
             next(&here).await,
             Arrived::Message { from: 4, .. }
         ));
-        // It is answered where it says that it is found.
+        // Responses go to the URL in the newcomer's hello.
         let answered = async {
             loop {
                 send(&here, heartbeat(1, 4));
@@ -386,19 +392,23 @@ fn a_member_without_a_leader_takes_a_link_from_one_that_it_does_not_know() {
             ));
         };
         futures_lite::future::or(heard, answered).await;
-        assert_eq!(here.activity.active_since(4), None, "it counts for nothing");
+        assert_eq!(
+            here.activity.active_since(4),
+            None,
+            "a remote is not tracked as active"
+        );
         assert!(!here.activity.has_had_quorum_since(Instant::now()));
-        // Neither one that does not say where it is found, nor anybody once there is a leader.
+        // An unknown member is rejected if its hello has no URL, or once there is a leader.
         let silent = Hello::new(&local(5), 1, Lane::Prompt);
-        assert!(greet(&here, silent.clone()).await.is_err());
+        assert!(send_hello(&here, silent.clone()).await.is_err());
         here.links.set_has_leader(true);
         let url = vec!["http://127.0.0.1:1".to_owned()];
-        assert!(greet(&here, silent.with_peer_urls(url)).await.is_err());
+        assert!(send_hello(&here, silent.with_peer_urls(url)).await.is_err());
         // The newcomer turns out to be a member.
         here.links
             .set_peers(vec![here.address.clone(), newcomer.address.clone()]);
         until(|| here.activity.active_since(4).is_some()).await;
-        // And later to be removed.
+        // Later it is removed.
         here.links.set_peers(vec![here.address.clone()]);
         here.links.set_removed([4]);
         here.links.set_has_leader(false);
@@ -407,19 +417,21 @@ fn a_member_without_a_leader_takes_a_link_from_one_that_it_does_not_know() {
 }
 
 #[test]
-fn a_member_that_is_not_known_is_answered_where_it_is_found_now() {
+fn an_unknown_peer_is_dialed_at_its_latest_address() {
     on_reactor(|| async {
-        let here = side(local(1));
-        here.links
-            .set_peers(vec![here.address.clone(), side(local(2)).address.clone()]);
-        let first = side(local(4));
+        let here = start_member(local(1));
+        here.links.set_peers(vec![
+            here.address.clone(),
+            start_member(local(2)).address.clone(),
+        ]);
+        let first = start_member(local(4));
         first
             .links
             .set_peers(vec![here.address.clone(), first.address.clone()]);
         until(|| first.activity.active_since(1).is_some()).await;
         first.end();
-        // It is started again elsewhere, before it is forgotten.
-        let again = side(Local {
+        // It restarts at another address before the remote expires.
+        let again = start_member(Local {
             process: 5,
             ..local(4)
         });
@@ -444,80 +456,87 @@ fn a_member_that_is_not_known_is_answered_where_it_is_found_now() {
 }
 
 #[test]
-fn a_stranger_is_not_believed_that_this_member_was_removed() {
+fn a_removal_notice_from_an_unknown_peer_is_ignored() {
     on_reactor(|| async {
-        let here = side(local(1));
+        let here = start_member(local(1));
         here.links.set_peers(vec![here.address.clone()]);
-        let stranger = side(local(4));
-        stranger
+        let unknown_peer = start_member(local(4));
+        unknown_peer
             .links
-            .set_peers(vec![here.address.clone(), stranger.address.clone()]);
-        stranger.links.set_removed([1]);
-        // It is dialled back, and says so.
-        until(|| stranger.activity.active_since(1).is_some()).await;
+            .set_peers(vec![here.address.clone(), unknown_peer.address.clone()]);
+        unknown_peer.links.set_removed([1]);
+        // The remote is dialed back and reports the removal.
+        until(|| unknown_peer.activity.active_since(1).is_some()).await;
         for _ in 0..50 {
             reactor::sleep(Duration::from_millis(10)).await;
             here.links.take_arrived(100, |arrived| {
                 assert!(!matches!(arrived, Arrived::Removed { .. }), "{arrived:?}");
             });
         }
-        // A member is.
+        // The same report from a member is trusted.
         here.links
-            .set_peers(vec![here.address.clone(), stranger.address.clone()]);
+            .set_peers(vec![here.address.clone(), unknown_peer.address.clone()]);
         while !matches!(next(&here).await, Arrived::Removed { by: 4 }) {}
     });
 }
 
 #[test]
-fn strangers_without_a_leader_to_ask_are_few() {
+fn the_number_of_unknown_peers_is_limited() {
     on_reactor(|| async {
-        let here = side(local(1));
+        let here = start_member(local(1));
         let mut taken = 0;
         for member in 10..30 {
             let hello = Hello::new(&local(member), 1, Lane::Prompt)
                 .with_peer_urls(vec!["http://127.0.0.1:1".to_owned()]);
-            taken += usize::from(greet(&here, hello).await.is_ok());
+            taken += usize::from(send_hello(&here, hello).await.is_ok());
         }
         assert_eq!(taken, 8);
     });
 }
 
-/// A member with a certificate of `authority` that believes `believed`.
-pub(super) fn secured(folder: &Path, id: u64, authority: &Authority, believed: &Path) -> Plan {
+/// A member with a certificate from `authority` that trusts the CA file `trusted_ca`.
+pub(super) fn secured(
+    folder: &Path,
+    id: u64,
+    authority: &Authority,
+    trusted_ca: &Path,
+) -> MemberBuilder {
     let files = authority.certify(folder, &format!("m{id}"), Subject::LOCAL);
     let config = Config {
         listen_peer_urls: vec![Url::parse("https://127.0.0.1:1").unwrap()],
         peer_transport_security: TransportSecurity {
             cert_file: files.certificate,
             key_file: files.key,
-            trusted_ca_file: believed.to_owned(),
+            trusted_ca_file: trusted_ca.to_owned(),
             ..TransportSecurity::default()
         },
         ..Config::default()
     };
-    Plan {
+    MemberBuilder {
         scheme: "https",
         credentials: Credentials::for_peers(&config).unwrap(),
-        ..Plan::new(local(id))
+        ..MemberBuilder::new(local(id))
     }
 }
 
 #[test]
-fn links_over_tls_carry_everything_and_refuse_another_authority() {
+fn tls_links_carry_messages_and_reject_an_untrusted_ca() {
     on_reactor(|| async {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("ours");
-        let believed = authority.write(folder.path());
-        let one = secured(folder.path(), 1, &authority, &believed).start();
-        let two = secured(folder.path(), 2, &authority, &believed).start();
-        let stranger = Authority::new("theirs");
-        let three = secured(folder.path(), 3, &stranger, &believed).start();
-        let all: Vec<PeerAddress> = [&one, &two, &three].map(|side| side.address.clone()).into();
-        for side in [&one, &two, &three] {
-            side.links.set_peers(all.clone());
+        let trusted_ca = authority.write(folder.path());
+        let one = secured(folder.path(), 1, &authority, &trusted_ca).start();
+        let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
+        let unknown_peer = Authority::new("theirs");
+        let three = secured(folder.path(), 3, &unknown_peer, &trusted_ca).start();
+        let all: Vec<PeerAddress> = [&one, &two, &three]
+            .map(|member| member.address.clone())
+            .into();
+        for member in [&one, &two, &three] {
+            member.links.set_peers(all.clone());
         }
-        // One that does not know that the others speak TLS.
-        let plain = side(local(2));
+        // A member that dials a TLS peer in plaintext.
+        let plain = start_member(local(2));
         let mut bare = one.address.clone();
         let url = bare.urls[0].to_string().replace("https", "http");
         bare.urls = vec![Url::parse(&url).unwrap()];
@@ -526,11 +545,11 @@ fn links_over_tls_carry_everything_and_refuse_another_authority() {
             .await;
         reactor::sleep(Duration::from_millis(100)).await;
         assert_messages_arrive(&one, &two).await;
-        for side in [&one, &two] {
-            assert_eq!(side.activity.active_since(3), None);
+        for member in [&one, &two] {
+            assert_eq!(member.activity.active_since(3), None);
         }
-        for side in [&three, &plain] {
-            assert_eq!(side.activity.active_since(1), None);
+        for member in [&three, &plain] {
+            assert_eq!(member.activity.active_since(1), None);
         }
     });
 }
@@ -538,12 +557,12 @@ fn links_over_tls_carry_everything_and_refuse_another_authority() {
 #[test]
 fn a_second_process_of_a_member_is_refused_while_the_first_lives() {
     on_reactor(|| async {
-        let here = side(local(1));
-        let first = side(local(2));
+        let here = start_member(local(1));
+        let first = start_member(local(2));
         here.links.set_peers(vec![first.address.clone()]);
         first.links.set_peers(vec![here.address.clone()]);
         until(|| first.activity.active_since(1).is_some()).await;
-        let second = side(Local {
+        let second = start_member(Local {
             process: 5,
             ..local(2)
         });

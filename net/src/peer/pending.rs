@@ -1,4 +1,4 @@
-//! Connections that have not shown yet that they are links of members: only so many may stand around.
+//! Limits the number of connections on the peer port that are not established peer links.
 
 use crate::reactor::Signal;
 use crate::transport::Socket;
@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// Connections of one kind. When there are too many the one that has been there longest loses its place, so that nobody can
-/// keep a member out by doing nothing.
+/// A bounded set of connections. When it is full, the oldest is evicted, so that idle clients cannot lock members out.
 #[derive(Debug)]
 pub(super) struct PendingConnections {
     limit: usize,
@@ -22,7 +21,7 @@ struct Pending {
     evicted: Signal,
 }
 
-/// The place of a connection among them, until this is dropped.
+/// A connection's entry in the set, which is removed on drop.
 #[derive(Debug)]
 pub(super) struct Admission {
     pending: Rc<PendingConnections>,
@@ -31,7 +30,7 @@ pub(super) struct Admission {
 }
 
 impl PendingConnections {
-    /// Nobody yet, and `limit` at most.
+    /// Creates an empty set with this capacity.
     pub(super) fn new(limit: usize) -> Rc<Self> {
         Rc::new(PendingConnections {
             limit,
@@ -40,7 +39,7 @@ impl PendingConnections {
         })
     }
 
-    /// Takes a connection in.
+    /// Adds a connection, evicting the oldest if the set is full.
     pub(super) fn admit(self: &Rc<Self>, socket: &Rc<Socket>) -> Admission {
         let number = self.next.replace(self.next.get() + 1);
         let connection = Rc::new(Pending {
@@ -64,8 +63,8 @@ impl PendingConnections {
 }
 
 impl Admission {
-    /// Does what is to be done for the connection; `None` if it loses its place before the end. Then the work is dropped at
-    /// once, whatever it waits for: what it holds is needed for others.
+    /// Runs `work`, or returns `None` if the connection is evicted first. The work is then dropped immediately, which frees its
+    /// resources for other connections.
     pub(super) async fn unless_evicted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         futures_lite::future::or(async { Some(work.await) }, async {
             self.connection.evicted.wait().await;

@@ -1,4 +1,4 @@
-//! The peer port: links of other members, and HTTP/1 for tools and for members that join.
+//! The peer port, which accepts links from other members, and HTTP/1 from tools and joining members.
 
 use super::incoming::{self, Accepted};
 use super::links::Links;
@@ -15,27 +15,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections that the port serves at a time.
-const CONNECTIONS: usize = 1024;
+/// The maximum number of concurrent connections.
+const MAX_CONNECTIONS: usize = 1024;
 
-/// How long a connection may take for its handshake, and be silent before it says what it is.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for a new connection to complete its TLS handshake and send its first bytes.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection that is refused is dropped when the other side has heard so, or after this time.
-const FAREWELL: Duration = Duration::from_millis(500);
+/// How long a rejected connection stays open so that the client can read the TLS alert.
+const LINGER: Duration = Duration::from_millis(500);
 
-/// The part of this reactor's time that handshakes may take while others need it too, in thousandths of what the rest has:
-/// whoever shakes hands over and over must not keep a member from its heartbeats.
+/// The CPU share of TLS handshakes on a busy reactor, in thousandths of the share of other work. A flood of handshakes must not
+/// delay heartbeats.
 const HANDSHAKE_SHARES: usize = 100;
 
-/// How a client of TLS begins: the content type of a handshake, and the major version.
+/// The first bytes from a TLS client: the handshake content type and the major version.
 const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
-/// Serves HTTP/1 on a connection whose first bytes have been read, to its end.
+/// Serves HTTP/1 on a connection until it closes. The second argument holds the bytes that were already read.
 pub(crate) type HttpHandler =
     Rc<dyn Fn(Rc<TransportStream>, Vec<u8>) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// The port at work, on the sequencer's reactor. It ends when this is dropped.
+/// The running peer port, on the sequencer's reactor. It closes when this is dropped.
 pub(crate) struct PeerPort {
     _tasks: Vec<reactor::Task<()>>,
 }
@@ -44,23 +44,23 @@ struct Shared {
     links: Rc<Links>,
     http: HttpHandler,
     credentials: Arc<Credentials>,
-    /// Where handshakes run, if there are any.
+    /// The background queue for TLS handshakes, if any listener uses TLS.
     handshakes: Option<Background>,
-    /// Connections that have not said yet what they are, and links whose greeting was not accepted yet.
-    fresh: Rc<PendingConnections>,
-    /// Connections of HTTP.
-    asking: Rc<PendingConnections>,
+    /// Connections whose protocol is not known yet, and links whose hello has not been accepted yet.
+    unidentified: Rc<PendingConnections>,
+    /// HTTP connections.
+    http_connections: Rc<PendingConnections>,
 }
 
-/// Fresh connections at a time. Together with those that ask they are far fewer than [`CONNECTIONS`]; links, of which there
-/// are few for each member, come on top. So accepting never comes to a halt.
-const FRESH: usize = 256;
+/// The maximum number of unidentified connections. Together with the HTTP connections and the few links per member, this stays far
+/// below [`MAX_CONNECTIONS`], so accepting never stalls.
+const MAX_UNIDENTIFIED: usize = 256;
 
-/// Connections of HTTP at a time.
-const ASKING: usize = 64;
+/// The maximum number of HTTP connections.
+const MAX_HTTP: usize = 64;
 
 impl PeerPort {
-    /// Begins to accept.
+    /// Starts accepting connections.
     pub(crate) fn start(
         listeners: Vec<UrlListener>,
         links: &Rc<Links>,
@@ -73,15 +73,15 @@ impl PeerPort {
             http,
             credentials: Arc::clone(&links.options.credentials),
             handshakes: is_secure.then(queue),
-            fresh: PendingConnections::new(FRESH),
-            asking: PendingConnections::new(ASKING),
+            unidentified: PendingConnections::new(MAX_UNIDENTIFIED),
+            http_connections: PendingConnections::new(MAX_HTTP),
         });
         let capacity = Capacity {
             system: 1,
-            client: CONNECTIONS,
+            client: MAX_CONNECTIONS,
         };
         let (sender, arrivals) = mailbox(capacity);
-        let placement = Placement::new(vec![sender], CONNECTIONS);
+        let placement = Placement::new(vec![sender], MAX_CONNECTIONS);
         let mut tasks = vec![reactor::spawn(receive(shared, arrivals))];
         for listener in listeners {
             let acceptor = Acceptor::new(listener, placement.clone());
@@ -94,7 +94,7 @@ impl PeerPort {
 async fn receive(shared: Rc<Shared>, mut arrivals: MailboxReceiver<Arrival>) {
     loop {
         arrivals.ready().await;
-        arrivals.drain(CONNECTIONS, |_, arrival| {
+        arrivals.drain(MAX_CONNECTIONS, |_, arrival| {
             reactor::spawn(serve(Rc::clone(&shared), arrival)).detach();
         });
         reactor::yield_if_needed().await;
@@ -108,22 +108,22 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
         is_secure,
         detects_tls: _,
         slot,
-        // The address that members use takes whatever they send.
+        // The peer port accepts all protocols.
         traffic: _,
     } = arrival;
     let socket = Rc::new(Socket::new(stream));
-    let place = shared.fresh.admit(&socket);
-    let welcoming = welcome(&shared, Rc::clone(&socket), remote, is_secure);
-    let welcomed = place.unless_evicted(welcoming).await.flatten();
-    match welcomed {
-        Some(Welcomed::Link(link)) => {
-            drop(place);
+    let admission = shared.unidentified.admit(&socket);
+    let identifying = identify(&shared, Rc::clone(&socket), remote, is_secure);
+    let identified = admission.unless_evicted(identifying).await.flatten();
+    match identified {
+        Some(Identified::Link(link)) => {
+            drop(admission);
             incoming::serve(&shared.links, link).await;
         }
-        Some(Welcomed::Question { stream, first }) => {
-            drop(place);
-            let place = shared.asking.admit(&socket);
-            place.unless_evicted((shared.http)(stream, first)).await;
+        Some(Identified::Http { stream, first }) => {
+            drop(admission);
+            let admission = shared.http_connections.admit(&socket);
+            admission.unless_evicted((shared.http)(stream, first)).await;
         }
         None => {}
     }
@@ -131,95 +131,96 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
     drop(slot);
 }
 
-/// A connection that may stay.
-enum Welcomed {
-    /// Of a member.
+/// An accepted connection.
+enum Identified {
+    /// A link from a member.
     Link(Accepted),
-    /// Of somebody who asks over HTTP.
-    Question {
+    /// An HTTP client.
+    Http {
         stream: Rc<TransportStream>,
-        /// What has been said.
+        /// The bytes that were already read.
         first: Vec<u8>,
     },
 }
 
-/// Finds out what a connection is; `None` if it has nothing to do here, which it is told.
-async fn welcome(
+/// Detects a connection's protocol and accepts it. Returns `None` if the connection is rejected or closes.
+async fn identify(
     shared: &Rc<Shared>,
     socket: Rc<Socket>,
     remote: RemoteAddress,
     is_secure: bool,
-) -> Option<Welcomed> {
+) -> Option<Identified> {
     let owner = Rc::clone(shared);
-    let beginning = async move {
-        futures_lite::future::or(begin(&owner, socket, &remote, is_secure), async {
-            reactor::sleep(PATIENCE).await;
+    let preface = async move {
+        futures_lite::future::or(read_preface(&owner, socket, &remote, is_secure), async {
+            reactor::sleep(HANDSHAKE_TIMEOUT).await;
             None
         })
         .await
     };
-    let beginning = match shared.handshakes.filter(|_| is_secure) {
-        Some(queue) => queue.spawn(beginning).await,
-        None => beginning.await,
+    let preface = match shared.handshakes.filter(|_| is_secure) {
+        Some(queue) => queue.spawn(preface).await,
+        None => preface.await,
     };
-    let Beginning {
+    let Preface {
         stream,
         first,
-        objection,
-    } = beginning?;
+        rejection,
+    } = preface?;
     let is_link = first.starts_with(MAGIC);
-    match objection {
-        Some(objection) => {
+    match rejection {
+        Some(rejection) => {
             if is_link {
-                incoming::refuse(&stream, &objection).await;
+                incoming::refuse(&stream, &rejection).await;
             }
             stream.close();
             None
         }
         None if is_link => {
             let accepted = incoming::accept(&shared.links, stream, first).await;
-            accepted.map(Welcomed::Link)
+            accepted.map(Identified::Link)
         }
-        None => Some(Welcomed::Question { stream, first }),
+        None => Some(Identified::Http { stream, first }),
     }
 }
 
-/// A connection that has begun to speak.
-struct Beginning {
+/// A connection that has sent its first bytes.
+struct Preface {
     stream: Rc<TransportStream>,
-    /// What it has said.
+    /// The bytes read so far.
     first: Vec<u8>,
-    /// Why it is not served.
-    objection: Option<String>,
+    /// The reason to reject the connection, if any.
+    rejection: Option<String>,
 }
 
-/// Hears what a connection is, after the handshake if there is one; `None` if it ends before.
-async fn begin(
+/// Performs the TLS handshake, if any, and reads the first bytes. Returns `None` if the connection closes first.
+async fn read_preface(
     shared: &Shared,
     socket: Rc<Socket>,
     remote: &RemoteAddress,
     is_secure: bool,
-) -> Option<Beginning> {
-    let (stream, objection) = match is_secure {
-        true => encrypt(shared, socket, remote).await?,
-        false => (TransportStream::plain(socket), None),
+) -> Option<Preface> {
+    let (stream, rejection) = if is_secure {
+        encrypt(shared, socket, remote).await?
+    } else {
+        (TransportStream::plain(socket), None)
     };
     let stream = Rc::new(stream);
     let first = first_bytes(&stream).await?;
     if !is_secure && first.starts_with(TLS_HANDSHAKE) {
-        let error = "the other side speaks TLS, and this port does not: compare the peer URLs and --listen-peer-urls";
+        let error = "the client uses TLS, but this port does not: compare the peer URLs with --listen-peer-urls";
         shared.links.rejections.report("peer", remote, "", error);
         return None;
     }
-    Some(Beginning {
+    Some(Preface {
         stream,
         first,
-        objection,
+        rejection,
     })
 }
 
-/// Makes the connection one of TLS; and what speaks against the one who has connected. The files are looked at by a thread
-/// that may wait, and not before the other side has said something: to connect alone costs this member nothing.
+/// Performs the TLS handshake. Also returns the reason to reject the client, if any. The certificate files are checked on a
+/// blocking thread, and only after the client has sent data, so that an idle connection costs nothing.
 async fn encrypt(
     shared: &Shared,
     socket: Rc<Socket>,
@@ -242,12 +243,12 @@ async fn encrypt(
             .rejections
             .report("peer", remote, &name, &error.to_string());
         futures_lite::future::or(stream.linger(), async {
-            reactor::sleep(FAREWELL).await;
+            reactor::sleep(LINGER).await;
         })
         .await;
         return None;
     }
-    let mut objection = None;
+    let mut rejection = None;
     if shared.credentials.checks_origin()
         && let (Some(certificate), RemoteAddress::Ip(from)) = (stream.certificate(), remote)
     {
@@ -258,13 +259,13 @@ async fn encrypt(
                 .links
                 .rejections
                 .report("peer", remote, &name, &error);
-            objection = Some(error);
+            rejection = Some(error);
         }
     }
-    Some((TransportStream::encrypted(stream), objection))
+    Some((TransportStream::encrypted(stream), rejection))
 }
 
-/// Reads until the bytes are, or cannot become, the beginning of a link; `None` if the connection ends before.
+/// Reads until it is clear whether the connection starts with the link magic. Returns `None` if it closes first.
 async fn first_bytes(stream: &TransportStream) -> Option<Vec<u8>> {
     let mut first = Vec::new();
     let mut buffer = [0; 512];

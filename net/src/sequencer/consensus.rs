@@ -1,6 +1,6 @@
-//! What reactors ask of the consensus through their gates: changes of the members, and of the leader.
+//! Raft operations that reactors request from the sequencer: membership changes, leadership transfers and progress queries.
 
-use super::gate::Gate;
+use super::handle::SequencerHandle;
 use super::slots::{Ticket, Waiter};
 use super::{Failure, Reply, Submission};
 use crate::reactor::Priority;
@@ -10,30 +10,30 @@ use reeve_node::{MemberAction, MemberChange, Node, ProposalRefusal};
 use reeve_raft::{ProposeError, TransferError};
 use std::time::Instant;
 
-/// What the consensus can be asked.
+/// A request for Raft that does not append to the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConsensusQuery {
-    /// Hand leadership to this member. The answer only says that it has begun.
+    /// Transfer leadership to this member. The reply only confirms that the transfer has started.
     TransferTo(u64),
-    /// How far this member is. Only the leader knows.
+    /// Report this member's replication progress. Only the leader tracks it.
     Progress(u64),
 }
 
-/// How far a member is, as its leader knows it.
+/// A member's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberProgress {
-    /// The last index that is durable there; `None` if it does not belong to the cluster.
+    /// The member's last durable index; `None` if it is not in the cluster.
     pub(crate) member: Option<u64>,
-    /// The last index that is durable on the leader itself.
+    /// The leader's last durable index.
     pub(crate) leader: u64,
 }
 
-impl Gate {
-    /// Proposes a change of a member, and waits until it is applied here.
+impl SequencerHandle {
+    /// Proposes a membership change and waits until it is applied on this member.
     ///
     /// # Errors
-    /// [`Failure::Refused`] if the change does not fit; [`Failure::Busy`] if another change is under way or
-    /// nobody leads: nothing of the change is in the log then.
+    /// [`Failure::Refused`] if the change is invalid. [`Failure::Busy`] if another change is in progress or there is no leader; the
+    /// change is then not in the log.
     pub(crate) async fn change_member(
         &self,
         member: u64,
@@ -53,31 +53,31 @@ impl Gate {
         reply.await.map(drop)
     }
 
-    /// Begins to hand leadership to a member.
+    /// Starts a leadership transfer.
     ///
     /// # Errors
     /// [`Failure::NotLeader`] or [`Failure::BadTransferee`].
     pub(crate) async fn transfer_leadership(&self, to: u64) -> Result<(), Failure> {
-        self.ask(ConsensusQuery::TransferTo(to)).await.map(drop)
+        self.query(ConsensusQuery::TransferTo(to)).await.map(drop)
     }
 
-    /// How far a member is.
+    /// Returns a member's replication progress.
     ///
     /// # Errors
     /// [`Failure::NotLeader`].
     pub(crate) async fn learner_progress(&self, member: u64) -> Result<MemberProgress, Failure> {
-        match self.ask(ConsensusQuery::Progress(member)).await? {
+        match self.query(ConsensusQuery::Progress(member)).await? {
             Reply::Progress(progress) => Ok(progress),
-            _ => unreachable!("a question about progress is answered by it"),
+            _ => unreachable!("a progress query gets a progress reply"),
         }
     }
 
-    async fn ask(&self, query: ConsensusQuery) -> Result<Reply, Failure> {
+    async fn query(&self, query: ConsensusQuery) -> Result<Reply, Failure> {
         self.submit(|sequence| Submission::Consensus { sequence, query })
             .await
     }
 
-    /// Sends something that takes one slot, and waits for its reply.
+    /// Reserves a reply slot, sends the submission and waits for the reply.
     pub(super) async fn submit(
         &self,
         submission: impl FnOnce(u64) -> Submission,
@@ -97,7 +97,7 @@ impl Gate {
     }
 }
 
-/// Proposes a change; the failure if it is not taken.
+/// Proposes a membership change. Returns the failure if the node rejects it.
 pub(super) fn propose_change<D: Disk>(
     node: &mut Node<D>,
     change: &MemberChange,
@@ -119,11 +119,11 @@ pub(super) fn propose_change<D: Disk>(
     })
 }
 
-/// Answers a question at once.
+/// Handles a query synchronously.
 pub(super) fn answer<D: Disk>(node: &mut Node<D>, query: ConsensusQuery) -> Result<Reply, Failure> {
     match query {
         ConsensusQuery::TransferTo(to) => match node.transfer_leadership(to) {
-            // A leader that is to hand over to itself has done so.
+            // A transfer from the leader to itself succeeds trivially.
             Ok(()) | Err(TransferError::AlreadyLeader { .. }) => Ok(Reply::Begun),
             Err(TransferError::NotLeader { .. }) => Err(Failure::NotLeader),
             Err(TransferError::NotVoter { .. }) => Err(Failure::BadTransferee),
@@ -144,8 +144,8 @@ pub(super) fn answer<D: Disk>(node: &mut Node<D>, query: ConsensusQuery) -> Resu
     }
 }
 
-impl Gate {
-    /// The number under which the answer to a ticket of this reactor comes.
+impl SequencerHandle {
+    /// The sequence number that routes a reply to this reactor and the ticket's slot.
     fn sequence(&self, ticket: Ticket) -> u64 {
         ticket.pack(self.reactor())
     }

@@ -1,16 +1,16 @@
-//! A reactor's way to a defragmentation.
+//! Starts a defragmentation from a reactor and waits for it.
 
-use super::gate::Gate;
+use super::handle::SequencerHandle;
 use super::{Failure, Submission};
 use crate::reactor;
 use std::time::Duration;
 
-/// How often it is looked whether it is over.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// How often to check whether the defragmentation has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-impl Gate {
-    /// Gives back the room of this member's page file that is not needed. Returns when that is done, or when one that was
-    /// under way is done; it goes on if nobody waits any more.
+impl SequencerHandle {
+    /// Returns unused space in this member's page file to the file system. If a defragmentation is already running, waits for that
+    /// one instead. Dropping the future does not cancel it.
     ///
     /// # Errors
     /// [`Failure::Stopped`].
@@ -19,7 +19,7 @@ impl Gate {
             .await?;
         while self.published.is_defragmenting() {
             self.published.check_serving()?;
-            reactor::sleep(INTERVAL).await;
+            reactor::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

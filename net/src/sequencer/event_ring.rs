@@ -1,7 +1,7 @@
-//! The ring of recent events, shared by all reactors.
+//! A ring buffer of recent watch events, shared by all reactors.
 //!
-//! The sequencer appends the events of each batch once; each reactor reads them at its own pace. The ring is bounded by
-//! bytes: a reactor, or a watcher, that falls behind its oldest batch reads what it missed from the store.
+//! The sequencer appends each batch of events once, and each reactor reads them at its own pace. The ring is bounded in bytes: a
+//! reactor or watcher that falls behind the oldest batch reads the missed events from the store.
 
 use crate::sync::{AtomicU64, AtomicUsize, Mutex, fence};
 use reeve_engine::mvcc::Events;
@@ -9,25 +9,25 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-/// Bytes that the ring keeps at most.
+/// The maximum size of the ring.
 const RING_BYTES: usize = 32 << 20;
 
-/// Memory of a batch, and of each of its events, besides the encoded messages.
+/// Memory overhead per batch and per event, in addition to the encoded messages.
 const BATCH_OVERHEAD: usize = 256;
 const EVENT_OVERHEAD: usize = 80;
 
-/// Batches that the ring keeps, however small.
+/// The maximum number of batches, however small they are.
 pub(super) const RING_BATCHES: usize = 1 << 16;
 
 /// The events of one published root.
 #[derive(Debug)]
 pub(crate) struct EventBatch {
-    /// The revision before the first of this batch.
+    /// The revision just before this batch.
     pub(crate) after_revision: i64,
-    /// The current revision with this batch.
+    /// The last revision of this batch.
     pub(crate) revision: i64,
-    /// What happened in between. `None` after a snapshot, and if nobody was known to watch when some of it happened: whoever has begun
-    /// since finds the events in the store.
+    /// The events between the two revisions. `None` after a snapshot was installed, or if there were no watchers during part of the
+    /// batch. Watchers that started since then read the events from the store.
     pub(crate) events: Option<Events>,
 }
 
@@ -41,7 +41,7 @@ impl EventBatch {
 #[derive(Debug, Default)]
 struct Ring {
     batches: VecDeque<Arc<EventBatch>>,
-    /// Number of the first batch in `batches`.
+    /// The sequence number of the first batch in `batches`.
     first: u64,
     bytes: usize,
 }
@@ -50,7 +50,7 @@ struct Ring {
 pub(crate) struct EventRing {
     capacity: usize,
     ring: Mutex<Ring>,
-    /// Number of the batch that comes next, readable without the lock.
+    /// The sequence number of the next batch, readable without the lock.
     next: AtomicU64,
     watchers: AtomicUsize,
 }
@@ -62,7 +62,7 @@ impl Default for EventRing {
 }
 
 impl EventRing {
-    /// A ring that takes at most 1/32 of a memory limit.
+    /// Creates a ring that uses at most 1/32 of the memory limit.
     pub(crate) fn for_memory(memory: Option<u64>) -> Self {
         let share = memory.and_then(|bytes| usize::try_from(bytes / 32).ok());
         EventRing {
@@ -73,32 +73,32 @@ impl EventRing {
         }
     }
 
-    /// Whether anybody watches. While nobody does, batches need not be kept.
+    /// Whether there are any watchers. Without watchers, batches need not be kept.
     pub(crate) fn is_watched(&self) -> bool {
-        // The sequencer shows a root and then looks for watchers; a watcher counts itself in and then looks at the root. The
-        // two fences see to it that at least one of them sees the other.
+        // The sequencer publishes a root and then checks for watchers; a watcher registers and then reads the root. The two fences
+        // guarantee that at least one of them sees the other's write.
         fence(Ordering::SeqCst);
         self.watchers.load(Ordering::Acquire) > 0
     }
 
-    /// Counts a watcher in. From then on batches are kept; earlier ones may be missing.
+    /// Registers a watcher. Batches are kept from now on; earlier ones may be missing.
     pub(crate) fn add_watcher(&self) {
         self.watchers.fetch_add(1, Ordering::AcqRel);
         fence(Ordering::SeqCst);
     }
 
-    /// Counts a watcher out.
+    /// Unregisters a watcher.
     pub(crate) fn remove_watcher(&self) {
         let before = self.watchers.fetch_sub(1, Ordering::AcqRel);
-        assert!(before > 0, "a watcher is counted out once");
+        assert!(before > 0, "a watcher is unregistered only once");
     }
 
-    /// Number of the batch that comes next.
+    /// The sequence number of the next batch.
     pub(crate) fn next(&self) -> u64 {
         self.next.load(Ordering::Acquire)
     }
 
-    /// Appends a batch; the oldest ones make room.
+    /// Appends a batch, evicting the oldest ones if the ring is full.
     pub(crate) fn append(&self, batch: EventBatch) {
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.bytes += batch.bytes();
@@ -115,8 +115,8 @@ impl EventRing {
         self.next.store(next, Ordering::Release);
     }
 
-    /// The batches from number `from` on, at most `limit`, with the number of the first of them: greater than `from` if
-    /// the ring no longer has that one.
+    /// Returns up to `limit` batches starting at `from`, and the sequence number of the first. That number is greater than `from`
+    /// if batch `from` has been evicted.
     pub(crate) fn read(&self, from: u64, limit: usize) -> (u64, Vec<Arc<EventBatch>>) {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         let from = from.max(ring.first);

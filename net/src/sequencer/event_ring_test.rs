@@ -1,4 +1,4 @@
-//! Tests of the ring of recent events by one thread. Those of several are in `net/tests/interleavings`.
+//! Single-threaded tests of the event ring. The concurrent tests are in `net/tests/interleavings`.
 
 use super::event_ring::RING_BATCHES;
 use super::{EventBatch, EventRing};
@@ -13,7 +13,7 @@ fn batch(revision: i64) -> EventBatch {
 }
 
 #[test]
-fn readers_continue_where_they_were() {
+fn readers_resume_at_their_position() {
     let ring = EventRing::default();
     for revision in 2..5 {
         ring.append(batch(revision));
@@ -25,7 +25,7 @@ fn readers_continue_where_they_were() {
 }
 
 #[test]
-fn the_oldest_batches_make_room() {
+fn the_oldest_batches_are_evicted() {
     let ring = EventRing::default();
     for revision in 0..RING_BATCHES as i64 + 10 {
         ring.append(batch(revision + 2));

@@ -1,7 +1,7 @@
-//! Batches of lease requests on their way through the node, which handles them one by one.
+//! Tracks batches of lease requests while the node handles them one by one.
 //!
-//! The node accepts a limited number of requests. The rest wait here in arrival order, so an overload slows keepalive streams
-//! down instead of failing them. Memory is bounded by the reply slots of the reactors and the batch size of a stream.
+//! The node accepts a limited number of requests. The rest wait here in arrival order, so an overload slows keepalive streams down
+//! instead of failing them. Memory is bounded by the reply slots of the reactors and the batch size of a stream.
 
 use reeve_node::{LeaseAnswer, LeaseQuestion};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ struct Batch {
 #[derive(Debug)]
 pub(super) struct LeaseBatches {
     timeout: Duration,
-    /// By the number that follows their last request.
+    /// Keyed by the number that follows the batch's last request.
     batches: BTreeMap<u64, Batch>,
     /// The number of the next request to arrive.
     next: u64,

@@ -1,15 +1,15 @@
-//! Changes of the members in the log, in etcd's words.
+//! Logs membership changes, with etcd's messages.
 
 use crate::log::Shown;
 use reeve_engine::members::MemberTable;
 use reeve_node::{MemberAction, MemberChange, MembersChanged};
 
-/// Reports a change that has taken effect, or did not fit. `table` holds the members after it.
+/// Logs a change that was applied or rejected. `table` is the membership after the change.
 pub(super) fn report(own: u64, changed: &MembersChanged, table: &MemberTable) {
-    let told = changed.change.as_ref();
-    let told = told.and_then(|change| MemberChange::from_configuration_change(change).ok());
-    let Some(told) = told else { return };
-    let (own, member) = (format!("{own:x}"), format!("{:x}", told.member));
+    let entry = changed.change.as_ref();
+    let change = entry.and_then(|change| MemberChange::from_configuration_change(change).ok());
+    let Some(change) = change else { return };
+    let (own, member) = (format!("{own:x}"), format!("{:x}", change.member));
     if let Err(refusal) = &changed.outcome {
         crate::warn!(
             "Validation on configuration change failed",
@@ -19,7 +19,7 @@ pub(super) fn report(own: u64, changed: &MembersChanged, table: &MemberTable) {
         );
         return;
     }
-    match told.action {
+    match change.action {
         MemberAction::Add { record, .. } => crate::info!(
             "added member",
             "local-member-id" => own,
@@ -42,12 +42,12 @@ pub(super) fn report(own: u64, changed: &MembersChanged, table: &MemberTable) {
             "local-member-id" => own,
             "updated-remote-peer-id" => member,
             "updated-remote-peer-urls" => peer_urls,
-            "updated-remote-peer-is-learner" => table.members.get(&told.member).is_some_and(|it| it.learner),
+            "updated-remote-peer-is-learner" => table.members.get(&change.member).is_some_and(|record| record.learner),
         ),
     }
 }
 
-/// The lines of a member that has no part in its cluster any more. As with etcd, the first is what it ends for.
+/// Logs that this member was removed from its cluster. As in etcd, the first line gives the reason for the exit.
 pub(crate) fn report_own_removal(member: u64) {
     crate::warn!(
         "server error",

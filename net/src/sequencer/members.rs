@@ -1,4 +1,5 @@
-//! What the sequencer does when the members change: the links follow, the log tells, and a member that was removed leaves.
+//! The sequencer's reaction to membership changes: it updates the peer links, logs the change, and shuts down if this member was
+//! removed.
 
 use super::member_log;
 use super::task::Sequencer;
@@ -7,18 +8,18 @@ use crate::peer::PeerAddress;
 use reeve_engine::members::MemberRecord;
 use std::time::{Duration, Instant};
 
-/// A member that was removed stays for so long, so that what it knows reaches the others (etcd's number); and for so many
-/// heartbeats, with which a majority hears of it.
-const FAREWELL: Duration = Duration::from_secs(1);
-const FAREWELL_TICKS: u32 = 3;
+/// A removed member keeps running for this long, so that its last messages reach the others (etcd uses the same delay), and for at
+/// least this many heartbeats, so that a majority learns of the removal.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_TICKS: u32 = 3;
 
-fn farewell(tick: Duration) -> Duration {
-    FAREWELL.max(tick.saturating_mul(FAREWELL_TICKS))
+fn linger(tick: Duration) -> Duration {
+    LINGER.max(tick.saturating_mul(LINGER_TICKS))
 }
 
 impl Sequencer {
-    /// Takes note of the changes of this turn.
-    pub(super) fn note_members(&mut self) {
+    /// Handles the membership changes of this turn.
+    pub(super) fn handle_member_changes(&mut self) {
         if self.turn.members.is_empty() {
             return;
         }
@@ -26,19 +27,19 @@ impl Sequencer {
         for changed in self.turn.members.drain(..) {
             member_log::report(own, &changed, self.node.member_records());
         }
-        self.follow_members();
+        self.sync_members();
     }
 
-    /// The members may be others than before.
-    pub(super) fn follow_members(&mut self) {
+    /// Reacts to a possible change of the membership.
+    pub(super) fn sync_members(&mut self) {
         self.connect();
         if self.node.is_removed() {
-            self.leave_in(farewell(self.tick));
+            self.leave_in(linger(self.tick));
         }
     }
 
-    /// Has the links lead to the members. Until this member has found itself among them in its log, those that it knew
-    /// before count as well: they are the ones from whom it gets the log.
+    /// Updates the peer links to match the membership. Until this member has applied its own addition, it also connects to the
+    /// peers that it knew at bootstrap, because it gets the log from them.
     pub(super) fn connect(&self) {
         let table = self.node.member_records();
         let own = self.node.consensus().id();
@@ -54,13 +55,13 @@ impl Sequencer {
         self.links.set_removed(table.removed.iter().copied());
     }
 
-    /// This member has no part in the cluster any more.
+    /// Schedules the shutdown of this member, which was removed from the cluster.
     pub(super) fn leave_in(&mut self, time: Duration) {
-        self.farewell.get_or_insert_with(|| Instant::now() + time);
+        self.leave_at.get_or_insert_with(|| Instant::now() + time);
     }
 }
 
-/// Where a member is found.
+/// A member's ID and parsed peer URLs.
 fn address(member: &MemberRecord) -> PeerAddress {
     let urls = member
         .peer_urls
@@ -77,9 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_removed_stays_for_some_heartbeats() {
-        assert_eq!(farewell(Duration::from_millis(100)), FAREWELL);
-        let slow = farewell(Duration::from_secs(1));
+    fn a_removed_member_lingers_for_several_heartbeats() {
+        assert_eq!(linger(Duration::from_millis(100)), LINGER);
+        let slow = linger(Duration::from_secs(1));
         assert_eq!(slow, Duration::from_secs(3));
     }
 }

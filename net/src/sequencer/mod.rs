@@ -1,14 +1,15 @@
-//! The sequencer: the one reactor task that owns the node, and the gates through which all reactors reach it.
+//! The sequencer, which is the single task that owns the node, and the handles through which all reactors use it.
 
 mod consensus;
 mod defragmentation;
 mod event_ring;
 #[cfg(test)]
 mod event_ring_test;
-mod gate;
+mod handle;
 #[cfg(test)]
-mod gate_test;
-mod hand_over;
+mod handle_test;
+mod hash_cache;
+mod leadership_transfer;
 mod lease_batches;
 mod measured;
 mod member_log;
@@ -27,18 +28,17 @@ mod read_rounds;
 mod scrubber;
 mod slots;
 mod space_alarm;
-mod store_side;
+mod store_reader;
 mod task;
-mod told_hashes;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
 pub(crate) use event_ring::{EventBatch, EventRing};
-pub(crate) use gate::{Gate, RequestSettings, ServerIdentity};
+pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
 pub(crate) use member_log::report_own_removal;
 pub(crate) use oneshot::oneshot;
 pub(crate) use pager::Pager;
 pub(crate) use published::{Progress, Published};
-pub(crate) use store_side::{Replacements, StoreSide};
+pub(crate) use store_reader::{Replacements, StoreReader};
 pub(crate) use task::{Sequencer, Wiring};
 
 use bytes::Bytes;
@@ -47,153 +47,150 @@ use reeve_engine::command::{Refusal, RequestId};
 use reeve_node::{LeaseAnswer, LeaseQuestion, MemberChange};
 use std::sync::Arc;
 
-/// What reactors send to the sequencer.
+/// A message from a reactor to the sequencer.
 #[derive(Debug)]
 pub(crate) enum Submission {
-    /// Have this command committed and applied.
+    /// Commit and apply a command.
     Propose {
-        /// Whose it is; also part of the command.
+        /// The request ID, which is also encoded in the command.
         request: RequestId,
         /// The encoded command.
         command: Bytes,
     },
-    /// Say when a linearizable read may be served from the published root.
+    /// A ReadIndex request: report when the published root can serve linearizable reads.
     Read {
-        /// Number of the question, with its reactor: see [`read_id`].
+        /// The reactor and its request number; see [`read_id`].
         id: u64,
     },
-    /// Something about leases, or a keepalive.
+    /// A lease query or keepalive.
     Lease {
-        /// Reactor and slot that wait.
+        /// The reactor and slot that wait for the reply.
         sequence: u64,
-        /// What is asked.
         query: LeaseQuery,
     },
-    /// Have this change of a member committed and applied. Reactor and slot stand in its request id.
+    /// Commit and apply a membership change. Its request ID contains the reactor and slot.
     ChangeMember(Box<MemberChange>),
-    /// Something about the consensus.
+    /// A leadership transfer or progress query.
     Consensus {
-        /// Reactor and slot that wait.
+        /// The reactor and slot that wait for the reply.
         sequence: u64,
-        /// What is asked.
         query: ConsensusQuery,
     },
-    /// Begin to give back the room of the page file that is not needed.
+    /// Start defragmenting the page file.
     Defragment {
-        /// Reactor and slot that wait until it has begun.
+        /// The reactor and slot that wait for the defragmentation to start.
         sequence: u64,
     },
 }
 
-/// What can be asked about leases.
+/// A lease request that does not go through the Raft log.
 #[derive(Clone, Debug)]
 pub(crate) enum LeaseQuery {
     /// A batch of at least one renewal or TTL request for the leader.
     Leader(Vec<LeaseQuestion>),
-    /// The ids of all leases that this member knows.
+    /// List the IDs of all leases on this member.
     List,
 }
 
-/// What the sequencer sends to a reactor.
+/// A message from the sequencer to a reactor.
 #[derive(Debug)]
 pub(crate) enum ToReactor {
-    /// Answers to what the reactor has sent.
-    Answers(Vec<Answer>),
-    /// The questions with these numbers are answered: who waits for them may read now.
+    /// Replies to the reactor's submissions.
+    Replies(Vec<SlotReply>),
+    /// The ReadIndex requests with these IDs have completed, so their reads may proceed.
     Readable(Vec<u64>),
-    /// The event ring holds something new.
-    News,
+    /// The event ring has new batches.
+    Events,
 }
 
-/// Bits for the number of a question about reads. Above them is the reactor, one of at most 256, and the highest bit is
-/// free: the node uses ids with it.
+/// The number of low bits of a ReadIndex ID that hold the request number. The next 8 bits hold the reactor. The top bit is reserved
+/// for the node's own requests.
 const READ_NUMBER_BITS: u32 = 55;
 
 /// Set in the number of a read that only confirms the auth state.
 const AUTH_READ: u64 = 1 << (READ_NUMBER_BITS - 1);
 
-/// The name of a reactor's question about reads: unlike all others of this process.
+/// The process-wide unique ID of a reactor's ReadIndex request.
 pub(crate) fn read_id(reactor: usize, number: u64) -> u64 {
     (reactor as u64) << READ_NUMBER_BITS | number
 }
 
-/// The reactor and the number of a question.
-pub(crate) fn read_of_id(id: u64) -> (usize, u64) {
+/// Splits a ReadIndex ID into the reactor and the request number.
+pub(crate) fn split_read_id(id: u64) -> (usize, u64) {
     let number = id & ((1 << READ_NUMBER_BITS) - 1);
     ((id >> READ_NUMBER_BITS) as usize, number)
 }
 
-/// An answer of the sequencer.
+/// A reply, addressed to a reactor's slot.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    /// Reactor and slot that wait.
+pub(crate) struct SlotReply {
+    /// The reactor and slot that wait for the reply.
     pub(crate) sequence: u64,
-    /// What came of it.
     pub(crate) reply: Result<Reply, Failure>,
-    /// Milliseconds for which a command was being applied, if that took long.
+    /// How long the command took to apply, in milliseconds. Only reported for slow commands.
     pub(crate) applying_ms: u32,
 }
 
-/// What came of a submission.
+/// The result of a successful submission.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// The command was applied.
     Applied(Applied),
     /// The leader's responses to a batch, in request order.
     Lease(Vec<LeaseAnswer>),
-    /// The ids of all leases.
+    /// The IDs of all leases.
     Leases(Vec<i64>),
-    /// What was asked for is under way.
+    /// The requested operation has started.
     Begun,
-    /// How far a member is.
+    /// A member's replication progress.
     Progress(MemberProgress),
 }
 
-/// What comes of a proposal.
+/// The result of a proposal.
 pub(crate) type Outcome = Result<Applied, Failure>;
 
-/// Why a request is not answered as asked.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The request is against the rules, or against the state.
+    /// The request is invalid, or conflicts with the current state.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// More waits already than the server accepts.
-    #[error("too many requests wait")]
+    /// The server's limit of pending requests is reached.
+    #[error("too many pending requests")]
     TooManyRequests,
-    /// Above `--max-request-bytes`, or as a command more than an entry of the log may have.
+    /// The request exceeds `--max-request-bytes`, or its command exceeds the maximum size of a log entry.
     #[error("the request is too large")]
     TooLarge,
-    /// The quota is used up, or the disk is full.
+    /// The space quota is exceeded, or the disk is full.
     #[error("no space is left")]
     NoSpace,
-    /// Another member leads.
-    #[error("this member does not lead")]
+    /// This member is not the leader.
+    #[error("this member is not the leader")]
     NotLeader,
-    /// Leadership cannot be handed to that member.
-    #[error("leadership cannot be handed to that member")]
+    /// The transferee is not a voter.
+    #[error("leadership cannot be transferred to that member")]
     BadTransferee,
-    /// Something of the kind is under way already; nothing was done.
-    #[error("another change is under way")]
+    /// A conflicting operation is in progress. The request had no effect.
+    #[error("another change is in progress")]
     Busy,
-    /// It took too long. It may still be applied.
-    #[error("the request took too long")]
+    /// The request timed out. It may still be applied.
+    #[error("request timed out")]
     TimedOut,
-    /// It took too long, and the leader changed meanwhile. It may still be applied.
-    #[error("the request took too long, and the leader changed meanwhile")]
+    /// The request timed out during a leader change. It may still be applied.
+    #[error("request timed out during a leader change")]
     LeaderFailed,
-    /// It took too long, and the leader, or a quorum, could not be reached all the time. It may still be applied.
-    #[error("the request took too long, and the connection to the leader was lost meanwhile")]
+    /// The request timed out, and the connection to the leader or to a quorum was interrupted. It may still be applied.
+    #[error("request timed out after the connection to the leader was lost")]
     ConnectionLost,
-    /// Nobody led while it waited: it is not in any log.
-    #[error("there was no leader all the time")]
+    /// There was no leader for the whole time, so the request is not in any log.
+    #[error("request timed out while there was no leader")]
     Blocked,
     /// The server is stopping.
     #[error("the server is stopping")]
     Stopped,
-    /// Stored data is damaged.
+    /// Stored data is corrupt.
     #[error("{0}")]
-    Damaged(Arc<str>),
+    Corrupt(Arc<str>),
 }
 
 #[cfg(test)]
@@ -201,10 +198,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_about_reads_are_known_by_their_names_and_leave_the_highest_bit_free() {
+    fn read_ids_round_trip_and_leave_the_top_bit_free() {
         for (reactor, number) in [(0, 1), (3, 77), (255, (1 << READ_NUMBER_BITS) - 1)] {
             let id = read_id(reactor, number);
-            assert_eq!(read_of_id(id), (reactor, number));
+            assert_eq!(split_read_id(id), (reactor, number));
             assert_eq!(id >> 63, 0);
         }
     }

@@ -1,4 +1,4 @@
-//! A value that is handed over once, on the same reactor.
+//! A single-threaded channel for one value.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -12,13 +12,13 @@ struct State<T> {
     abandoned: bool,
 }
 
-/// The end that has the value.
+/// The sending half.
 pub(crate) struct OneshotSender<T>(Rc<RefCell<State<T>>>);
 
-/// The end that waits for it: `None` if the sender was dropped without a value.
+/// The receiving half. Resolves to `None` if the sender is dropped without sending.
 pub(crate) struct OneshotReceiver<T>(Rc<RefCell<State<T>>>);
 
-/// Both ends.
+/// Creates a channel.
 pub(crate) fn oneshot<T>() -> (OneshotSender<T>, OneshotReceiver<T>) {
     let state = Rc::new(RefCell::new(State {
         value: None,
@@ -29,7 +29,7 @@ pub(crate) fn oneshot<T>() -> (OneshotSender<T>, OneshotReceiver<T>) {
 }
 
 impl<T> OneshotSender<T> {
-    /// Hands it over.
+    /// Sends the value and wakes the receiver.
     pub(crate) fn send(self, value: T) {
         self.0.borrow_mut().value = Some(value);
     }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_arrives_and_a_broken_promise_is_noticed() {
+    fn the_receiver_gets_the_value_or_none_if_the_sender_is_dropped() {
         let mut context = Context::from_waker(Waker::noop());
         let (sender, mut receiver) = oneshot();
         assert_eq!(Pin::new(&mut receiver).poll(&mut context), Poll::Pending);

@@ -1,19 +1,19 @@
-//! Bringing pages in without stalling a reactor.
+//! Loads pages without blocking a reactor.
 //!
-//! A page that is not in memory costs a disk read. Reactors leave it to a helper thread and go on with other work. What the
-//! operating system holds already is only mapped and checked, which takes less time than handing it over: reactors do that
-//! themselves, a few pages at a time.
+//! A page that is not in memory costs a disk read, so reactors hand it to a loader thread and continue with other work. A page that
+//! is already in the kernel's page cache only has to be mapped and verified, which is faster than the handoff, so reactors load a
+//! few of those themselves.
 
 use crate::thread_reply::ThreadReply;
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
 use reeve_engine::pages::{Damage, PageFault, PageSpace};
 use std::sync::{Arc, OnceLock};
 
-/// Requests that may wait for the helper.
-const QUEUE: usize = 4096;
+/// The maximum number of queued load requests.
+const QUEUE_CAPACITY: usize = 4096;
 
-/// Faults that a reactor looks after itself if it need not wait for the disk; each takes a few microseconds.
-const FAULTS_AT_ONCE: usize = 8;
+/// The maximum number of cached pages that a reactor loads itself. Each takes a few microseconds.
+const MAX_INLINE_FAULTS: usize = 8;
 
 struct Request {
     space: Arc<PageSpace>,
@@ -22,10 +22,10 @@ struct Request {
 }
 
 impl Request {
-    /// Does what is asked for. A defect that ends it with a panic is an answer too: nobody waits for ever.
+    /// Loads the pages. A panic is reported as an error, so that the requester does not wait forever.
     fn serve(&self) {
-        let bring_in = || self.space.bring_in(&self.faults);
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(bring_in));
+        let load = || self.space.bring_in(&self.faults);
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(load));
         self.reply.give(match outcome {
             Ok(outcome) => outcome.map_err(PagerError::from),
             Err(_) => Err(PagerError::Panicked),
@@ -33,42 +33,42 @@ impl Request {
     }
 }
 
-/// Why pages could not be brought in.
+/// Why pages could not be loaded.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum PagerError {
-    /// A page is damaged.
+    /// A page is corrupt.
     #[error("{0}")]
-    Damage(Arc<Damage>),
-    /// Too many requests wait already.
-    #[error("too many reads wait for the disk")]
+    Corrupt(Arc<Damage>),
+    /// The queue is full.
+    #[error("too many reads are waiting for the disk")]
     Busy,
-    /// A defect of the server; its message is on stderr.
-    #[error("a thread that brings pages in has panicked")]
+    /// A loader thread panicked. The panic message is on stderr.
+    #[error("a page loader thread panicked")]
     Panicked,
     /// The server is stopping.
     #[error("the server is stopping")]
     Stopped,
 }
 
-/// The way to the helper threads. Cloned to every reactor.
+/// A handle to the loader threads. Each reactor has a clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Pager {
     requests: Sender<Request>,
     space: Arc<PageSpace>,
-    /// Damage that somebody has met on this member's disk.
-    damage: Arc<OnceLock<String>>,
+    /// The first corruption that any thread has found on this member's disk.
+    corruption: Arc<OnceLock<String>>,
 }
 
 impl From<Damage> for PagerError {
-    fn from(damage: Damage) -> Self {
-        PagerError::Damage(Arc::new(damage))
+    fn from(corruption: Damage) -> Self {
+        PagerError::Corrupt(Arc::new(corruption))
     }
 }
 
 impl Pager {
-    /// Starts `threads` helpers for the pages of `space`. They end when the last clone of the pager is dropped.
+    /// Starts `threads` loader threads for `space`. They exit when the last clone of the pager is dropped.
     pub(crate) fn start(space: &Arc<PageSpace>, threads: usize) -> std::io::Result<Pager> {
-        let (requests, queue) = bounded(QUEUE);
+        let (requests, queue) = bounded(QUEUE_CAPACITY);
         for _ in 0..threads {
             let queue = queue.clone();
             std::thread::Builder::new()
@@ -76,36 +76,36 @@ impl Pager {
                 .spawn(move || serve(&queue))?;
         }
         let space = Arc::clone(space);
-        let damage = Arc::default();
+        let corruption = Arc::default();
         Ok(Pager {
             requests,
             space,
-            damage,
+            corruption,
         })
     }
 
-    /// The same helpers, for the pages of another store.
+    /// A pager that uses the same threads for another store.
     pub(crate) fn for_space(&self, space: &Arc<PageSpace>) -> Pager {
         Pager {
             requests: self.requests.clone(),
             space: Arc::clone(space),
-            damage: Arc::clone(&self.damage),
+            corruption: Arc::clone(&self.corruption),
         }
     }
 
-    /// Damage that a read has met: the member must not go on.
-    pub(crate) fn damage(&self) -> Option<&str> {
-        self.damage.get().map(String::as_str)
+    /// The corruption that a read has found, if any. The member must then stop.
+    pub(crate) fn corruption(&self) -> Option<&str> {
+        self.corruption.get().map(String::as_str)
     }
 
-    /// Tells that a read has met damage.
-    pub(crate) fn note_damage(&self, what: &str) {
-        self.damage.get_or_init(|| what.to_owned());
+    /// Records that a read has found corruption.
+    pub(crate) fn report_corruption(&self, what: &str) {
+        self.corruption.get_or_init(|| what.to_owned());
     }
 
-    /// Has the pages brought into memory and verified.
-    pub(crate) async fn bring_in(&self, faults: Vec<PageFault>) -> Result<(), PagerError> {
-        if faults.len() <= FAULTS_AT_ONCE && self.space.bring_in_cached(&faults)? {
+    /// Loads and verifies the pages.
+    pub(crate) async fn load(&self, faults: Vec<PageFault>) -> Result<(), PagerError> {
+        if faults.len() <= MAX_INLINE_FAULTS && self.space.bring_in_cached(&faults)? {
             return Ok(());
         }
         let reply = Arc::new(ThreadReply::default());

@@ -1,8 +1,8 @@
-//! What becomes of whoever waits for pages.
+//! Tests of tasks that wait for pages.
 
 use super::Pager;
 use super::pager::PagerError;
-use super::store_side::StoreSide;
+use super::store_reader::StoreReader;
 use crate::reactor;
 use futures_lite::future::{block_on, poll_once};
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
@@ -14,11 +14,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A failure, not a measure.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Only detects a hang; it is not a performance limit.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_helper_that_panics_leaves_nobody_waiting() {
+fn a_loader_panic_fails_the_request() {
     let (medium, path) = (SimulatedMedium::new(), Path::new("/pages"));
     let mut disk = medium.attach();
     create_page_file(&mut disk, path, [1, 2]).unwrap();
@@ -41,17 +41,17 @@ fn a_helper_that_panics_leaves_nobody_waiting() {
     else {
         panic!("the page is in memory");
     };
-    // A simulated file ends each thread but its own with a panic.
+    // A simulated file panics when it is used from another thread.
     let pager = Pager::start(store.space(), 1).unwrap();
     for _ in 0..3 {
-        let mut wait = pin!(pager.bring_in(faults.clone()));
+        let mut wait = pin!(pager.load(faults.clone()));
         let mut polls = 0;
         let outcome = loop {
             if let Some(outcome) = block_on(poll_once(&mut wait)) {
                 break outcome;
             }
             polls += 1;
-            assert!(polls < 1000, "nobody answers");
+            assert!(polls < 1000, "the request never completed");
             std::thread::sleep(Duration::from_millis(10));
         };
         assert!(matches!(outcome, Err(PagerError::Panicked)), "{outcome:?}");
@@ -59,9 +59,10 @@ fn a_helper_that_panics_leaves_nobody_waiting() {
 }
 
 #[test]
-fn whoever_finds_all_pages_at_once_gives_others_their_turn() {
+fn a_read_of_cached_pages_yields_to_other_tasks() {
     let store = Store::in_memory(StoreOptions::default());
-    let side = StoreSide::new(store.reader(), Pager::start(store.space(), 1).unwrap());
+    let reader_with_pager =
+        StoreReader::new(store.reader(), Pager::start(store.space(), 1).unwrap());
     reactor::run_here(async move {
         let is_over = Rc::new(Cell::new(false));
         let other = Rc::clone(&is_over);
@@ -69,8 +70,8 @@ fn whoever_finds_all_pages_at_once_gives_others_their_turn() {
         let begin = Instant::now();
         while !is_over.get() {
             let nothing_is_missing = Stop::NeedPages(Vec::new());
-            side.resolve(nothing_is_missing).await.unwrap();
-            assert!(begin.elapsed() < PATIENCE, "nobody else has had a turn");
+            reader_with_pager.resolve(nothing_is_missing).await.unwrap();
+            assert!(begin.elapsed() < TIMEOUT, "no other task has run");
         }
     });
 }

@@ -1,44 +1,44 @@
-//! Commands that wait until somebody leads.
+//! Commands that wait to be proposed again.
 //!
-//! A command that no leader can have seen may wait and be proposed again: while there is no leader, while leadership is
-//! handed over, while the page file is given room for it, or when the leader has refused it. Of a command that a leader may have
-//! taken nothing is known until it is applied: it is never proposed twice.
+//! A command may be retried only if no leader can have accepted it: there is no leader, a leadership transfer is in progress, the
+//! page file is being grown for it, or the leader has rejected it. The fate of a command that a leader may have accepted is unknown
+//! until it is applied, so it is never proposed twice.
 
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// What it holds is bounded by the slots in which the answers are awaited.
+/// Its size is bounded by the reactors' reply slots.
 #[derive(Debug)]
 pub(super) struct Parked {
-    patience: Duration,
+    timeout: Duration,
     waiting: VecDeque<(RequestId, Bytes, Instant)>,
-    /// What has gone to another member, by sequence number.
+    /// Commands forwarded to the leader, by sequence number.
     forwarded: HashMap<u64, (Bytes, Instant)>,
 }
 
 impl Parked {
-    /// Nobody waits for an answer longer than `patience`.
-    pub(super) fn new(patience: Duration) -> Self {
+    /// Commands are dropped after `timeout`, when their requests have failed.
+    pub(super) fn new(timeout: Duration) -> Self {
         Parked {
-            patience,
+            timeout,
             waiting: VecDeque::new(),
             forwarded: HashMap::new(),
         }
     }
 
-    /// The command has to wait.
+    /// Queues a command for a later attempt.
     pub(super) fn park(&mut self, request: RequestId, command: Bytes, since: Instant) {
         self.waiting.push_back((request, command, since));
     }
 
-    /// The command has gone to another member, which may refuse it.
+    /// Remembers a forwarded command, in case the leader rejects it.
     pub(super) fn forwarded(&mut self, request: RequestId, command: Bytes, since: Instant) {
         self.forwarded.insert(request.sequence, (command, since));
     }
 
-    /// The leader has refused the command: it waits for another attempt. False if no such command has gone to it.
+    /// Queues a command that the leader has rejected for another attempt. Returns false if no such command was forwarded.
     pub(super) fn refused(&mut self, request: RequestId) -> bool {
         let Some((command, since)) = self.forwarded.remove(&request.sequence) else {
             return false;
@@ -47,26 +47,26 @@ impl Parked {
         true
     }
 
-    /// The command was applied.
-    pub(super) fn answered(&mut self, sequence: u64) {
+    /// Forgets a command that was applied.
+    pub(super) fn applied(&mut self, sequence: u64) {
         if !self.forwarded.is_empty() {
             self.forwarded.remove(&sequence);
         }
     }
 
-    /// Takes all that wait, to propose them again.
+    /// Removes all queued commands, to propose them again.
     pub(super) fn take(&mut self) -> VecDeque<(RequestId, Bytes, Instant)> {
         std::mem::take(&mut self.waiting)
     }
 
-    /// Whether anything waits.
+    /// Whether no command is queued.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Forgets what nobody waits for any more.
+    /// Drops the commands whose requests have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
-        let fresh = |since: Instant| now.saturating_duration_since(since) < self.patience;
+        let fresh = |since: Instant| now.saturating_duration_since(since) < self.timeout;
         self.waiting.retain(|(_, _, since)| fresh(*since));
         self.forwarded.retain(|_, (_, since)| fresh(*since));
     }
@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_refused_for_certain_is_proposed_again() {
+    fn only_rejected_commands_are_proposed_again() {
         let mut parked = Parked::new(Duration::from_secs(7));
         let now = Instant::now();
         for sequence in 1..=3 {
             parked.forwarded(request(sequence), Bytes::from(vec![sequence as u8]), now);
         }
-        parked.answered(1);
+        parked.applied(1);
         parked.refused(request(1));
         parked.refused(request(2));
         parked.refused(request(2));

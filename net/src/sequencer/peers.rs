@@ -1,4 +1,4 @@
-//! What the sequencer exchanges with other members, and what the log says of the leader.
+//! The sequencer's message exchange with peers, and the logging of leadership changes.
 
 use super::task::Sequencer;
 use crate::log::RepeatedLines;
@@ -7,21 +7,21 @@ use reeve_node::StepRefusal;
 use reeve_raft::{Leadership, MemberId, Message, Role};
 use std::time::Duration;
 
-/// Arrivals that are taken in before a turn.
+/// The maximum number of peer messages processed before each turn.
 const ARRIVALS_PER_TURN: usize = 4096;
 
-/// Complaints about peers, so that one of them cannot fill the log.
+/// Rate-limited warnings about peers, so that one peer cannot flood the log.
 #[derive(Debug, Default)]
-pub(super) struct Complaints {
+pub(super) struct PeerWarnings {
     refused: RepeatedLines<MemberId>,
     removed: RepeatedLines<MemberId>,
 }
 
-impl Complaints {
+impl PeerWarnings {
     fn refused(&self, from: MemberId, refusal: &StepRefusal) {
         if self.refused.tell(from).is_some() {
             crate::warn!(
-                "dropped a message of a peer",
+                "dropped a message from a peer",
                 "remote-peer-id" => format!("{from:x}"),
                 "error" => refusal.to_string(),
             );
@@ -31,7 +31,7 @@ impl Complaints {
     fn removed(&self, by: MemberId) {
         if self.removed.tell(by).is_some() {
             crate::warn!(
-                "a peer says that this member was removed from the cluster",
+                "a peer reports that this member was removed from the cluster",
                 "remote-peer-id" => format!("{by:x}"),
             );
         }
@@ -39,41 +39,41 @@ impl Complaints {
 }
 
 impl Sequencer {
-    /// Takes what has come from other members. Whether there is more.
+    /// Passes received peer messages to the node. Returns whether more are waiting.
     pub(super) fn take_arrived(&mut self) -> bool {
         let Sequencer {
             links,
             node,
-            complaints,
+            peer_warnings,
             ..
         } = self;
         let mut is_removed = false;
         let more = links.take_arrived(ARRIVALS_PER_TURN, |arrived| match arrived {
             Arrived::Message { from, message } => {
                 if let Err(refusal) = node.step(from, message) {
-                    complaints.refused(from, &refusal);
+                    peer_warnings.refused(from, &refusal);
                 }
             }
             Arrived::Unreachable(peer) => node.peer_unreachable(peer),
             Arrived::Down(peer) => node.peer_down(peer),
             Arrived::Parcel { from, bytes } => {
                 if let Err(refusal) = node.take_parcel(from, &bytes) {
-                    complaints.refused(from, &refusal);
+                    peer_warnings.refused(from, &refusal);
                 }
             }
             Arrived::Removed { by } => {
-                complaints.removed(by);
+                peer_warnings.removed(by);
                 is_removed = true;
             }
         });
         if is_removed {
-            // This member's own log may never tell it: nobody sends it anything any more.
+            // This member may never see its removal in its own log, because peers no longer send it anything.
             self.leave_in(Duration::ZERO);
         }
         more
     }
 
-    /// Sends what the turn has for other members.
+    /// Sends this turn's messages to the peers.
     pub(super) fn send(&mut self) {
         let has_leader = self.node.consensus().leader().is_some();
         self.links.set_has_leader(has_leader);
@@ -82,14 +82,14 @@ impl Sequencer {
         self.links.send_parcels(self.turn.parcels.drain(..));
         self.links.flush();
         for message in refused {
-            // It counts as refused by its leader, which it has not reached.
+            // The proposal was never sent, so treat it as rejected by the leader.
             let _ = self.node.step(message.from, message);
             self.turn.work_left = true;
         }
     }
 
-    /// Logs who leads, in etcd's words.
-    pub(super) fn tell_leadership(&self, leadership: &Leadership) {
+    /// Logs a leadership change, with etcd's messages.
+    pub(super) fn log_leadership(&self, leadership: &Leadership) {
         let Leadership { term, leader, role } = *leadership;
         let id = self.node.consensus().id();
         match (role, leader) {

@@ -1,7 +1,7 @@
-//! What reactors have asked for on its way to the log, and the reads that are answered.
+//! Proposes the reactors' commands, and returns completed ReadIndex requests to them.
 
 use super::task::Sequencer;
-use super::{Failure, read_of_id};
+use super::{Failure, split_read_id};
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
 use reeve_node::ProposalRefusal;
@@ -9,7 +9,7 @@ use reeve_raft::ProposeError;
 use std::time::Instant;
 
 impl Sequencer {
-    /// Proposes a command, or lets it wait for a leader. An error is for its client.
+    /// Proposes a command, or parks it until it can be proposed. An error is returned to the client.
     pub(super) fn propose(
         &mut self,
         request: RequestId,
@@ -50,22 +50,22 @@ impl Sequencer {
         }
     }
 
-    /// Proposes again what has waited for a leader, if there is one.
+    /// Retries the parked commands if there is a leader.
     pub(super) fn propose_parked(&mut self) {
         if self.parked.is_empty() || self.node.consensus().leader().is_none() {
             return;
         }
         for (request, command, since) in self.parked.take() {
             if let Err(failure) = self.propose(request, command, since) {
-                self.answer(request.sequence, Err(failure));
+                self.reply(request.sequence, Err(failure));
             }
         }
     }
 
-    /// Tells the reactors which reads may be served.
-    pub(super) fn hand_out_reads(&mut self) {
+    /// Queues this turn's completed ReadIndex requests for their reactors.
+    pub(super) fn dispatch_reads(&mut self) {
         for id in self.turn.reads.drain(..) {
-            if let Some(readable) = self.readable.get_mut(read_of_id(id).0) {
+            if let Some(readable) = self.readable.get_mut(split_read_id(id).0) {
                 readable.push(id);
             }
         }

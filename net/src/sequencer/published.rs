@@ -1,9 +1,9 @@
-//! What the sequencer tells all reactors, in single numbers that are read without a lock.
+//! The node's status, which the sequencer publishes in atomics so that all reactors can read it without a lock.
 
 use super::Failure;
+use super::hash_cache::HashCache;
 use super::quota_exemption::QuotaExemption;
 use super::space_alarm::SpaceAlarm;
-use super::told_hashes::ToldHashes;
 use crate::metrics::{Count, count};
 use crate::peer::Activity;
 use reeve_engine::auth::AuthState;
@@ -12,16 +12,16 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Written by the sequencer alone, after each turn.
+/// Updated by the sequencer after each turn.
 #[derive(Debug)]
 pub(crate) struct Published {
-    /// Which other members can be reached.
+    /// Which peers are reachable.
     pub(crate) activity: Activity,
-    /// What times are counted from.
+    /// The origin of the millisecond timestamps.
     start: Instant,
-    /// Milliseconds at which the present leader became known, or was lost.
+    /// When the current leader became known, or the last one was lost.
     leader_changed_ms: AtomicU64,
-    /// Milliseconds at which the last leader became known; 0 if there was none yet.
+    /// When the most recent leader became known; 0 if there has been none.
     elected_ms: AtomicU64,
     term: AtomicU64,
     leader: AtomicU64,
@@ -30,43 +30,43 @@ pub(crate) struct Published {
     linearizable: AtomicBool,
     compaction_finished: AtomicI64,
     stopping: AtomicBool,
-    /// Bytes of the page file, bytes in use, and the quota for these; a quota of 0 means none.
+    /// The size of the page file, the bytes in use, and the quota for the bytes in use (0 for none).
     file_bytes: AtomicU64,
     used_bytes: AtomicU64,
     quota_bytes: AtomicU64,
-    /// The disk is full: growing requests are refused until it is not.
+    /// The disk is full, so requests that grow the store are rejected.
     no_space: AtomicBool,
-    /// Nothing is applied, because the disk has no room for it.
-    waits_for_room: AtomicBool,
+    /// Applying entries is stalled because the disk is full.
+    waits_for_space: AtomicBool,
     space_alarm: SpaceAlarm,
     quota_exemption: QuotaExemption,
     /// The page file is being defragmented.
     defragmenting: AtomicBool,
-    /// This member has no vote.
+    /// This member is a learner.
     learner: AtomicBool,
     /// The cluster version is committed.
     version_settled: AtomicBool,
     /// The highest command format that every member reads.
     agreed_format: AtomicU64,
-    /// The revision of users and roles, twice; and one more if authorization is on.
+    /// The auth revision shifted left by one. The low bit is set if authentication is enabled.
     auth: AtomicU64,
     /// The leader has reported an auth change that is not applied here.
     auth_outdated: AtomicBool,
-    /// Hashes over all that is stored that are being computed. (Not the sequencer's business: its reactors see to it.)
+    /// The number of full-store hashes in progress. The reactors maintain it, not the sequencer.
     pub(crate) hashes: AtomicU32,
-    /// Snapshots that clients take.
+    /// The number of snapshots being streamed to clients.
     pub(crate) snapshots: AtomicU32,
-    /// The hashes that were told.
-    pub(crate) told_hashes: ToldHashes,
-    /// Why the node has stopped, if a disk or damage stopped it.
+    /// Recent `HashKV` results.
+    pub(crate) hash_cache: HashCache,
+    /// The error that stopped the node, such as a disk failure or corruption.
     failed: Mutex<Option<String>>,
 }
 
-/// What a store without any data has in use, and a little more. It does not count against the quota, because nobody can free
-/// it: the smallest quota leaves room for some keys, as with etcd.
+/// Slightly more than an empty store uses. This space cannot be freed, so it does not count against the quota. As in etcd, even the
+/// smallest quota then allows a few keys.
 const EMPTY_STORE_BYTES: u64 = 96 << 10;
 
-/// The numbers of one turn.
+/// The node's status after a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) term: u64,
@@ -78,7 +78,7 @@ pub(crate) struct Progress {
     pub(crate) file_bytes: u64,
     pub(crate) used_bytes: u64,
     pub(crate) no_space: bool,
-    pub(crate) waits_for_room: bool,
+    pub(crate) waits_for_space: bool,
     pub(crate) defragmenting: bool,
     pub(crate) learner: bool,
     pub(crate) version_settled: bool,
@@ -88,7 +88,7 @@ pub(crate) struct Progress {
 }
 
 impl Published {
-    /// For a server with this quota in bytes; 0 for none.
+    /// `quota_bytes` is 0 if there is no quota.
     pub(crate) fn new(quota_bytes: u64) -> Self {
         Published {
             quota_bytes: AtomicU64::new(quota_bytes),
@@ -106,7 +106,7 @@ impl Published {
             file_bytes: AtomicU64::default(),
             used_bytes: AtomicU64::default(),
             no_space: AtomicBool::default(),
-            waits_for_room: AtomicBool::default(),
+            waits_for_space: AtomicBool::default(),
             space_alarm: SpaceAlarm::default(),
             quota_exemption: QuotaExemption::default(),
             defragmenting: AtomicBool::default(),
@@ -117,13 +117,13 @@ impl Published {
             auth_outdated: AtomicBool::default(),
             hashes: AtomicU32::default(),
             snapshots: AtomicU32::default(),
-            told_hashes: ToldHashes::default(),
+            hash_cache: HashCache::default(),
             failed: Mutex::default(),
         }
     }
 
-    /// Shows the numbers of a turn.
-    pub(crate) fn show(&self, progress: &Progress) {
+    /// Publishes the status after a turn.
+    pub(crate) fn update(&self, progress: &Progress) {
         self.term.store(progress.term, Ordering::Relaxed);
         if self.leader() != progress.leader {
             let now = self.elapsed_ms();
@@ -134,7 +134,7 @@ impl Published {
             }
             self.leader.store(progress.leader, Ordering::Release);
         }
-        let was_wanting = self.is_out_of_space();
+        let was_full = self.is_out_of_space();
         self.committed.store(progress.committed, Ordering::Relaxed);
         self.applied.store(progress.applied, Ordering::Relaxed);
         self.file_bytes
@@ -144,11 +144,11 @@ impl Published {
         self.compaction_finished
             .store(progress.compaction_finished, Ordering::Relaxed);
         self.no_space.store(progress.no_space, Ordering::Relaxed);
-        self.waits_for_room
-            .store(progress.waits_for_room, Ordering::Relaxed);
-        let is_wanting = self.is_out_of_space();
+        self.waits_for_space
+            .store(progress.waits_for_space, Ordering::Relaxed);
+        let is_full = self.is_out_of_space();
         self.space_alarm
-            .note(was_wanting, is_wanting, || self.elapsed_ms());
+            .update(was_full, is_full, || self.elapsed_ms());
         self.defragmenting
             .store(progress.defragmenting, Ordering::Relaxed);
         self.learner.store(progress.learner, Ordering::Relaxed);
@@ -168,18 +168,18 @@ impl Published {
         self.term.load(Ordering::Relaxed)
     }
 
-    /// The leader's id; 0 if none is known.
+    /// The leader's ID; 0 if there is no known leader.
     pub(crate) fn leader(&self) -> u64 {
         self.leader.load(Ordering::Relaxed)
     }
 
-    /// Since when no leader has been known; `None` while there is one.
+    /// Since when there has been no known leader; `None` if there is one.
     pub(crate) fn leaderless_since(&self) -> Option<Instant> {
         let since = self.leader_changed_ms.load(Ordering::Relaxed);
         (self.leader() == 0).then(|| self.start + Duration::from_millis(since))
     }
 
-    /// When the last leader became known, if there was one.
+    /// When the most recent leader became known, if there has been one.
     pub(crate) fn elected_at(&self) -> Option<Instant> {
         let elected = self.elected_ms.load(Ordering::Relaxed);
         (elected != 0).then(|| self.start + Duration::from_millis(elected))
@@ -205,15 +205,15 @@ impl Published {
         self.quota_bytes.load(Ordering::Relaxed)
     }
 
-    /// The same for clients and operators: -1 for none, as with etcd, so that no share of it looks used up.
-    pub(crate) fn shown_quota(&self) -> i64 {
+    /// The quota as reported to clients and in metrics. As in etcd, -1 means no quota, so that usage ratios do not trigger alerts.
+    pub(crate) fn reported_quota(&self) -> i64 {
         match self.quota_bytes() {
             0 => -1,
             bytes => i64::try_from(bytes).unwrap_or(i64::MAX),
         }
     }
 
-    /// The revision up to which the space of compacted history is given back.
+    /// The revision up to which compaction has freed its space.
     pub(crate) fn compaction_finished(&self) -> i64 {
         self.compaction_finished.load(Ordering::Relaxed)
     }
@@ -223,14 +223,14 @@ impl Published {
         self.used_bytes().saturating_sub(EMPTY_STORE_BYTES)
     }
 
-    /// Whether requests that grow the store are refused: the disk is full, or the quota is used up. There is no other test for
-    /// it, so that what is refused is also listed as an alarm.
+    /// Whether the disk is full or the quota is exceeded. Both the rejection of writes and the NOSPACE alarm use this check, so
+    /// they always agree.
     pub(crate) fn is_out_of_space(&self) -> bool {
         let quota = self.quota_bytes();
         self.no_space.load(Ordering::Relaxed) || (quota != 0 && self.counted_bytes() >= quota)
     }
 
-    /// Whether a request that grows the store is accepted. A refusal raises the alarm.
+    /// Whether a request that grows the store is accepted. A rejection raises the alarm.
     pub(crate) fn has_space_for(&self, body: &Body<'_>) -> bool {
         if self.is_out_of_space()
             && !self
@@ -243,28 +243,28 @@ impl Published {
         true
     }
 
-    /// A request was refused that there is no room for, though there may be for others.
+    /// Raises the alarm because a request did not fit, although smaller ones still might.
     pub(crate) fn refused_for_space(&self) {
         self.space_alarm.raise();
     }
 
-    /// Whether nothing is applied because the disk has no room for it.
-    pub(crate) fn waits_for_room(&self) -> bool {
-        self.waits_for_room.load(Ordering::Relaxed)
+    /// Whether applying entries is stalled because the disk is full.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.waits_for_space.load(Ordering::Relaxed)
     }
 
-    /// Whether there is an alarm about this member's want of space.
-    pub(crate) fn is_alarmed_about_space(&self) -> bool {
+    /// Whether this member's NOSPACE alarm is raised.
+    pub(crate) fn is_space_alarm_raised(&self) -> bool {
         self.space_alarm.is_raised()
     }
 
-    /// Whether the list of alarms has it.
-    pub(crate) fn lists_alarm_about_space(&self) -> bool {
+    /// Whether the NOSPACE alarm appears in the alarm list, where it stays briefly after it has cleared.
+    pub(crate) fn is_space_alarm_listed(&self) -> bool {
         self.space_alarm.is_listed(self.elapsed_ms())
     }
 
-    /// Disarms it; whether there was one.
-    pub(crate) fn disarm_space(&self) -> bool {
+    /// Disarms the NOSPACE alarm. Returns whether it was listed.
+    pub(crate) fn disarm_space_alarm(&self) -> bool {
         self.space_alarm.disarm(self.elapsed_ms())
     }
 
@@ -277,7 +277,7 @@ impl Published {
         self.defragmenting.load(Ordering::Relaxed)
     }
 
-    /// Whether this member is a learner, which serves little.
+    /// Whether this member is a learner, which serves only a few RPCs.
     pub(crate) fn is_learner(&self) -> bool {
         self.learner.load(Ordering::Relaxed)
     }
@@ -291,7 +291,7 @@ impl Published {
         self.agreed_format.load(Ordering::Relaxed)
     }
 
-    /// Whether authorization is on, and of which revision users and roles are. Whoever reads goes by the root that answers.
+    /// Whether authentication is enabled, and the auth revision. Reads use the auth state of the root that serves them instead.
     pub(crate) fn auth(&self) -> AuthState {
         let auth = self.auth.load(Ordering::Acquire);
         AuthState {
@@ -310,13 +310,12 @@ impl Published {
         self.linearizable.load(Ordering::Acquire)
     }
 
-    /// From now on requests are refused, and those that wait get no other answer: the node has ended, or has no part in its
-    /// cluster any more.
+    /// Rejects all new and pending requests, because the node has stopped or was removed from the cluster.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// The node has failed and serves no longer.
+    /// Records why the node has failed, and stops serving.
     pub(crate) fn fail(&self, why: String) {
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         failed.get_or_insert(why);
@@ -331,7 +330,7 @@ impl Published {
             .clone()
     }
 
-    /// Fails once nobody answers any more.
+    /// Fails if the sequencer has stopped.
     pub(crate) fn check_serving(&self) -> Result<(), Failure> {
         if self.stopping.load(Ordering::Acquire) {
             Err(Failure::Stopped)
@@ -346,10 +345,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_counts_against_the_quota_and_not_the_length_of_the_file() {
+    fn the_quota_limits_bytes_in_use_and_not_the_file_size() {
         let published = Published::new(1000);
         let show = |used_bytes, no_space| {
-            published.show(&Progress {
+            published.update(&Progress {
                 file_bytes: 5000,
                 used_bytes,
                 no_space,
@@ -360,9 +359,9 @@ mod tests {
         assert!(show(EMPTY_STORE_BYTES + 1000, false));
         assert!(!show(EMPTY_STORE_BYTES + 999, false));
         assert!(show(1, true), "the disk is full");
-        assert!(published.is_alarmed_about_space());
+        assert!(published.is_space_alarm_raised());
         let without = Published::new(0);
-        without.show(&Progress {
+        without.update(&Progress {
             used_bytes: u64::MAX,
             ..Progress::default()
         });

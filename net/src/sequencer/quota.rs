@@ -1,63 +1,63 @@
-//! What the log says while the space quota is being used up. What is refused then, [`Published`] alone decides.
+//! Logs warnings as the store approaches the space quota. Only [`Published`] decides which requests are rejected.
 
 use super::Published;
 
-/// Parts of the quota, in percent, at which the log speaks.
-const STEPS: [u64; 3] = [80, 90, 100];
-/// So many percent below a step it is forgotten: what is in use goes up and down a little all the time.
-const FORGOTTEN_BELOW: u64 = 2;
+/// The percentages of the quota at which a warning is logged.
+const THRESHOLDS: [u64; 3] = [80, 90, 100];
+/// A threshold is reset only when usage falls this many percentage points below it, because usage fluctuates constantly.
+const HYSTERESIS: u64 = 2;
 
-/// The highest step that was told.
+/// Remembers the highest threshold that was logged.
 #[derive(Debug, Default)]
 pub(super) struct QuotaWatch {
-    told: u64,
+    logged: u64,
 }
 
 impl QuotaWatch {
-    /// Looks how much is in use, and logs what is new.
-    pub(super) fn look(&mut self, published: &Published) {
+    /// Checks the current usage and logs any threshold that it has crossed.
+    pub(super) fn check(&mut self, published: &Published) {
         let (used, quota) = (published.counted_bytes(), published.quota_bytes());
-        let before = self.told;
-        if !self.note(used, quota) {
+        let before = self.logged;
+        if !self.update(used, quota) {
             return;
         }
-        if self.told == 100 {
+        if self.logged == 100 {
             crate::warn!(
-                "the space quota is used up: what would grow the store is refused; delete keys and compact, or raise \
+                "the space quota is exceeded: writes that grow the store are rejected; delete keys and compact, or raise \
                  --quota-backend-bytes",
                 "quota-size-bytes" => quota,
                 "in-use-bytes" => used,
             );
-        } else if self.told > before {
+        } else if self.logged > before {
             crate::warn!(
-                "the space quota is nearly used up",
-                "percent" => self.told,
+                "the space quota is almost reached",
+                "percent" => self.logged,
                 "quota-size-bytes" => quota,
                 "in-use-bytes" => used,
             );
         } else if before == 100 {
-            crate::info!("the space quota has room again", "in-use-bytes" => used);
+            crate::info!("usage is below the space quota again", "in-use-bytes" => used);
         }
     }
 
-    /// Whether the first step has been reached.
+    /// Whether the lowest threshold has been reached.
     pub(super) fn is_nearly_used(&self) -> bool {
-        self.told > 0
+        self.logged > 0
     }
 
-    /// Whether another step than before has been reached.
-    fn note(&mut self, used: u64, quota: u64) -> bool {
+    /// Updates the current threshold. Returns whether it changed.
+    fn update(&mut self, used: u64, quota: u64) -> bool {
         let percent = |bytes: u64| (u128::from(bytes) * 100 / u128::from(quota.max(1))) as u64;
         let now = if quota == 0 {
             0
         } else {
             percent(used).min(100)
         };
-        let reached = |percent: u64| STEPS.into_iter().rfind(|step| *step <= percent);
+        let reached = |percent: u64| THRESHOLDS.into_iter().rfind(|step| *step <= percent);
         let highest = reached(now).unwrap_or(0);
-        let falls = now + FORGOTTEN_BELOW < self.told;
-        if highest > self.told || falls {
-            return std::mem::replace(&mut self.told, highest) != highest;
+        let falls = now + HYSTERESIS < self.logged;
+        if highest > self.logged || falls {
+            return std::mem::replace(&mut self.logged, highest) != highest;
         }
         false
     }
@@ -68,20 +68,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_step_is_told_once_until_it_was_left_clearly() {
+    fn each_threshold_is_logged_once_until_usage_falls_well_below_it() {
         let mut watch = QuotaWatch::default();
-        let mut told = |used| watch.note(used, 1000).then_some(watch.told);
-        assert_eq!(told(799), None);
-        assert_eq!(told(800), Some(80));
-        assert_eq!(told(899), None);
-        assert_eq!(told(1200), Some(100));
-        assert_eq!(told(990), None);
-        assert_eq!(told(1000), None);
-        assert_eq!(told(979), Some(90));
-        assert_eq!(told(100), Some(0));
-        assert_eq!(told(950), Some(90));
+        let mut logged = |used| watch.update(used, 1000).then_some(watch.logged);
+        assert_eq!(logged(799), None);
+        assert_eq!(logged(800), Some(80));
+        assert_eq!(logged(899), None);
+        assert_eq!(logged(1200), Some(100));
+        assert_eq!(logged(990), None);
+        assert_eq!(logged(1000), None);
+        assert_eq!(logged(979), Some(90));
+        assert_eq!(logged(100), Some(0));
+        assert_eq!(logged(950), Some(90));
         assert!(
-            !QuotaWatch::default().note(u64::MAX, 0),
+            !QuotaWatch::default().update(u64::MAX, 0),
             "there is no quota"
         );
     }

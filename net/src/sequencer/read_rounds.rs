@@ -1,16 +1,16 @@
-//! Linearizable reads of one reactor that wait for their index.
+//! Batches one reactor's linearizable reads into ReadIndex requests.
 //!
-//! All that wait are asked for with one question to the sequencer, so that a thousand reads cost one. A read is part of a
-//! question only if it came before the question left. The core asks the leader again by itself, also when the leader
-//! changes, so a question that has left is never lost, and a reader that gives up leaves it open.
+//! All waiting reads share one request, so a thousand reads cost one round trip. A read joins a request only if it arrived before
+//! the request was sent. The Raft core retries by itself, also across leader changes, so a sent request is never lost. It stays in
+//! flight even if its reads time out.
 
 use super::Failure;
 use super::oneshot::{OneshotReceiver, OneshotSender, oneshot};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Questions that may be open at a time: while one travels the next can leave, and what comes later waits for the first.
-const OPEN: usize = 2;
+/// The maximum number of requests in flight. Later reads wait until one of them completes.
+const MAX_IN_FLIGHT: usize = 2;
 
 struct Reader {
     sender: OneshotSender<Result<(), Failure>>,
@@ -20,43 +20,46 @@ struct Reader {
 #[derive(Default)]
 pub(super) struct ReadRounds {
     waiting: Vec<Reader>,
-    /// Questions and who is answered by each, in the order in which they left.
-    open: VecDeque<(u64, Vec<Reader>)>,
+    /// The requests in flight and their reads, in the order in which they were sent.
+    in_flight: VecDeque<(u64, Vec<Reader>)>,
     last: u64,
 }
 
 impl ReadRounds {
-    /// Takes a reader in.
+    /// Adds a read to the next request.
     pub(super) fn join(&mut self, now: Instant) -> OneshotReceiver<Result<(), Failure>> {
         let (sender, receiver) = oneshot();
         self.waiting.push(Reader { sender, since: now });
         receiver
     }
 
-    /// The number of the next question, if one may leave now: all that wait are part of it.
+    /// Starts a request for all waiting reads, if one may be sent now, and returns its number.
     pub(super) fn begin(&mut self) -> Option<u64> {
-        if self.waiting.is_empty() || self.open.len() >= OPEN {
+        if self.waiting.is_empty() || self.in_flight.len() >= MAX_IN_FLIGHT {
             return None;
         }
         self.last += 1;
         let readers = std::mem::take(&mut self.waiting);
-        self.open.push_back((self.last, readers));
+        self.in_flight.push_back((self.last, readers));
         Some(self.last)
     }
 
-    /// The question could not leave.
-    pub(super) fn refuse(&mut self, number: u64, failure: &Failure) {
+    /// Fails the reads of a request that could not be sent.
+    pub(super) fn fail(&mut self, number: u64, failure: &Failure) {
         self.end(number, &Err(failure.clone()));
     }
 
-    /// The question is answered: its readers may read now.
-    pub(super) fn answer(&mut self, number: u64) {
+    /// Completes a request, so that its reads may proceed.
+    pub(super) fn complete(&mut self, number: u64) {
         self.end(number, &Ok(()));
     }
 
     fn end(&mut self, number: u64, outcome: &Result<(), Failure>) {
-        let place = self.open.iter().position(|(open, _)| *open == number);
-        let Some((_, readers)) = place.and_then(|place| self.open.remove(place)) else {
+        let index = self
+            .in_flight
+            .iter()
+            .position(|(in_flight, _)| *in_flight == number);
+        let Some((_, readers)) = index.and_then(|index| self.in_flight.remove(index)) else {
             return;
         };
         for reader in readers {
@@ -64,12 +67,12 @@ impl ReadRounds {
         }
     }
 
-    /// Fails those that have waited for `patience` or longer.
-    pub(super) fn expire(&mut self, now: Instant, patience: Duration, failure: &Failure) {
-        let all = self.open.iter_mut().map(|(_, readers)| readers);
+    /// Fails the reads that have waited for at least `timeout`.
+    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, failure: &Failure) {
+        let all = self.in_flight.iter_mut().map(|(_, readers)| readers);
         for readers in all.chain(std::iter::once(&mut self.waiting)) {
             let is_late =
-                |reader: &mut Reader| now.saturating_duration_since(reader.since) >= patience;
+                |reader: &mut Reader| now.saturating_duration_since(reader.since) >= timeout;
             for reader in readers.extract_if(.., is_late) {
                 reader.sender.send(Err(failure.clone()));
             }
@@ -83,16 +86,16 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Poll, Waker};
 
-    fn look(take: &mut OneshotReceiver<Result<(), Failure>>) -> Option<Result<(), Failure>> {
+    fn poll(receiver: &mut OneshotReceiver<Result<(), Failure>>) -> Option<Result<(), Failure>> {
         let mut context = Context::from_waker(Waker::noop());
-        match Future::poll(Pin::new(take), &mut context) {
+        match Future::poll(Pin::new(receiver), &mut context) {
             Poll::Ready(outcome) => outcome,
             Poll::Pending => None,
         }
     }
 
     #[test]
-    fn a_reader_is_answered_by_a_question_that_left_after_it_came() {
+    fn a_read_is_served_by_a_request_sent_after_it_arrived() {
         let mut rounds = ReadRounds::default();
         let now = Instant::now();
         let mut first = rounds.join(now);
@@ -100,34 +103,38 @@ mod tests {
         let (mut second, mut third) = (rounds.join(now), rounds.join(now));
         assert_eq!(rounds.begin(), Some(2));
         let mut fourth = rounds.join(now);
-        assert_eq!(rounds.begin(), None, "two are open");
-        rounds.answer(1);
-        assert_eq!(look(&mut first), Some(Ok(())));
-        assert_eq!((look(&mut second), look(&mut third)), (None, None));
+        assert_eq!(rounds.begin(), None, "two requests are in flight");
+        rounds.complete(1);
+        assert_eq!(poll(&mut first), Some(Ok(())));
+        assert_eq!((poll(&mut second), poll(&mut third)), (None, None));
         assert_eq!(rounds.begin(), Some(3));
-        rounds.answer(2);
+        rounds.complete(2);
         assert_eq!(
-            (look(&mut second), look(&mut third)),
+            (poll(&mut second), poll(&mut third)),
             (Some(Ok(())), Some(Ok(())))
         );
-        rounds.refuse(3, &Failure::TooManyRequests);
-        assert_eq!(look(&mut fourth), Some(Err(Failure::TooManyRequests)));
-        rounds.answer(3);
+        rounds.fail(3, &Failure::TooManyRequests);
+        assert_eq!(poll(&mut fourth), Some(Err(Failure::TooManyRequests)));
+        rounds.complete(3);
     }
 
     #[test]
-    fn readers_give_up_and_their_question_stays_open() {
+    fn a_request_stays_in_flight_after_its_reads_time_out() {
         let mut rounds = ReadRounds::default();
         let now = Instant::now();
-        let patience = Duration::from_secs(7);
+        let timeout = Duration::from_secs(7);
         let mut early = rounds.join(now);
         assert_eq!(rounds.begin(), Some(1));
-        let mut late = rounds.join(now + patience);
-        rounds.expire(now + patience, patience, &Failure::TimedOut);
-        assert_eq!(look(&mut early), Some(Err(Failure::TimedOut)));
-        assert_eq!(look(&mut late), None);
+        let mut late = rounds.join(now + timeout);
+        rounds.expire(now + timeout, timeout, &Failure::TimedOut);
+        assert_eq!(poll(&mut early), Some(Err(Failure::TimedOut)));
+        assert_eq!(poll(&mut late), None);
         assert_eq!(rounds.begin(), Some(2));
         drop(rounds.join(now));
-        assert_eq!(rounds.begin(), None, "no more leave while nobody answers");
+        assert_eq!(
+            rounds.begin(),
+            None,
+            "no more requests are sent until one completes"
+        );
     }
 }

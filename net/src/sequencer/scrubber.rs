@@ -1,7 +1,7 @@
-//! Looking for damage in the pages in memory, at a steady pace.
+//! A background thread that verifies the checksums of resident pages at a steady rate.
 //!
-//! Why this is needed, and what is left, stands at the head of `engine/src/pages/residency.rs`. What is found ends the member,
-//! like damage that a read has met.
+//! `engine/src/pages/residency.rs` explains why this is needed and what it does not cover. Corruption that it finds stops the
+//! member, just like corruption found by a read.
 
 use super::Pager;
 use reeve_engine::btree::{Reader, Scrub};
@@ -11,25 +11,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Pages compared in one step, which comes with each [`LOOK`]: 10 MB a second. It takes about a tenth of a millisecond where they are in
-/// no processor's cache, and so long a put may wait that needs this core.
-const PAGES: usize = 25;
+/// Pages verified per [`POLL_INTERVAL`], which is 10 MB/s. A step takes about 0.1 ms if the pages are not in a CPU cache, and can
+/// delay a put on the same core by that much.
+const PAGES_PER_STEP: usize = 25;
 
-/// A round takes at least so long: with little data the thread sleeps most of the time.
-const ROUND: Duration = Duration::from_secs(10);
+/// The minimum duration of a pass over the store. With little data, the thread sleeps most of the time.
+const MIN_PASS_DURATION: Duration = Duration::from_secs(10);
 
-/// Time between two looks whether somebody else has written to the file. So long a page that was changed may be answered from.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often to check whether another process has written to the file. A modified page may be served for this long.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time after which every page is compared again before it is used, whether or not the file was written to: the kernel may have
-/// read it anew, and while this member writes nobody can tell whether another does.
+/// After this time every page is verified again before use, even if no write to the file was detected: the kernel may have reread
+/// the page from disk, and this member's own writes hide those of other processes.
 const EXPIRY: Duration = Duration::from_millis(250);
 
-/// It is longer with more pages in memory, five seconds for each GB, so that comparisons take no more than a few hundredths of a
-/// processor however much is read.
+/// The expiry grows by five seconds per GB of resident pages, so that verification uses at most a few percent of a core under any
+/// read load.
 const EXPIRY_NANOS_PER_BYTE: u64 = 5;
 
-/// All that is held of one store: one that was replaced is to be let go of.
+/// All of the scrubber's references to one store, kept together so that a replaced store is released.
 struct Walk {
     scrub: Scrub,
     space: Arc<PageSpace>,
@@ -52,14 +52,14 @@ struct Shared {
     has_ended: AtomicBool,
 }
 
-/// A thread that looks for damage until this is dropped.
+/// The scrubber thread. It stops when this is dropped.
 pub(super) struct Scrubber {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Scrubber {
-    /// Starts to go round in what `reader` sees; damage is told to `pager`.
+    /// Starts scrubbing the store of `reader`. Corruption is reported to `pager`.
     pub(super) fn start(reader: Reader, pager: Pager) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             walk: Mutex::new(Walk::new(reader, pager)),
@@ -68,14 +68,14 @@ impl Scrubber {
         let to_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("scrub".to_owned())
-            .spawn(move || go_round(&to_thread))?;
+            .spawn(move || run(&to_thread))?;
         Ok(Scrubber {
             shared,
             thread: Some(thread),
         })
     }
 
-    /// Goes on in another store.
+    /// Switches to another store.
     pub(super) fn follow(&self, reader: Reader, pager: Pager) {
         *lock(&self.shared) = Walk::new(reader, pager);
     }
@@ -86,7 +86,7 @@ impl Drop for Scrubber {
         self.shared.has_ended.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // If it has panicked, its message is on stderr.
+            // If the thread panicked, the message is already on stderr.
             drop(thread.join());
         }
     }
@@ -102,15 +102,15 @@ fn time_to_expiry(space: &PageSpace) -> Duration {
     ))
 }
 
-fn go_round(shared: &Shared) {
+fn run(shared: &Shared) {
     let start = Instant::now();
-    // What a start has brought in was compared just now.
+    // Pages loaded at startup have just been verified.
     let first_expiry = start + time_to_expiry(&lock(shared).space);
-    let (mut expiry, mut step, mut next_round) = (first_expiry, start, start + ROUND);
-    let mut look = start;
+    let (mut expiry, mut step, mut next_pass) = (first_expiry, start, start + MIN_PASS_DURATION);
+    let mut next_poll = start;
     while !shared.has_ended.load(Ordering::Acquire) {
         let now = Instant::now();
-        let wait = expiry.min(look).saturating_duration_since(now);
+        let wait = expiry.min(next_poll).saturating_duration_since(now);
         if !wait.is_zero() {
             std::thread::park_timeout(wait);
             continue;
@@ -120,23 +120,23 @@ fn go_round(shared: &Shared) {
             walk.space.expire_checks();
             expiry = now + time_to_expiry(&walk.space);
         }
-        if now < look {
+        if now < next_poll {
             continue;
         }
         walk.space.look_for_writes();
-        look = now + LOOK;
+        next_poll = now + POLL_INTERVAL;
         if now < step {
             continue;
         }
-        match walk.scrub.step(PAGES) {
+        match walk.scrub.step(PAGES_PER_STEP) {
             Ok(false) => {}
             Ok(true) => {
-                step = now.max(next_round);
-                next_round = step + ROUND;
+                step = now.max(next_pass);
+                next_pass = step + MIN_PASS_DURATION;
             }
             Err(damage) => {
-                // The sequencer ends the member with its next turn.
-                walk.pager.note_damage(&damage.to_string());
+                // The sequencer stops the member on its next turn.
+                walk.pager.report_corruption(&damage.to_string());
                 return;
             }
         }

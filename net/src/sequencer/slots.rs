@@ -1,37 +1,37 @@
-//! Places where the answers to proposals are awaited.
+//! Reply slots, in which a reactor's requests wait for the sequencer.
 //!
-//! A slot is reserved before a proposal leaves its reactor, so that the sequencer can always get rid of its answer. A
-//! slot is used again and again; its generation tells a late answer to an abandoned proposal from the awaited one.
+//! A slot is reserved before a request is sent, so the sequencer can always deliver its reply. Slots are reused, and a generation
+//! counter distinguishes a late reply to an abandoned request from the expected one.
 
 use super::{Failure, Reply};
 use std::time::{Duration, Instant};
 
-/// What is called with the outcome of a proposal, on the reactor that made it.
+/// The callback that receives a reply. It runs on the reactor that sent the request.
 pub(crate) type Waiter = Box<dyn FnOnce(Result<Reply, Failure>)>;
 
-/// The number of a slot together with its generation.
+/// A slot's index and generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket {
     slot: u32,
     generation: u32,
 }
 
-/// Generations are counted in so many bits, because reactor, generation and slot share a `u64`.
+/// The width of the generation counter. The reactor, generation and slot are packed into one `u64`.
 const GENERATION_BITS: u32 = 24;
 
 impl Ticket {
-    /// The ticket and its reactor as one number.
+    /// Packs the ticket and its reactor into a sequence number.
     pub(crate) fn pack(self, reactor: usize) -> u64 {
         assert!(reactor < 256, "at most 256 reactors");
         (reactor as u64) << 56 | u64::from(self.generation) << 32 | u64::from(self.slot)
     }
 
-    /// The reactor of a packed ticket.
+    /// Extracts the reactor from a sequence number.
     pub(crate) fn reactor(packed: u64) -> usize {
         (packed >> 56) as usize
     }
 
-    /// The ticket of a packed one.
+    /// Extracts the ticket from a sequence number.
     pub(crate) fn unpack(packed: u64) -> Self {
         Ticket {
             slot: packed as u32,
@@ -51,54 +51,54 @@ struct Waiting {
     bytes: usize,
 }
 
-/// Questions of one reactor that may wait: keepalives of leases, above all. They have slots of their own, so that no flood of
-/// proposals ends the leases of clients that are well.
-const QUESTIONS: usize = 1 << 14;
+/// The maximum number of pending queries per reactor, mostly lease keepalives. They have their own limit, so that a flood of
+/// proposals cannot make the leases of healthy clients expire.
+const MAX_QUERIES: usize = 1 << 14;
 
 /// The slots of one reactor.
 pub(crate) struct Slots {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// Of those in use, the ones with questions.
-    questions: usize,
+    /// How many of the used slots hold queries.
+    queries: usize,
     limit: usize,
     bytes: usize,
     bytes_limit: usize,
 }
 
 impl Slots {
-    /// At most `limit` proposals of together `bytes_limit` bytes wait at a time.
+    /// Allows at most `limit` pending proposals, with a total size of `bytes_limit`.
     pub(crate) fn new(limit: usize, bytes_limit: usize) -> Self {
         Slots {
             slots: Vec::new(),
             free: Vec::new(),
-            questions: 0,
+            queries: 0,
             limit,
             bytes: 0,
             bytes_limit,
         }
     }
 
-    /// Reserves a slot for a proposal of so many bytes, or for a question, which has none; the waiter comes back if there is
-    /// none. One proposal is always accepted, however large.
+    /// Reserves a slot for a proposal of `bytes` bytes, or for a query if `bytes` is 0. Returns the waiter as the error if no slot
+    /// is free. A single proposal is always accepted, however large.
     pub(crate) fn reserve(
         &mut self,
         waiter: Waiter,
         bytes: usize,
         now: Instant,
     ) -> Result<Ticket, Waiter> {
-        let proposals = self.slots.len() - self.free.len() - self.questions;
-        let crowded = match bytes {
-            0 => self.questions >= QUESTIONS,
+        let proposals = self.slots.len() - self.free.len() - self.queries;
+        let is_full = match bytes {
+            0 => self.queries >= MAX_QUERIES,
             _ => {
                 proposals >= self.limit || (self.bytes > 0 && self.bytes + bytes > self.bytes_limit)
             }
         };
-        if crowded {
+        if is_full {
             return Err(waiter);
         }
         self.bytes += bytes;
-        self.questions += usize::from(bytes == 0);
+        self.queries += usize::from(bytes == 0);
         let waiting = Some(Waiting {
             waiter,
             since: now,
@@ -123,7 +123,7 @@ impl Slots {
         })
     }
 
-    /// Frees the slot and gives its waiter; `None` if it has been abandoned in the meantime.
+    /// Frees the slot and returns its waiter; `None` if the request was already abandoned.
     pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
         let slot = self.slots.get_mut(ticket.slot as usize)?;
         if slot.generation != ticket.generation {
@@ -132,17 +132,17 @@ impl Slots {
         let waiting = slot.waiting.take()?;
         slot.generation = (slot.generation + 1) & ((1 << GENERATION_BITS) - 1);
         self.bytes -= waiting.bytes;
-        self.questions -= usize::from(waiting.bytes == 0);
+        self.queries -= usize::from(waiting.bytes == 0);
         self.free.push(ticket.slot);
         Some(waiting.waiter)
     }
 
-    /// Frees the slots that have waited for `patience` or longer, and gives their waiters and since when they wait.
-    pub(crate) fn expire(&mut self, now: Instant, patience: Duration) -> Vec<(Waiter, Instant)> {
+    /// Frees the slots that have waited for at least `timeout`. Returns their waiters and start times.
+    pub(crate) fn expire(&mut self, now: Instant, timeout: Duration) -> Vec<(Waiter, Instant)> {
         let mut expired = Vec::new();
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
-            let late = |since: &Instant| now.saturating_duration_since(*since) >= patience;
+            let late = |since: &Instant| now.saturating_duration_since(*since) >= timeout;
             let since = slot.waiting.as_ref().map(|waiting| waiting.since);
             if let Some(since) = since.filter(late) {
                 let ticket = Ticket {
@@ -155,7 +155,7 @@ impl Slots {
         expired
     }
 
-    /// Proposals that wait.
+    /// The number of slots in use.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> usize {
         self.slots.len() - self.free.len()
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_does_not_reach_the_next_user_of_the_slot() {
+    fn a_late_reply_does_not_reach_the_next_user_of_the_slot() {
         let mut slots = Slots::new(1, 1000);
         let now = Instant::now();
         let first = slots.reserve(waiter(), 10, now).ok().unwrap();
@@ -202,21 +202,24 @@ mod tests {
     }
 
     #[test]
-    fn questions_find_a_place_among_a_flood_of_proposals() {
+    fn a_flood_of_proposals_leaves_slots_for_queries() {
         let mut slots = Slots::new(2, 100);
         let now = Instant::now();
         for _ in 0..2 {
             slots.reserve(waiter(), 50, now).ok().unwrap();
         }
         assert!(slots.reserve(waiter(), 1, now).is_err());
-        let asked: Vec<_> = (0..QUESTIONS)
+        let tickets: Vec<_> = (0..MAX_QUERIES)
             .map(|_| slots.reserve(waiter(), 0, now).ok().unwrap())
             .collect();
         assert!(slots.reserve(waiter(), 0, now).is_err());
-        for ticket in asked {
+        for ticket in tickets {
             assert!(slots.take(ticket).is_some());
         }
-        assert!(slots.reserve(waiter(), 1, now).is_err(), "still as full");
+        assert!(
+            slots.reserve(waiter(), 1, now).is_err(),
+            "proposals are still rejected"
+        );
         slots.reserve(waiter(), 0, now).ok().unwrap();
     }
 

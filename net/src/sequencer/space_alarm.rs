@@ -1,34 +1,34 @@
-//! The alarm about this member's own want of space. It is raised and ends with its cause; it can be disarmed until something is
-//! refused again.
+//! This member's NOSPACE alarm. It is raised when space runs out and clears by itself when space is available again. Disarming it
+//! lasts until the next write is rejected.
 //!
-//! Who frees space by etcd's book disarms the alarm at the end, and looks in the answer for what has been disarmed. So an alarm
-//! that has ended is listed a little longer.
+//! etcd's recovery procedure ends with `alarm disarm`, and scripts expect the alarm in that response. A cleared alarm therefore
+//! stays in the list for a short time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How long an alarm is listed after its end, in milliseconds.
+/// How long a cleared alarm stays in the list, in milliseconds.
 const LISTED_MS: u64 = 60_000;
 
 const NONE: u64 = 0;
 const RAISED: u64 = u64::MAX;
 
-/// `NONE`, `RAISED`, or the millisecond after the one in which it ended.
+/// `NONE`, `RAISED`, or the time at which the alarm cleared, in milliseconds plus one.
 #[derive(Debug, Default)]
 pub(super) struct SpaceAlarm(AtomicU64);
 
 impl SpaceAlarm {
-    /// Takes over whether space is wanting, and was before.
-    pub(super) fn note(&self, was_wanting: bool, is_wanting: bool, now_ms: impl FnOnce() -> u64) {
-        if is_wanting && !was_wanting {
+    /// Raises the alarm when space has just run out, and clears it when space is available.
+    pub(super) fn update(&self, was_full: bool, is_full: bool, now_ms: impl FnOnce() -> u64) {
+        if is_full && !was_full {
             self.raise();
-        } else if !is_wanting && self.is_raised() {
+        } else if !is_full && self.is_raised() {
             self.0.store(now_ms() + 1, Ordering::Relaxed);
         }
     }
 
-    /// Something is refused for want of space.
+    /// Raises the alarm.
     pub(super) fn raise(&self) {
-        // Many may be refused, on all cores.
+        // Check first, to avoid cache line contention when all cores reject writes.
         if !self.is_raised() {
             self.0.store(RAISED, Ordering::Relaxed);
         }
@@ -46,7 +46,7 @@ impl SpaceAlarm {
         }
     }
 
-    /// Whether there was one to disarm.
+    /// Disarms the alarm. Returns whether it was listed.
     pub(super) fn disarm(&self, now_ms: u64) -> bool {
         let was_listed = self.is_listed(now_ms);
         self.0.store(NONE, Ordering::Relaxed);
@@ -59,24 +59,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_comes_with_its_cause_and_is_listed_a_little_longer() {
+    fn the_alarm_clears_by_itself_and_stays_listed_briefly() {
         let alarm = SpaceAlarm::default();
-        alarm.note(false, false, || 0);
+        alarm.update(false, false, || 0);
         assert!(!alarm.is_listed(0));
-        alarm.note(false, true, || 1);
+        alarm.update(false, true, || 1);
         assert!(alarm.is_raised() && alarm.is_listed(1));
-        alarm.note(true, false, || 5);
+        alarm.update(true, false, || 5);
         assert!(!alarm.is_raised());
         assert!(alarm.is_listed(5) && alarm.is_listed(5 + LISTED_MS));
         assert!(!alarm.is_listed(6 + LISTED_MS) && !alarm.disarm(6 + LISTED_MS));
     }
 
     #[test]
-    fn it_is_disarmed_until_something_is_refused() {
+    fn the_alarm_stays_disarmed_until_a_write_is_rejected() {
         let alarm = SpaceAlarm::default();
-        alarm.note(false, true, || 1);
+        alarm.update(false, true, || 1);
         assert!(alarm.disarm(2) && !alarm.disarm(2));
-        alarm.note(true, true, || 3);
+        alarm.update(true, true, || 3);
         assert!(!alarm.is_listed(3));
         alarm.raise();
         assert!(alarm.is_raised());

@@ -1,20 +1,20 @@
 //! The task that owns the node.
 //!
-//! It sleeps until a reactor has sent something, the disk has finished something, pages have arrived, the next tick is due, or
-//! what was put off for a moment; then it takes one turn of the node and hands out what came of it, one message for each reactor.
+//! It sleeps until a reactor sends a submission, a disk operation completes, pages are loaded, a tick is due or deferred work is
+//! due. It then runs one turn of the node and dispatches the output, batched per reactor.
 
-use super::hand_over::HandOver;
+use super::leadership_transfer::TransferState;
 use super::lease_batches::LeaseBatches;
 use super::measured::{Compactions, count_measured, measured_turn};
 use super::pager::PagerError;
 use super::parked::Parked;
-use super::peers::Complaints;
+use super::peers::PeerWarnings;
 use super::quota::QuotaWatch;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
-    AUTH_READ, Answer, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published,
-    Replacements, Reply, StoreSide, Submission, ToReactor, consensus,
+    AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published,
+    Replacements, Reply, SlotReply, StoreReader, Submission, ToReactor, consensus,
 };
 use crate::auth::Authentication;
 use crate::metrics::{Count, Mark, TimedDisk, count, mark};
@@ -33,46 +33,46 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Submissions that are taken in before a turn.
+/// The maximum number of submissions processed before each turn.
 const SUBMISSIONS_PER_TURN: usize = 4096;
 
-/// When it takes up what should not be done at once.
-const MOMENT: Duration = Duration::from_millis(1);
+/// The delay before deferred work runs.
+const DEFERRED_WORK_DELAY: Duration = Duration::from_millis(1);
 
 type PageWait = Pin<Box<dyn Future<Output = Result<(), PagerError>>>>;
 
-/// What the sequencer is connected to.
+/// The sequencer's dependencies and settings.
 pub(crate) struct Wiring {
-    /// What the reactors send.
+    /// Submissions from the reactors.
     pub(crate) submissions: MailboxReceiver<Submission>,
     /// The mailboxes of the reactors.
     pub(crate) reactors: Vec<MailboxSender<ToReactor>>,
-    /// What all reactors look at.
+    /// The status that all reactors read.
     pub(crate) published: Arc<Published>,
-    /// The recent events.
+    /// Recent watch events.
     pub(crate) events: Arc<EventRing>,
-    /// Brings pages in.
+    /// The page loader.
     pub(crate) pager: Pager,
-    /// Hands a new store to the reactors.
+    /// Passes a new store to the reactors.
     pub(crate) replacements: Arc<Replacements>,
-    /// The way to other members.
+    /// Connections to the peers.
     pub(crate) links: Rc<Links>,
-    /// The tokens that this member knows.
+    /// This member's auth tokens.
     pub(crate) authentication: Arc<Authentication>,
-    /// A heartbeat interval.
+    /// The heartbeat interval.
     pub(crate) tick: Duration,
-    /// No client waits longer for an answer.
-    pub(crate) patience: Duration,
+    /// The request timeout.
+    pub(crate) timeout: Duration,
     /// The election timeout.
     pub(crate) election: Duration,
-    /// Is told of entries that took long to be applied: for how long, and what was applied.
-    pub(crate) tell_slow_entry: TellSlowEntry,
-    /// Whom this member knew before its log told it: with whom it begins, or whom it joins.
+    /// Called for each entry that was slow to apply.
+    pub(crate) on_slow_entry: SlowEntryHook,
+    /// The peers known at bootstrap: the initial cluster, or the cluster being joined.
     pub(crate) known_members: Vec<MemberRecord>,
 }
 
-/// Is told how long an entry took to be applied, and what it was.
-pub(crate) type TellSlowEntry = Box<dyn Fn(Duration, &[u8])>;
+/// A callback that receives the apply duration and the command of a slow entry.
+pub(crate) type SlowEntryHook = Box<dyn Fn(Duration, &[u8])>;
 
 pub(crate) struct Sequencer {
     pub(super) node: Node<TimedDisk>,
@@ -81,9 +81,9 @@ pub(crate) struct Sequencer {
     /// The submissions of this turn.
     taken: Vec<Submission>,
     reactors: Vec<MailboxSender<ToReactor>>,
-    /// Answers that wait for their reactor's mailbox.
-    outgoing: Vec<Vec<Answer>>,
-    /// Questions about reads that are answered, for each reactor.
+    /// Replies not yet sent, per reactor.
+    outgoing: Vec<Vec<SlotReply>>,
+    /// Completed ReadIndex requests not yet sent, per reactor.
     pub(super) readable: Vec<Vec<u64>>,
     pub(super) published: Arc<Published>,
     quota: QuotaWatch,
@@ -94,25 +94,25 @@ pub(crate) struct Sequencer {
     has_caught_up: bool,
     lease_batches: LeaseBatches,
     pub(super) parked: Parked,
-    pub(super) complaints: Complaints,
+    pub(super) peer_warnings: PeerWarnings,
     pager: Pager,
     replacements: Arc<Replacements>,
     scrubber: Scrubber,
     page_wait: Option<PageWait>,
-    /// Pages that a snapshot for another member needs.
+    /// Loads the pages that an outgoing snapshot needs.
     snapshot_wait: Option<PageWait>,
-    asks_again_for_pages: bool,
-    /// A page that the node needs is damaged.
-    damage: Option<Arc<Damage>>,
+    retry_page_loads: bool,
+    /// Set if a page that the node needs is corrupt.
+    corruption: Option<Arc<Damage>>,
     wakeup: Rc<Wakeup>,
-    /// When a member that was removed leaves.
-    pub(super) farewell: Option<Instant>,
-    pub(super) hand_over: HandOver,
+    /// When this member shuts down, if it was removed.
+    pub(super) leave_at: Option<Instant>,
+    pub(super) transfer: TransferState,
     compactions: Compactions,
-    /// How long it may take to hand leadership over.
+    /// The election timeout, which also limits a leadership transfer.
     election: Duration,
-    tell_slow_entry: TellSlowEntry,
-    /// Whom this member knew before its log told it.
+    on_slow_entry: SlowEntryHook,
+    /// The peers known at bootstrap.
     pub(super) known_members: Vec<MemberRecord>,
     start: Instant,
     pub(super) tick: Duration,
@@ -120,7 +120,7 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
-    /// A sequencer around a started node, on the reactor of this thread.
+    /// Creates the sequencer for a started node, on the current thread's reactor.
     pub(crate) fn new(node: Node<TimedDisk>, wiring: Wiring) -> std::io::Result<Self> {
         let Wiring {
             submissions,
@@ -133,9 +133,9 @@ impl Sequencer {
             authentication,
             known_members,
             tick,
-            patience,
+            timeout,
             election,
-            tell_slow_entry,
+            on_slow_entry,
         } = wiring;
         let disk = Watched::new(node.disk().as_fd().try_clone_to_owned()?);
         let wakeup = Rc::new(Wakeup::default());
@@ -157,23 +157,23 @@ impl Sequencer {
             links,
             authentication,
             has_caught_up: false,
-            lease_batches: LeaseBatches::new(patience),
-            parked: Parked::new(patience),
-            complaints: Complaints::default(),
+            lease_batches: LeaseBatches::new(timeout),
+            parked: Parked::new(timeout),
+            peer_warnings: PeerWarnings::default(),
             pager,
             replacements,
             scrubber,
             page_wait: None,
             snapshot_wait: None,
-            asks_again_for_pages: false,
-            damage: None,
+            retry_page_loads: false,
+            corruption: None,
             wakeup,
-            // One that was removed before it was started has nothing to wait for.
-            farewell: node.is_removed().then_some(start),
-            hand_over: HandOver::default(),
+            // A member that was already removed at startup exits without lingering.
+            leave_at: node.is_removed().then_some(start),
+            transfer: TransferState::default(),
             compactions: Compactions::default(),
             election,
-            tell_slow_entry,
+            on_slow_entry,
             known_members,
             start,
             tick,
@@ -182,36 +182,35 @@ impl Sequencer {
         })
     }
 
-    /// Serves until `stop` says so, then writes what is left to the log. From when `leaving` says so, leadership is handed
-    /// to another member, which may take an election timeout. `on_removal` is called once if this member is removed from
-    /// its cluster.
+    /// Runs until `stop` returns true, then seals the WAL. Once `leaving` returns true, leadership is transferred to another
+    /// member, which may take up to an election timeout. `on_removal` is called once if this member is removed from its cluster.
     ///
     /// # Errors
-    /// [`NodeError`]: the node cannot go on; nothing more is answered.
+    /// [`NodeError`]: the node has failed, and no more replies are sent.
     pub(crate) async fn run(
         mut self,
         leaving: impl Fn() -> bool,
         stop: impl Fn() -> bool,
         on_removal: impl Fn(),
     ) -> Result<(), NodeError> {
-        let mut is_told = false;
+        let mut is_removal_reported = false;
         self.connect();
         loop {
             let more = self.take_arrived();
-            self.take_in();
+            self.process_submissions();
             if leaving() {
-                self.hand_over(Instant::now(), self.election);
+                self.drive_transfer(Instant::now(), self.election);
             }
             self.turn()?;
             self.send();
-            // Not before: a member that is removed hears of it by the last messages that go to it.
-            self.note_members();
-            self.hand_out();
-            if !is_told && self.farewell.is_some_and(|at| Instant::now() >= at) {
-                is_told = true;
+            // Only after sending: a removed member learns of its removal from the last messages on its link.
+            self.handle_member_changes();
+            self.dispatch();
+            if !is_removal_reported && self.leave_at.is_some_and(|at| Instant::now() >= at) {
+                is_removal_reported = true;
                 on_removal();
             }
-            if stop() && !self.hands_over() {
+            if stop() && !self.is_transferring() {
                 return self.finish();
             }
             if self.turn.work_later {
@@ -221,7 +220,7 @@ impl Sequencer {
                 reactor::yield_now().await;
             } else {
                 poll_fn(|context| self.poll_work(context)).await;
-                // Under load there is always more to do, and the clients of this reactor want their turn too.
+                // Under load there is always more work, but this reactor's other tasks must run too.
                 reactor::yield_if_needed().await;
             }
         }
@@ -231,8 +230,8 @@ impl Sequencer {
         self.start.elapsed().as_millis() as u64
     }
 
-    /// Takes what the reactors have sent.
-    fn take_in(&mut self) {
+    /// Passes the reactors' submissions to the node.
+    fn process_submissions(&mut self) {
         let now = Instant::now();
         let mut taken = std::mem::take(&mut self.taken);
         self.submissions
@@ -242,11 +241,11 @@ impl Sequencer {
                 Submission::Propose { request, command } => {
                     mark(Mark::Taken);
                     if let Err(failure) = self.propose(request, command, now) {
-                        self.answer(request.sequence, Err(failure));
+                        self.reply(request.sequence, Err(failure));
                     }
                 }
                 Submission::Read { id } => {
-                    // Each reactor asks only a few questions at a time, and each until it is answered.
+                    // This cannot overflow: each reactor has only a few requests in flight, and keeps each until it completes.
                     let _ = if id & AUTH_READ == 0 {
                         self.node.read(id)
                     } else {
@@ -256,22 +255,22 @@ impl Sequencer {
                 Submission::Lease { sequence, query } => match query {
                     LeaseQuery::List => {
                         let ids = self.node.lessor().ids().collect();
-                        self.answer(sequence, Ok(Reply::Leases(ids)));
+                        self.reply(sequence, Ok(Reply::Leases(ids)));
                     }
                     LeaseQuery::Leader(batch) => self.lease_batches.add(sequence, batch, now),
                 },
                 Submission::ChangeMember(change) => {
                     if let Some(failure) = consensus::propose_change(&mut self.node, &change) {
-                        self.answer(change.request.sequence, Err(failure));
+                        self.reply(change.request.sequence, Err(failure));
                     }
                 }
                 Submission::Consensus { sequence, query } => {
                     let reply = consensus::answer(&mut self.node, query);
-                    self.answer(sequence, reply);
+                    self.reply(sequence, reply);
                 }
                 Submission::Defragment { sequence } => {
                     self.node.defragment();
-                    self.answer(sequence, Ok(Reply::Begun));
+                    self.reply(sequence, Ok(Reply::Begun));
                 }
             }
         }
@@ -280,10 +279,10 @@ impl Sequencer {
             .submit(|number, request| self.node.ask_lease(number, request).is_ok());
     }
 
-    /// Answers with the end of this turn.
-    pub(super) fn answer(&mut self, sequence: u64, reply: Result<Reply, Failure>) {
-        if let Some(answers) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
-            answers.push(Answer {
+    /// Queues a reply, which is sent at the end of this turn.
+    pub(super) fn reply(&mut self, sequence: u64, reply: Result<Reply, Failure>) {
+        if let Some(replies) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
+            replies.push(SlotReply {
                 sequence,
                 reply,
                 applying_ms: 0,
@@ -292,20 +291,20 @@ impl Sequencer {
     }
 
     fn turn(&mut self) -> Result<(), NodeError> {
-        if let Some(damage) = self.damage.take() {
-            return Err(NodeError::Damage(Damage::clone(&damage)));
+        if let Some(corruption) = self.corruption.take() {
+            return Err(NodeError::Damage(Damage::clone(&corruption)));
         }
-        if let Some(damage) = self.pager.damage() {
-            return Err(NodeError::BadRecord(damage.to_owned()));
+        if let Some(corruption) = self.pager.corruption() {
+            return Err(NodeError::BadRecord(corruption.to_owned()));
         }
         let now = Instant::now();
         if now >= self.next_tick {
             self.node.tick();
-            if std::mem::take(&mut self.asks_again_for_pages) {
+            if std::mem::take(&mut self.retry_page_loads) {
                 self.node.pages_arrived();
                 self.node.background_pages_arrived();
             }
-            // Ticks that were missed while the process stood still are not made up for, but one that comes a little late delays no other.
+            // Ticks missed while the process was paused are skipped, but a slightly late tick does not delay the next one.
             self.next_tick = (self.next_tick + self.tick).max(now + self.tick / 2);
             self.parked.expire(now);
             self.lease_batches.expire(now);
@@ -314,15 +313,15 @@ impl Sequencer {
         self.node.keep_events(self.events.is_watched());
         let now_ms = self.now_ms();
         self.node.turn(now_ms, &mut self.turn)?;
-        self.wakeup.disk_heard();
+        self.wakeup.completions_collected();
         if std::mem::take(&mut self.turn.store_replaced) {
             self.replace_store();
         }
-        self.bring_pages_in();
+        self.load_pages();
         self.update_tokens(now);
         for entry in self.turn.long_entries.drain(..) {
             let took = Duration::from_millis(entry.took_ms);
-            (self.tell_slow_entry)(took, &entry.command);
+            (self.on_slow_entry)(took, &entry.command);
         }
         let (revoked, expired) = (&mut self.turn.leases_revoked, &mut self.turn.leases_expired);
         count(Count::LeasesRevoked, std::mem::take(revoked));
@@ -337,8 +336,8 @@ impl Sequencer {
         }
         for request in std::mem::take(&mut self.turn.refused) {
             if !self.parked.refused(request) {
-                // A change of the members: whoever asked for it asks again.
-                self.answer(request.sequence, Err(Failure::Busy));
+                // It was a membership change, which the caller retries.
+                self.reply(request.sequence, Err(Failure::Busy));
             }
         }
         if std::mem::take(&mut self.turn.room_settled) && !self.parked.is_empty() {
@@ -346,7 +345,7 @@ impl Sequencer {
             self.turn.work_left = true;
         }
         if let Some(leadership) = self.turn.leadership.take() {
-            self.tell_leadership(&leadership);
+            self.log_leadership(&leadership);
             self.propose_parked();
             self.turn.work_left = true;
         }
@@ -358,7 +357,7 @@ impl Sequencer {
     fn update_tokens(&mut self, now: Instant) {
         for change in self.turn.token_changes.drain(..) {
             if self.has_caught_up {
-                self.authentication.note(change, now);
+                self.authentication.apply(change, now);
             }
         }
         // A member does a linearizable read before it serves clients, and so does every login.
@@ -367,47 +366,47 @@ impl Sequencer {
             || self.turn.reads.iter().any(|id| id & AUTH_READ == 0);
     }
 
-    /// Has the pages brought in that the node lacks.
-    fn bring_pages_in(&mut self) {
+    /// Starts loading the pages that the node needs.
+    fn load_pages(&mut self) {
         if !self.turn.faults.is_empty() {
             let (pager, faults) = (self.pager.clone(), std::mem::take(&mut self.turn.faults));
-            self.page_wait = Some(Box::pin(async move { pager.bring_in(faults).await }));
+            self.page_wait = Some(Box::pin(async move { pager.load(faults).await }));
         }
         if !self.turn.early_faults.is_empty() {
             let faults = std::mem::take(&mut self.turn.early_faults);
             let pager = self.pager.clone();
-            // What comes of it shows when the pages are needed.
-            reactor::spawn(async move { pager.bring_in(faults).await }).detach();
+            // Errors are reported when the pages are actually needed.
+            reactor::spawn(async move { pager.load(faults).await }).detach();
         }
         if !self.turn.background_faults.is_empty() {
             let faults = std::mem::take(&mut self.turn.background_faults);
             let pager = self.pager.clone();
-            self.snapshot_wait = Some(Box::pin(async move { pager.bring_in(faults).await }));
+            self.snapshot_wait = Some(Box::pin(async move { pager.load(faults).await }));
         }
     }
 
-    /// A snapshot was installed: whoever begins to read from now on reads from the new store.
+    /// Switches new reads to the store of a newly installed snapshot.
     fn replace_store(&mut self) {
         self.page_wait = None;
         self.snapshot_wait = None;
         self.compactions.forget();
-        // What became of them in the entries that were passed over is not known.
+        // The entries that the snapshot skipped may have revoked tokens.
         self.authentication
-            .note(TokenChange::AllRevoked, Instant::now());
+            .apply(TokenChange::AllRevoked, Instant::now());
         self.pager = self.pager.for_space(self.node.reader().space());
         self.scrubber.follow(self.node.reader(), self.pager.clone());
-        let side = |_| StoreSide::new(self.node.reader(), self.pager.clone());
+        let reader = |_| StoreReader::new(self.node.reader(), self.pager.clone());
         self.replacements
-            .replace(self.reactors.iter().map(side).collect());
-        self.follow_members();
+            .replace(self.reactors.iter().map(reader).collect());
+        self.sync_members();
     }
 
-    /// Shows where the node stands, then gives the answers: who is answered sees what was published.
-    fn hand_out(&mut self) {
-        self.published.show(&self.node_progress());
-        self.quota.look(&self.published);
+    /// Publishes the node's status and then sends the replies, so that a client that gets a response also sees the new status.
+    fn dispatch(&mut self) {
+        self.published.update(&self.node_progress());
+        self.quota.check(&self.published);
         self.node.save_space(self.quota.is_nearly_used());
-        let mut news = false;
+        let mut has_events = false;
         for published in self.turn.published.drain(..) {
             if self.events.is_watched() {
                 let reeve_node::PublishedRoot {
@@ -418,23 +417,24 @@ impl Sequencer {
                 self.events.append(EventBatch {
                     after_revision,
                     revision,
-                    // A watcher may have come since the turn began, when its root was already to be seen or was not yet.
+                    // This may be `None`: a watcher may have registered after the turn began, before or after its root became
+                    // visible.
                     events,
                 });
-                news = true;
+                has_events = true;
             }
         }
-        self.hand_out_reads();
+        self.dispatch_reads();
         for answered in self.turn.answers.drain(..) {
             let sequence = answered.request.sequence;
             mark(Mark::Applied);
-            self.parked.answered(sequence);
-            if let Some(answers) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
+            self.parked.applied(sequence);
+            if let Some(replies) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
                 let reply = answered
                     .outcome
                     .map(Reply::Applied)
                     .map_err(Failure::Refused);
-                answers.push(Answer {
+                replies.push(SlotReply {
                     sequence,
                     reply,
                     applying_ms: u32::try_from(answered.took_ms).unwrap_or(u32::MAX),
@@ -444,7 +444,7 @@ impl Sequencer {
         for (number, response) in std::mem::take(&mut self.turn.lease_answers) {
             self.turn.work_left |= self.lease_batches.has_backlog();
             if let Some((sequence, responses)) = self.lease_batches.respond(number, response) {
-                self.answer(sequence, Ok(Reply::Lease(responses)));
+                self.reply(sequence, Ok(Reply::Lease(responses)));
             }
         }
         for (mailbox, readable) in self.reactors.iter().zip(&mut self.readable) {
@@ -457,21 +457,21 @@ impl Sequencer {
                 }
             }
         }
-        for (mailbox, answers) in self.reactors.iter().zip(&mut self.outgoing) {
-            if !answers.is_empty() {
-                // The next batch will be about as long.
-                let next = Vec::with_capacity(answers.len().next_power_of_two());
-                let batch = ToReactor::Answers(std::mem::replace(answers, next));
-                // A reactor that has not taken thousands of batches stands still: they wait here, in order.
-                if let Err(crate::reactor::Full(ToReactor::Answers(batch))) =
+        for (mailbox, replies) in self.reactors.iter().zip(&mut self.outgoing) {
+            if !replies.is_empty() {
+                // The next batch will probably be about as large.
+                let next = Vec::with_capacity(replies.len().next_power_of_two());
+                let batch = ToReactor::Replies(std::mem::replace(replies, next));
+                // A reactor with thousands of unread batches is stalled. Keep its replies here, in order.
+                if let Err(crate::reactor::Full(ToReactor::Replies(batch))) =
                     mailbox.send(Priority::System, batch)
                 {
-                    *answers = batch;
+                    *replies = batch;
                 }
             }
-            if news {
-                // If its lane is full the reactor has news to look at already.
-                let _ = mailbox.send(Priority::Client, ToReactor::News);
+            if has_events {
+                // If the queue is full, the reactor already has a notification pending.
+                let _ = mailbox.send(Priority::Client, ToReactor::Events);
             }
         }
     }
@@ -488,7 +488,7 @@ impl Sequencer {
             file_bytes: status.file_bytes,
             used_bytes: status.used_bytes,
             no_space: status.no_space,
-            waits_for_room: status.waits_for_room,
+            waits_for_space: status.waits_for_room,
             defragmenting: self.node.is_defragmenting(),
             learner: status.learner,
             version_settled: status.version_settled,
@@ -498,7 +498,7 @@ impl Sequencer {
         }
     }
 
-    /// Ready when another turn is worth taking.
+    /// Ready when there is work for another turn.
     fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut ready = self.submissions.poll_ready(context).is_ready();
         ready |= self.links.poll_arrived(context);
@@ -508,12 +508,12 @@ impl Sequencer {
         {
             self.page_wait = None;
             match outcome {
-                // The next turn ends with it: what is committed cannot be applied.
-                Err(PagerError::Damage(damage)) => self.damage = Some(damage),
-                // Too much was asked of the helpers, by readers too: the node asks again with the next tick.
+                // Committed entries cannot be applied, so the next turn fails with this error.
+                Err(PagerError::Corrupt(corruption)) => self.corruption = Some(corruption),
+                // The loader queue, which readers share, is full. The node retries on the next tick.
                 Err(error) => {
-                    crate::warn!("pages could not be brought in", "error" => error.to_string());
-                    self.asks_again_for_pages = true;
+                    crate::warn!("failed to load pages", "error" => error.to_string());
+                    self.retry_page_loads = true;
                 }
                 Ok(()) => self.node.pages_arrived(),
             }
@@ -524,8 +524,8 @@ impl Sequencer {
         {
             self.snapshot_wait = None;
             match outcome {
-                Err(PagerError::Damage(damage)) => self.damage = Some(damage),
-                Err(_) => self.asks_again_for_pages = true,
+                Err(PagerError::Corrupt(corruption)) => self.corruption = Some(corruption),
+                Err(_) => self.retry_page_loads = true,
                 Ok(()) => self.node.background_pages_arrived(),
             }
             ready = true;
@@ -537,47 +537,48 @@ impl Sequencer {
         }
     }
 
-    /// Seals the log: the next start knows that nothing is missing.
+    /// Seals the WAL, so that the next start knows that it is complete.
     fn finish(mut self) -> Result<(), NodeError> {
         let now_ms = self.now_ms();
         self.node.seal(now_ms, &mut self.turn)
     }
 }
 
-/// Wakes the sequencer when there is another turn to take. Each wait has a task of its own, so that a turn begins none anew.
+/// Wakes the sequencer when there is work. Each event source has a long-lived task, so that a turn does not have to register any
+/// waits.
 #[derive(Default)]
 struct Wakeup {
     work: Signal,
-    /// There will be in a moment.
+    /// Raised to request a wakeup after a short delay.
     later: Signal,
-    /// The disk has had something to say, and is to be watched again once the sequencer has heard it.
-    has_spoken: Cell<bool>,
-    heard: Signal,
+    /// The disk has reported completions. It is polled again only after the sequencer has collected them.
+    has_completions: Cell<bool>,
+    collected: Signal,
 }
 
 impl Wakeup {
-    /// All that the disk had to say was heard: whatever comes from now on is new.
-    fn disk_heard(&self) {
-        if self.has_spoken.replace(false) {
-            self.heard.raise();
+    /// Resumes polling the disk, now that all its completions have been collected.
+    fn completions_collected(&self) {
+        if self.has_completions.replace(false) {
+            self.collected.raise();
         }
     }
 }
 
-/// Wakes it when the disk has finished something.
+/// Wakes the sequencer when a disk operation completes.
 async fn watch_disk(disk: Watched<OwnedFd>, wakeup: Rc<Wakeup>) {
     loop {
         if let Err(error) = disk.readable().await {
-            crate::error!("the disk cannot be watched", "error" => error.to_string());
+            crate::error!("failed to poll the disk for completions", "error" => error.to_string());
             reactor::sleep(Duration::from_millis(1)).await;
         }
-        wakeup.has_spoken.set(true);
+        wakeup.has_completions.set(true);
         wakeup.work.raise();
-        wakeup.heard.wait().await;
+        wakeup.collected.wait().await;
     }
 }
 
-/// Wakes it when a tick is due.
+/// Wakes the sequencer when a tick is due.
 async fn watch_clock(tick: Duration, wakeup: Rc<Wakeup>) {
     loop {
         reactor::sleep(tick).await;
@@ -585,11 +586,11 @@ async fn watch_clock(tick: Duration, wakeup: Rc<Wakeup>) {
     }
 }
 
-/// Wakes it a moment after it has said that there is work for later.
+/// Wakes the sequencer after a short delay when it has deferred work.
 async fn wake_later(wakeup: Rc<Wakeup>) {
     loop {
         wakeup.later.wait().await;
-        reactor::sleep(MOMENT).await;
+        reactor::sleep(DEFERRED_WORK_DELAY).await;
         wakeup.work.raise();
     }
 }

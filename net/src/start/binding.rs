@@ -1,30 +1,29 @@
-//! Binding the places that the flags name.
+//! Binds the listen URLs.
 
 use crate::config::{Config, Url};
 use crate::transport::{BindError, ListenAddress, Listener, Traffic, UrlListener};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Binds every URL for clients: those of `--listen-client-urls`, which serve gRPC alone if others are there for HTTP.
+/// Binds all client URLs. `--listen-client-urls` serve only gRPC if `--listen-client-http-urls` is set.
 pub(super) fn bind_clients(config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    let (calls, http) = match config.listen_client_http_urls.is_empty() {
-        true => (Traffic::Any, Vec::new()),
-        false => {
-            let http = bind(
-                &config.listen_client_http_urls,
-                Traffic::Http,
-                Port::Client,
-                config,
-            )?;
-            (Traffic::Grpc, http)
-        }
+    let (traffic, http) = if config.listen_client_http_urls.is_empty() {
+        (Traffic::Any, Vec::new())
+    } else {
+        let http = bind(
+            &config.listen_client_http_urls,
+            Traffic::Http,
+            Port::Client,
+            config,
+        )?;
+        (Traffic::Grpc, http)
     };
-    let mut listeners = bind(&config.listen_client_urls, calls, Port::Client, config)?;
+    let mut listeners = bind(&config.listen_client_urls, traffic, Port::Client, config)?;
     listeners.extend(http);
     Ok(listeners)
 }
 
-/// Binds every URL for metrics and health alone.
+/// Binds the URLs that serve only metrics and health checks.
 pub(super) fn bind_metrics(config: &Config) -> Result<Vec<UrlListener>, BindError> {
     bind(
         &config.listen_metrics_urls,
@@ -67,8 +66,8 @@ fn bind(
                             .map_err(|source| BindError::Other { address, source })?,
                     )
                 }
-                _ => bind_patiently(&address, config.socket_reuse_port, || {
-                    std::thread::sleep(BIND_PAUSE)
+                _ => bind_with_retries(&address, config.socket_reuse_port, || {
+                    std::thread::sleep(BIND_RETRY_INTERVAL)
                 })?,
             };
             bound.push((
@@ -84,7 +83,7 @@ fn bind(
     Ok(bound.into_iter().map(|(_, listener)| listener).collect())
 }
 
-/// What a list of URLs is for.
+/// The purpose of a list of URLs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Port {
     Client,
@@ -92,13 +91,13 @@ enum Port {
     Peer,
 }
 
-/// How often, and how long apart, an address in use is tried: for a second in all.
+/// How many times, and at what interval, an address in use is retried: one second in total.
 const BIND_ATTEMPTS: u32 = 50;
-const BIND_PAUSE: Duration = Duration::from_millis(20);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Binds, and waits a moment for an address in use: the kernel takes down the rings of a killed process after its end, and
-/// a ring that waits on a listener keeps it open until then (under 50 ms, as measured under load).
-fn bind_patiently(
+/// Binds an address, retrying briefly while it is in use. The kernel tears down the io_uring of a killed process after the process
+/// has exited, and a ring that waits on a listener keeps it open until then (under 50 ms, measured under load).
+fn bind_with_retries(
     address: &ListenAddress,
     reuse_port: bool,
     mut pause: impl FnMut(),
@@ -112,7 +111,7 @@ fn bind_patiently(
     Listener::bind(address, reuse_port)
 }
 
-/// Where to listen for a URL; the configuration's check has seen to it that there is an address.
+/// The listen address for a URL. Validation of the configuration has ensured that there is one.
 fn listen_address(url: &Url) -> Option<ListenAddress> {
     if url.is_unix() {
         return Some(ListenAddress::Unix(url.path.clone()));
@@ -133,11 +132,11 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_becomes_free_is_waited_for() {
+    fn binding_succeeds_once_the_address_is_free() {
         let (holder, address) = held();
         let mut holder = Some(holder);
         let mut pauses = 0;
-        let bound = bind_patiently(&address, false, || {
+        let bound = bind_with_retries(&address, false, || {
             pauses += 1;
             if pauses == 3 {
                 holder = None;
@@ -148,11 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_stays_in_use_is_given_up_soon() {
+    fn binding_fails_soon_if_the_address_stays_in_use() {
         let (_holder, address) = held();
         let mut pauses = 0;
-        let bound = bind_patiently(&address, false, || pauses += 1);
+        let bound = bind_with_retries(&address, false, || pauses += 1);
         assert!(matches!(bound.err(), Some(BindError::InUse { .. })));
-        assert!(BIND_PAUSE * pauses <= Duration::from_secs(1), "{pauses}");
+        assert!(
+            BIND_RETRY_INTERVAL * pauses <= Duration::from_secs(1),
+            "{pauses}"
+        );
     }
 }

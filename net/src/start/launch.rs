@@ -1,4 +1,4 @@
-//! From a configuration to running reactors, and back to an orderly end.
+//! Starts the reactors and listeners, and shuts them down gracefully.
 
 use super::binding::{bind_clients, bind_metrics};
 use super::memory::default_reactors;
@@ -20,33 +20,33 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Why the server does not run. Each text says what to do about it.
+/// Why the server failed to start. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
-    /// Certificates, keys or authorities for clients.
+    /// The certificates, keys or CAs of the client ports cannot be loaded.
     #[error("{0}")]
     Credentials(String),
-    /// A listener.
+    /// A listener cannot be bound.
     #[error(transparent)]
     Bind(#[from] crate::transport::BindError),
-    /// An executor.
+    /// A reactor cannot be started.
     #[error(transparent)]
     Reactor(#[from] reactor::ReactorError),
-    /// A reactor has nothing to serve.
+    /// The setup of a reactor failed.
     #[error("{0}")]
     Setup(String),
 }
 
-/// Where a setup runs.
+/// The context in which a reactor is set up.
 #[derive(Debug)]
 pub struct ReactorSetup {
     /// Index of the reactor.
     pub index: usize,
     /// Number of reactors.
     pub count: usize,
-    /// Ends the process when it is raised, for example by a node that cannot go on.
+    /// Raising it shuts the process down, for example when the node fails.
     pub stop: StopSignal,
-    /// To be opened by this reactor as soon as it can tell how the member is.
+    /// The metrics port. The reactor that gets it opens it as soon as it can report the member's status.
     pub metrics: Option<MetricsPort>,
 }
 
@@ -56,32 +56,31 @@ pub struct Service {
     pub router: Router,
     /// Its HTTP/1 endpoints.
     pub endpoints: Endpoints,
-    /// Whether clients get more than refusals; only then is the server announced as ready.
+    /// Whether client requests are served. Only then is the server announced as ready.
     pub ready: bool,
-    /// Runs after all reactors have served their last request: the place to seal the log.
+    /// Runs after all reactors have served their last request. The WAL is sealed here.
     pub finish: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-/// The reason of a [`StopSignal`] that a failed setup raises; no signal has this number.
+/// The [`StopSignal`] reason for a failed setup. No signal has this number.
 const SETUP_FAILED: i32 = -1;
 
-/// The reason of a [`StopSignal`] that a part of the server raises because it cannot go on, after it has logged why.
+/// The [`StopSignal`] reason for a fatal error, which the failing component has already logged.
 pub const STOP_FAILED: i32 = -2;
 
-/// The same, where the member's data has to be looked after first: to start it again is in vain.
-pub const STOP_DAMAGED: i32 = -4;
+/// Like [`STOP_FAILED`], but the member's data needs repair, so a restart will not help.
+pub const STOP_CORRUPT: i32 = -4;
 
-/// The reason of a [`StopSignal`] that is raised because this member was removed from its cluster. As with etcd, the process
-/// then ends as if it had done all that it was to do.
+/// The [`StopSignal`] reason when this member was removed from its cluster. As in etcd, the process then exits successfully.
 pub const STOP_REMOVED: i32 = -3;
 
-/// Requests that run when the process is told to stop get this long.
-const GRACE: Duration = Duration::from_secs(5);
+/// How long requests in progress may run after shutdown begins.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// A stop that takes longer is explained.
+/// If shutdown takes longer than this, the reason is logged.
 const SLOW_STOP: Duration = Duration::from_secs(1);
 
-/// How many reactors a configuration asks for.
+/// The number of reactors for a configuration.
 #[must_use]
 pub fn reactor_count(config: &Config) -> usize {
     match config.reactors {
@@ -91,9 +90,9 @@ pub fn reactor_count(config: &Config) -> usize {
     }
 }
 
-/// Starts the reactors, serves until a stop signal, and answers its number (or another reason of [`StopSignal`]).
+/// Starts the reactors and serves until shutdown. Returns the signal number or another [`StopSignal`] reason.
 ///
-/// `setup` is called on each reactor, and may wait there for others. Connections are accepted once all setups are done.
+/// `setup` is called on each reactor, and may wait for the other reactors. Connections are accepted once all setups have finished.
 pub fn launch<S, F>(config: &Config, setup: S) -> Result<i32, LaunchError>
 where
     S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
@@ -139,9 +138,9 @@ where
     }
 }
 
-/// A place where clients are served.
+/// An address on which clients are served.
 struct Address {
-    place: ListenAddress,
+    listen: ListenAddress,
     is_secure: bool,
     traffic: Traffic,
 }
@@ -149,17 +148,17 @@ struct Address {
 impl Address {
     fn of(listener: &UrlListener) -> Option<Self> {
         Some(Address {
-            place: listener.listener.address().ok()?,
+            listen: listener.listener.address().ok()?,
             is_secure: listener.is_secure,
             traffic: listener.traffic,
         })
     }
 }
 
-/// What the reactors know of each other.
+/// State shared by all reactors.
 struct Shared {
     stop: StopSignal,
-    /// Where clients are served.
+    /// The client addresses.
     addresses: Vec<Address>,
     /// The mode of the web console, unless it is disabled.
     console: Option<reeve_console::Mode>,
@@ -169,9 +168,9 @@ struct Shared {
     reception: Reception,
     limits: Limits,
     count: usize,
-    /// Reactors whose setup is not done.
+    /// The number of reactors whose setup has not finished.
     unready: AtomicUsize,
-    /// Reactors that still serve.
+    /// The number of reactors that are still serving.
     serving: AtomicUsize,
     failure: Mutex<Option<String>>,
 }
@@ -184,7 +183,7 @@ impl Shared {
         self.stop.raise(SETUP_FAILED);
     }
 
-    /// What a reactor sets itself up with.
+    /// The setup context for the reactor with this index.
     fn setup(&self, index: usize) -> ReactorSetup {
         let is_first = index == reactor::client_reactors(self.count).start;
         let metrics = self.metrics.lock().ok().filter(|_| is_first);
@@ -197,7 +196,7 @@ impl Shared {
     }
 }
 
-/// The life of one reactor.
+/// The main task of one reactor.
 async fn run<S, F>(index: usize, shared: Arc<Shared>, setup: S)
 where
     S: Fn(ReactorSetup) -> F,
@@ -209,10 +208,10 @@ where
             match reactor::stop_signal().await {
                 Ok(signal) => {
                     crate::info!("received signal; shutting down", "signal" => signal_name(signal));
-                    notify::tell(notify::STOPPING);
+                    notify::systemd(notify::STOPPING);
                     stop.raise(signal);
                 }
-                Err(error) => crate::error!("cannot wait for signals", "error" => Shown(error)),
+                Err(error) => crate::error!("failed to wait for signals", "error" => Shown(error)),
             }
         })
         .detach();
@@ -240,14 +239,14 @@ where
     }
 }
 
-/// Waits until every reactor has got so far, or until the process shall stop.
+/// Waits until all reactors have decremented `counter`, or until shutdown.
 async fn until_zero(counter: &AtomicUsize, stop: &StopSignal) {
     while counter.load(Ordering::Acquire) > 0 && stop.reason().is_none() {
         reactor::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Serves until the process shall stop; answers what is left to do then.
+/// Serves until shutdown. Returns the future that finishes the shutdown.
 async fn serve(
     index: usize,
     shared: &Shared,
@@ -277,37 +276,38 @@ async fn serve(
         if let Some(mode) = shared.console {
             announce_console(&shared.addresses, mode);
         }
-        notify::tell(notify::READY);
+        notify::systemd(notify::READY);
     }
     shared.stop.raised(index).await;
     receiving.close().await;
-    futures_lite::future::or(server.stop(GRACE), tell_if_slow(&server)).await;
+    futures_lite::future::or(server.stop(SHUTDOWN_GRACE), log_if_slow(&server)).await;
     finish
 }
 
-/// Tells why a stop takes its time: without a majority, for one, requests wait in vain.
-async fn tell_if_slow(server: &Server) {
+/// Logs why shutdown is slow. Without a quorum, for example, requests wait until they time out.
+async fn log_if_slow(server: &Server) {
     reactor::sleep(SLOW_STOP).await;
     crate::info!(
-        "waiting for requests that run, before this server ends",
+        "waiting for in-flight requests before shutting down",
         "connections" => server.connections() as u64,
-        "at-most" => GRACE,
+        "timeout" => SHUTDOWN_GRACE,
     );
     std::future::pending::<()>().await;
 }
 
-/// The lines that operators and tests wait for.
+/// Logs the readiness lines that operators and tests wait for.
 fn announce(addresses: &[Address]) {
     crate::info!("ready to serve client requests");
     for address in addresses {
-        let how = match address.is_secure {
-            true => "serving client traffic securely",
-            false => "serving client traffic insecurely; this is strongly discouraged!",
+        let message = if address.is_secure {
+            "serving client traffic securely"
+        } else {
+            "serving client traffic insecurely; this is strongly discouraged!"
         };
         crate::info!(
-            how,
+            message,
             "traffic" => address.traffic.name(),
-            "address" => Shown(&address.place),
+            "address" => Shown(&address.listen),
         );
     }
 }
@@ -318,7 +318,7 @@ fn announce_console(addresses: &[Address], mode: reeve_console::Mode) {
         .iter()
         .filter(|address| address.traffic != Traffic::Grpc)
     {
-        let ListenAddress::Tcp(socket) = address.place else {
+        let ListenAddress::Tcp(socket) = address.listen else {
             continue;
         };
         let scheme = if address.is_secure { "https" } else { "http" };
@@ -344,7 +344,7 @@ pub(super) fn limits(config: &Config) -> Limits {
     Limits {
         max_message_bytes: config.max_message_bytes(),
         max_concurrent_streams: match config.max_concurrent_streams {
-            // No limit, as etcd has it.
+            // As in etcd, 0 means no configured limit.
             0 => DEFAULT_CONCURRENT_STREAMS,
             wanted => wanted.min(DEFAULT_CONCURRENT_STREAMS),
         },

@@ -1,7 +1,7 @@
-//! From a configuration to a member that serves: recovery, the node, and what each reactor needs of it.
+//! Turns a configuration into a serving member: recovers the data, starts the node and sets up each reactor's services.
 
 mod node;
-mod questions;
+mod peer_checks;
 mod sequencer;
 mod v2;
 mod warm_up;
@@ -18,8 +18,8 @@ use crate::reactor::{
     self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, client_reactors, mailbox,
 };
 use crate::sequencer::{
-    EventRing, Gate, Pager, Published, Replacements, RequestSettings, ServerIdentity, StoreSide,
-    Submission, ToReactor,
+    EventRing, Pager, Published, Replacements, RequestSettings, SequencerHandle, ServerIdentity,
+    StoreReader, Submission, ToReactor,
 };
 use crate::services::{
     Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, hand_out_answers, run_watches,
@@ -38,22 +38,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Messages that may wait for the sequencer.
+/// The capacity of the sequencer's mailbox.
 const MAILBOX: Capacity = Capacity {
     system: 1 << 14,
     client: 1 << 16,
 };
 
-/// Messages that may wait for a reactor. Each holds the responses of a whole turn, and the sequencer keeps what does not fit.
+/// The capacity of a reactor's mailbox. Each message holds the replies of a whole turn, and the sequencer keeps any that do not
+/// fit.
 const REACTOR_MAILBOX: Capacity = Capacity {
     system: 1 << 10,
     client: 16,
 };
 
-/// How often a member that starts looks whether it shall stop.
+/// How often a starting member checks for a shutdown request.
 const STOP_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What all reactors of the process share while they start, and after.
+/// The member's state that all reactors share, during startup and afterwards.
 pub struct Member {
     config: Config,
     pages: PathBuf,
@@ -61,7 +62,7 @@ pub struct Member {
     locks: Locks,
     identity: ServerIdentity,
     bootstrap: Bootstrap,
-    /// Taken by the reactor of the sequencer.
+    /// Taken by the sequencer's reactor.
     peer_listeners: Mutex<Vec<UrlListener>>,
     credentials: Arc<Credentials>,
     authentication: Arc<Authentication>,
@@ -72,40 +73,40 @@ pub struct Member {
     v2: Option<Arc<reeve_v2::Service>>,
     replacements: Arc<Replacements>,
     sequencer: MailboxSender<Submission>,
-    /// Taken by the reactor of the sequencer.
+    /// Taken by the sequencer's reactor.
     submissions: Mutex<Option<MailboxReceiver<Submission>>>,
     to_reactors: Vec<MailboxSender<ToReactor>>,
-    /// Each taken by its reactor.
+    /// Each reactor takes its own receiver.
     from_sequencer: Vec<Mutex<Option<MailboxReceiver<ToReactor>>>>,
     started: Mutex<Option<Result<Shared, String>>>,
-    /// Reactors that still answer requests.
+    /// The number of reactors that are still serving requests.
     serving: AtomicUsize,
-    /// This start makes the member a cluster of its own.
-    stands_alone: AtomicBool,
+    /// `--force-new-cluster` takes effect on this start.
+    forces_new_cluster: AtomicBool,
     /// The member has failed because its data is corrupt or lost.
     needs_repair: AtomicBool,
 }
 
-/// What the sequencer's reactor gives to the others once the node is there.
+/// What the sequencer's reactor passes to the others once the node has started.
 struct Shared {
-    /// The ways to the store. Each is taken by its reactor, so that nothing of a store stays here that a snapshot replaces.
-    ways: Vec<Option<(Reader, Pager)>>,
+    /// One reader per reactor. Each reactor takes its own, so that no reference remains here when a snapshot replaces the store.
+    readers: Vec<Option<(Reader, Pager)>>,
 }
 
-/// What one reactor has once it can serve.
+/// The parts of a reactor that is ready to serve.
 struct Serving {
     service: Service,
-    gate: Rc<Gate>,
-    /// Answers on the peer port.
+    handle: Rc<SequencerHandle>,
+    /// Handles HTTP requests on the peer port.
     peer: Rc<dyn PeerSource>,
     cluster: Rc<Cluster>,
 }
 
 impl Member {
-    /// A member that is to run on `reactors` reactors and listens for others on `peer_listeners`.
+    /// Creates a member that runs on `reactors` reactors and accepts peers on `peer_listeners`.
     ///
     /// # Errors
-    /// What is wrong with the settings of tokens.
+    /// The auth token or tracing settings are invalid.
     pub fn new(
         config: Config,
         directory: &DataDirectory,
@@ -122,7 +123,7 @@ impl Member {
             crate::metrics::trace_puts();
         }
         crate::traces::start(&config.distributed_tracing)
-            .map_err(|error| format!("cannot send traces: {error}"))?;
+            .map_err(|error| format!("failed to start the trace exporter: {error}"))?;
         let identity = ServerIdentity {
             cluster: bootstrap.cluster,
             member: bootstrap.member,
@@ -132,7 +133,7 @@ impl Member {
             txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
             request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
             compress_values: config.compress_values,
-            patience: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),
+            timeout: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),
             election: Duration::from_millis(config.election_timeout),
             minimum_lease_ttl: minimum_ttl(config.heartbeat_interval, config.election_timeout),
             slow_request: config.warning_unary_request_duration,
@@ -168,7 +169,7 @@ impl Member {
                 .collect(),
             started: Mutex::new(None),
             serving: AtomicUsize::new(reactors),
-            stands_alone: AtomicBool::new(false),
+            forces_new_cluster: AtomicBool::new(false),
             needs_repair: AtomicBool::new(false),
             config,
         }))
@@ -187,10 +188,10 @@ impl Member {
         error.to_string()
     }
 
-    /// What one reactor serves. On the sequencer's reactor this starts the node; the others wait for it.
+    /// Sets up one reactor's services. The sequencer's reactor starts the node, and the others wait for it.
     ///
     /// # Errors
-    /// Why the member cannot start, for the operator.
+    /// Why the member cannot start, as a message for the operator.
     pub async fn set_up(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, String> {
         let mut sequencing = None;
         if setup.index == SEQUENCER {
@@ -211,11 +212,11 @@ impl Member {
             *self.lock_started() = Some(outcome);
         }
         let (reader, pager) = self.take_shared(setup.index).await?;
-        // The peer port begins with the node, and answers as soon as this reactor can.
-        let answers = Rc::default();
+        // The peer port opens with the node, and serves HTTP once this reactor's services exist.
+        let peer_source = Rc::default();
         let running = match sequencing {
             Some(node) => {
-                let http = handler(Rc::clone(&answers));
+                let http = handler(Rc::clone(&peer_source));
                 let stop = setup.stop.clone();
                 Some(self.run_sequencer(node, pager.clone(), http, stop)?)
             }
@@ -223,7 +224,7 @@ impl Member {
         };
         let Serving {
             mut service,
-            gate,
+            handle,
             peer,
             cluster,
         } = self.serve(setup.index, reader, pager, running)?;
@@ -236,13 +237,13 @@ impl Member {
                 finish.await;
             });
         }
-        // It is set nowhere else.
-        let _ = answers.set(peer);
+        // This is the only place that sets it.
+        let _ = peer_source.set(peer);
         let ready = async {
             if setup.index == client_reactors(setup.count).start {
-                self.enter_cluster(&gate, cluster).await
+                self.enter_cluster(&handle, cluster).await
             } else {
-                self.until_serving(&gate).await
+                self.until_serving(&handle).await
             }
         };
         let stopped = async {
@@ -255,43 +256,45 @@ impl Member {
         Ok(service)
     }
 
-    /// Waits until this member can serve, and has the cluster know of it. One reactor does so for all.
+    /// Waits until this member can serve, then publishes its attributes to the cluster. Only one reactor does this.
     async fn enter_cluster(
         self: &Arc<Self>,
-        gate: &Rc<Gate>,
+        handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
     ) -> Result<(), String> {
         let report = async { waiting::report(&self.published).await };
-        futures_lite::future::or(self.until_serving(gate), report).await?;
-        if self.stands_alone.load(Ordering::Acquire) {
+        futures_lite::future::or(self.until_serving(handle), report).await?;
+        if self.forces_new_cluster.load(Ordering::Acquire) {
             let marked = force_new_cluster::mark_done(self.directory());
-            marked.map_err(|error| format!("cannot mark the data directory: {error}"))?;
+            marked.map_err(|error| {
+                format!("failed to record --force-new-cluster in the data directory: {error}")
+            })?;
         }
-        if self.published.waits_for_room() {
-            // The cluster hears of it when the disk has room.
-            let (member, gate) = (Arc::clone(self), Rc::clone(gate));
-            let publication = async move { publish(&gate, &member.config).await };
+        if self.published.waits_for_space() {
+            // Publish in the background, once the disk has free space.
+            let (member, handle) = (Arc::clone(self), Rc::clone(handle));
+            let publication = async move { publish(&handle, &member.config).await };
             reactor::spawn(publication).detach();
         } else {
-            publish(gate, &self.config).await;
+            publish(handle, &self.config).await;
         }
         if self.bootstrap.rebuilt == Some(Rebuilt::Voter) {
-            reactor::spawn(regain_vote(Rc::clone(gate), cluster)).detach();
+            reactor::spawn(regain_vote(Rc::clone(handle), cluster)).detach();
         }
         Ok(())
     }
 
-    /// Returns when a read sees all that was acknowledged earlier: this member has joined, and somebody leads. Or when the disk
-    /// has no room for what comes next: then it serves what it has.
-    async fn until_serving(&self, gate: &Gate) -> Result<(), String> {
+    /// Waits until a linearizable read succeeds, which means that this member has joined and there is a leader. Also returns if the
+    /// disk is too full to apply further entries; the member then serves the data that it has.
+    async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), String> {
         loop {
-            match gate.linearizable().await {
+            match handle.linearizable().await {
                 Ok(()) => return Ok(()),
                 Err(_) => {
                     if let Some(failure) = self.published.failure() {
                         return Err(failure);
                     }
-                    if self.published.waits_for_room() {
+                    if self.published.waits_for_space() {
                         return Ok(());
                     }
                     reactor::sleep(STOP_INTERVAL).await;
@@ -308,8 +311,8 @@ impl Member {
         loop {
             match &mut *self.lock_started() {
                 Some(Ok(shared)) => {
-                    let way = shared.ways.get_mut(index).and_then(Option::take);
-                    return way.ok_or_else(|| format!("reactor {index} has no reader"));
+                    let reader = shared.readers.get_mut(index).and_then(Option::take);
+                    return reader.ok_or_else(|| format!("reactor {index} has no reader"));
                 }
                 Some(Err(reason)) => return Err(reason.clone()),
                 None => {}
@@ -318,7 +321,7 @@ impl Member {
         }
     }
 
-    /// The directory `member`.
+    /// The `member` directory.
     fn directory(&self) -> &Path {
         self.pages.parent().unwrap_or(Path::new("."))
     }
@@ -330,32 +333,35 @@ impl Member {
         pager: Pager,
         sequencer: Option<reactor::Detached<()>>,
     ) -> Result<Serving, String> {
-        let gate = Rc::new(Gate::new(
+        let handle = Rc::new(SequencerHandle::new(
             index,
             self.identity,
             self.settings,
             Arc::clone(&self.published),
             Arc::clone(&self.events),
-            StoreSide::new(reader, pager),
+            StoreReader::new(reader, pager),
             Arc::clone(&self.replacements),
             self.sequencer.clone(),
             Arc::clone(&self.authentication),
         ));
-        let hub = Hub::new(Rc::clone(&gate), self.progress_interval());
+        let hub = Hub::new(Rc::clone(&handle), self.progress_interval());
         let receiver = self.from_sequencer.get(index);
         let receiver =
-            receiver.and_then(|place| place.lock().unwrap_or_else(PoisonError::into_inner).take());
+            receiver.and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take());
         let receiver = receiver.ok_or_else(|| format!("reactor {index} has started already"))?;
-        hand_out_answers(&gate, receiver, &hub);
+        hand_out_answers(&handle, receiver, &hub);
         reactor::spawn(run_watches(Rc::clone(&hub))).detach();
-        let cluster = Cluster::new(&gate, ClusterOptions::new(&self.config, &self.credentials));
-        let (router, mut endpoints) = serve(&gate, &hub, &cluster, LeaseIds::new(random()));
+        let cluster = Cluster::new(
+            &handle,
+            ClusterOptions::new(&self.config, &self.credentials),
+        );
+        let (router, mut endpoints) = serve(&handle, &hub, &cluster, LeaseIds::new(random()));
         endpoints.options = HttpOptions::new(&self.config);
-        endpoints.v2 = self.v2_api(index, &gate);
+        endpoints.v2 = self.v2_api(index, &handle);
         let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
         let survey = Rc::clone(&surveyor);
         endpoints.console = console_mode(&self.config).map(|mode| Console { mode, survey });
-        crate::metrics::tell_features(&self.config.feature_gates);
+        crate::metrics::record_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::time_calls();
         }
@@ -374,7 +380,7 @@ impl Member {
         };
         Ok(Serving {
             service,
-            gate,
+            handle,
             peer: PeerService::new(&cluster, surveyor),
             cluster,
         })
@@ -390,7 +396,7 @@ impl Member {
     }
 }
 
-/// A number that cannot be foretold: the standard library's hash keys come from the system's random source.
+/// An unpredictable number: the standard library seeds its hash keys from the system's random source.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

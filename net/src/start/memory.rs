@@ -32,11 +32,11 @@ pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
     cores.min(fitting.unwrap_or(usize::MAX).max(2))
 }
 
-/// Locks all memory that the process uses and will use, as `--memory-mlock` asks. The page file's mapping takes itself out: it
-/// may be larger than the memory.
+/// Locks all current and future memory, for `--memory-mlock`. The page file's mapping unlocks itself, because it may be larger than
+/// RAM.
 ///
 /// # Errors
-/// The process may not lock so much.
+/// The process is not allowed to lock that much memory.
 pub fn lock_memory() -> Result<(), String> {
     let is_privileged =
         capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
@@ -45,11 +45,11 @@ pub fn lock_memory() -> Result<(), String> {
         .filter(|_| !is_privileged)
     {
         return Err(format!(
-            "--memory-mlock: only {limit} bytes of memory may be locked. Lift the limit: ulimit -l unlimited, \
+            "--memory-mlock: only {limit} bytes of memory may be locked. Raise the limit: ulimit -l unlimited, \
              LimitMEMLOCK=infinity in a systemd unit, or --ulimit memlock=-1 for a container"
         ));
     }
-    // Without ONFAULT all address space that is only reserved would be filled.
+    // Without ONFAULT, address space that is only reserved would be populated too.
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)
         .map_err(|error| format!("--memory-mlock: cannot lock memory: {error}"))
 }

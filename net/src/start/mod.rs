@@ -1,4 +1,4 @@
-//! From a configuration to a member that serves, and back to an orderly end.
+//! Startup and graceful shutdown of a member.
 
 mod binding;
 mod launch;
@@ -9,9 +9,11 @@ mod opening;
 mod switch;
 mod waiting;
 
+#[allow(deprecated, reason = "kept for programs that use it")]
+pub use crate::deprecated::STOP_DAMAGED;
 pub use binding::bind_peers;
 pub use launch::{
-    LaunchError, ReactorSetup, STOP_DAMAGED, STOP_FAILED, STOP_REMOVED, Service, launch,
+    LaunchError, ReactorSetup, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, Service, launch,
     reactor_count,
 };
 pub use member::Member;

@@ -1,5 +1,4 @@
-//! Telling the service manager how far the server is: systemd's protocol of sd_notify(3), one datagram to the socket that it
-//! names in the environment.
+//! Reports the server's state to systemd with the sd_notify(3) protocol: one datagram to the socket named in the environment.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,20 +6,20 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The variable that names the socket.
+/// The environment variable that names the socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Clients are served from now on.
+/// The server is ready for clients.
 pub(super) const READY: &str = "READY=1";
 
-/// The start needs up to another minute.
+/// Startup needs up to another minute.
 pub(super) const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=60000000";
 
-/// The server has been told to end.
+/// The server is shutting down.
 pub(super) const STOPPING: &str = "STOPPING=1";
 
-/// Tells the service manager, if one wants to know. That it cannot be told concerns nobody else.
-pub(super) fn tell(state: &str) {
+/// Notifies systemd, if the socket is set. A failure is only logged.
+pub(super) fn systemd(state: &str) {
     let Some(socket) = std::env::var_os(SOCKET).filter(|name| !name.is_empty()) else {
         return;
     };
@@ -48,24 +47,24 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn heard(manager: &UnixDatagram) -> String {
+    fn received(manager: &UnixDatagram) -> String {
         let mut state = [0; 64];
         let length = manager.recv(&mut state).unwrap();
         String::from_utf8(state[..length].to_vec()).unwrap()
     }
 
     #[test]
-    fn a_socket_by_path_and_an_abstract_one_are_told() {
+    fn path_and_abstract_sockets_are_notified() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
         send(path.as_os_str(), READY).unwrap();
-        assert_eq!(heard(&manager), "READY=1");
+        assert_eq!(received(&manager), "READY=1");
         let name = format!("reeve-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let manager = UnixDatagram::bind_addr(&address).unwrap();
         send(OsStr::new(&format!("@{name}")), STOPPING).unwrap();
-        assert_eq!(heard(&manager), "STOPPING=1");
+        assert_eq!(received(&manager), "STOPPING=1");
         drop((manager, folder));
         assert!(send(path.as_os_str(), READY).is_err());
     }

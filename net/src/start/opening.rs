@@ -1,7 +1,7 @@
-//! From a configuration to a data directory that is locked, and the knowledge of who this member is.
+//! Locks the data directory and determines the member's identity.
 
 use super::switch;
-use crate::bootstrap::{Bootstrap, check_unprepared, find_by_srv, finish_interrupted};
+use crate::bootstrap::{Bootstrap, check_no_pending_rebuild, find_by_srv, finish_interrupted};
 use crate::config::{ClusterState, Config};
 use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
@@ -9,29 +9,29 @@ use crate::tls::Credentials;
 use reeve_import::layout::Layout;
 use std::sync::Arc;
 
-/// What a member starts with.
+/// Everything that a member needs to start.
 #[derive(Debug)]
 pub struct Opened {
-    /// The configuration, with the members that were searched for.
+    /// The configuration, including any members found by SRV discovery.
     pub config: Config,
-    /// Its data directory.
+    /// The locked data directory.
     pub directory: DataDirectory,
-    /// Who it is, and with whom it begins.
+    /// The member's identity and initial peers.
     pub bootstrap: Bootstrap,
-    /// What it shows to other members.
+    /// The TLS credentials for peer connections.
     pub credentials: Arc<Credentials>,
 }
 
-/// Why a member does not start.
+/// Why a member cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// For the operator.
+    /// Startup failed, with this message for the operator.
     #[error("{0}")]
     Refused(String),
     /// The member's data is corrupt or lost: a restart cannot help.
     #[error("{0}")]
     NeedsRepair(String),
-    /// A stop signal with this number came while other members were waited for.
+    /// This signal arrived while the member was waiting for its peers.
     #[error("stopped by signal {0}")]
     Stopped(i32),
 }
@@ -51,10 +51,10 @@ impl From<FatalError> for OpenError {
     }
 }
 
-/// Finds out who this member is, and locks its data directory. Blocks; a search for other members may take any time.
+/// Determines this member's identity and locks its data directory. Blocks; discovery may take indefinitely.
 ///
 /// # Errors
-/// [`OpenError`]. A member that cannot enter its cluster leaves nothing behind.
+/// [`OpenError`]. A member that cannot enter its cluster leaves no files behind.
 pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
@@ -64,35 +64,36 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     DataDirectory::check_owner(&data, wal).map_err(|error| error.to_string())?;
     let fresh = DataDirectory::is_fresh(&data, wal);
     if fresh {
-        check_unprepared(&data)?;
+        check_no_pending_rebuild(&data)?;
     }
     let mut config = config.clone();
-    let noted = match fresh {
-        true => Bootstrap::from_record(&config, &data.join("member"))?,
-        false => None,
+    let recorded = if fresh {
+        Bootstrap::from_record(&config, &data.join("member"))?
+    } else {
+        None
     };
-    if noted.is_none() {
+    if recorded.is_none() {
         if fresh && !config.discovery_srv.is_empty() {
             config.initial_cluster = find_by_srv(&config)?;
         }
         config.check_bootstrap(fresh)?;
     }
     let credentials = Credentials::for_peers(&config)?;
-    // The peer port is bound later: another member that asks there meanwhile is refused at once, and need not wait.
-    let beginning = match noted {
-        Some(noted) => {
-            noted.check_never_started(&credentials)?;
-            Some(noted)
+    // The peer port is bound later, so that a peer that connects in the meantime is refused at once instead of waiting.
+    let new_member = match recorded {
+        Some(recorded) => {
+            recorded.check_never_started(&credentials)?;
+            Some(recorded)
         }
-        None if fresh => Some(begin(&config, &credentials)?),
+        None if fresh => Some(bootstrap_new_member(&config, &credentials)?),
         None => None,
     };
     let directory = DataDirectory::open(&data, wal).map_err(|error| error.to_string())?;
     fence::check(directory.member())?;
-    let bootstrap = match beginning {
+    let bootstrap = match new_member {
         Some(bootstrap) => {
-            let noted = bootstrap.note(directory.member());
-            noted.map_err(|error| error.to_string())?;
+            let recorded = bootstrap.save(directory.member());
+            recorded.map_err(|error| error.to_string())?;
             bootstrap
         }
         None => Bootstrap::from_wal(&config, directory.member(), directory.write_ahead_log())?,
@@ -105,15 +106,18 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     })
 }
 
-/// A member on an empty directory.
-fn begin(config: &Config, credentials: &Arc<Credentials>) -> Result<Bootstrap, OpenError> {
+/// Bootstraps a member whose data directory is empty.
+fn bootstrap_new_member(
+    config: &Config,
+    credentials: &Arc<Credentials>,
+) -> Result<Bootstrap, OpenError> {
     let waits = config.discovery.is_wanted() && config.initial_cluster_state == ClusterState::New;
     if !waits {
         return Ok(Bootstrap::from_flags(config, credentials)?);
     }
     let (searching, credentials) = (config.clone(), Arc::clone(credentials));
-    let beginning = move || Bootstrap::from_flags(&searching, &credentials);
-    match reactor::run_interruptible(beginning)? {
+    let new_member = move || Bootstrap::from_flags(&searching, &credentials);
+    match reactor::run_interruptible(new_member)? {
         Ok(bootstrap) => Ok(bootstrap?),
         Err(signal) => Err(OpenError::Stopped(signal)),
     }

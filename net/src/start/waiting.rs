@@ -1,23 +1,23 @@
-//! What is said while a member waits for its cluster before it serves.
+//! Logs warnings while a starting member waits for its cluster.
 
 use crate::reactor;
 use crate::sequencer::Published;
 use std::time::{Duration, Instant};
 
-/// A cluster that begins needs about a second. What takes longer is told, and again from time to time.
-const FIRST: Duration = Duration::from_secs(10);
-const LATER: Duration = Duration::from_secs(60);
+/// The delay before the first warning, and between later ones. A new cluster normally needs about a second.
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Tells what this member waits for, until it is dropped.
+/// Periodically logs what this member is waiting for, until the future is dropped.
 pub(super) async fn report(published: &Published) -> ! {
     let begun = Instant::now();
-    reactor::sleep(FIRST).await;
+    reactor::sleep(FIRST_WARNING_DELAY).await;
     loop {
         let missing = published.activity.unreachable();
         let missing: Vec<String> = missing.iter().map(|id| format!("{id:x}")).collect();
         let what = match published.leader() {
-            0 => "a leader: more than half of the voters have to reach each other",
-            _ => "the answer of the leader",
+            0 => "a leader, which requires a majority of the voters to be connected",
+            _ => "a response from the leader",
         };
         crate::warn!(
             "not ready to serve client requests yet",
@@ -25,6 +25,6 @@ pub(super) async fn report(published: &Published) -> ! {
             "unreachable-members" => missing,
             "since" => begun.elapsed(),
         );
-        reactor::sleep(LATER).await;
+        reactor::sleep(WARNING_INTERVAL).await;
     }
 }

@@ -1,22 +1,22 @@
-//! The data directory: where things lie in it, who may use it, and what is refused.
+//! The data directory: its layout, its locks, and the checks that reject an unusable one.
 //!
 //! ```text
-//! <data-dir>/member/          0700, as etcd's
-//!     reeve.lock              held while a server runs, and until its last write has landed
-//!     reeve.entrance          how the member came into its cluster
-//!     reeve.fenced            why it must not serve, if it was found to differ from the others
-//!     reeve.pages             the trees
-//!     reeve-wal/              the write-ahead log, unless --wal-dir names another place
-//!         reeve-wal.lock      the same for the log: two data directories may name one --wal-dir
-//!     snap/db, wal/*.wal      for scripts, and to keep etcd out: see `reeve_import::layout`
-//! <data-dir>/member.migrating/ what `reeveutl migrate` has copied of a running etcd, until the cut-over
-//! <data-dir>/member.new/      what `reeve rebuild` prepares, while it is under way
+//! <data-dir>/member/          mode 0700, as in etcd
+//!     reeve.lock              held while a server runs, and until its last write has completed
+//!     reeve.entrance          the bootstrap record: how the member entered its cluster
+//!     reeve.fenced            present if the member diverged from its peers and must not serve
+//!     reeve.pages             the page file
+//!     reeve-wal/              the WAL, unless --wal-dir is set
+//!         reeve-wal.lock      a separate lock, because two data directories may name the same --wal-dir
+//!     snap/db, wal/*.wal      markers for scripts, which also keep etcd out; see `reeve_import::layout`
+//! <data-dir>/member.migrating/ the copy that `reeveutl migrate` makes of a running etcd, until the cutover
+//! <data-dir>/member.new/      the new directory while `reeve rebuild` is in progress
 //! <data-dir>/member.damaged-<time>/
-//! <wal-dir>/damaged-<time>/   what it has put aside
+//! <wal-dir>/damaged-<time>/   the old data that `reeve rebuild` has quarantined
 //! ```
 
 use super::durable::sync_directory;
-use super::lock::{Locks, Use, await_release};
+use super::lock::{LockKind, Locks, await_release};
 use reeve_import::layout::{self, Kind, Layout};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{DirBuilder, File};
@@ -24,75 +24,75 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// Why a data directory cannot be used. Each text says what to do; nothing has been changed.
+/// Why a data directory cannot be used. Each message says what to do. Nothing has been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirectoryError {
-    /// The directory cannot be made or opened.
+    /// The directory cannot be created or opened.
     #[error(
-        "cannot create or open {path}: {source}. Check that the path is right and that this user may write there"
+        "cannot create or open {path}: {source}. Check the path and this user's write permission"
     )]
     Unusable {
-        /// What was tried.
+        /// The path that failed.
         path: PathBuf,
-        /// What the system answered.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another server has it.
+    /// Another server holds the lock on the data directory.
     #[error(
-        "{path} is locked by another process: a server is already running on this data directory. \
-         Stop it first, or give this one another --data-dir"
+        "{path} is locked by another process: a server is already running on this data directory. Stop it first, or use a \
+         different --data-dir"
     )]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
-    /// Another server has the log.
+    /// Another server holds the lock on the WAL directory.
     #[error(
-        "{path} is locked by another process: a server is already running that keeps its write-ahead log there. Stop it first, \
-         or give this one another --wal-dir"
+        "{path} is locked by another process: a running server is using this WAL directory. Stop it first, or use a different \
+         --wal-dir"
     )]
     LogLocked {
         /// The lock file.
         path: PathBuf,
     },
-    /// It belongs to etcd.
+    /// The directory contains etcd's data.
     #[error(
         "{path} holds the files of etcd, which have not been imported. Start the server with --import-etcd=true, or copy them to a new \
          data directory: reeveutl migrate --from=<this one> --data-dir=<a new one>. Nothing was changed"
     )]
     Etcd {
-        /// The directory `member`.
+        /// The `member` directory.
         path: PathBuf,
     },
-    /// It has the data of both etcd and Reeve.
+    /// The directory contains data of both etcd and Reeve.
     #[error(
         "{path} holds the files of both etcd (snap/, wal/) and Reeve (reeve.*, reeve-wal/). Move away those that are out of date. \
          Nothing was changed"
     )]
     Ambiguous {
-        /// The directory `member`.
+        /// The `member` directory.
         path: PathBuf,
     },
-    /// It is being converted to etcd's format.
+    /// The directory is partly converted back to etcd's format.
     #[error(
         "{path}: a rollback to etcd was interrupted. Run `reeveutl rollback` again. Nothing was changed"
     )]
     RollingBack {
-        /// The directory `member`.
+        /// The `member` directory.
         path: PathBuf,
     },
-    /// A copy of a running etcd that is not complete lies there. Without it, the cluster would begin empty.
+    /// The directory contains an incomplete migration from etcd. Ignoring it would start an empty cluster.
     #[error(
-        "{path} is the copy of a running etcd, which is not complete yet: complete it with the same reeveutl migrate and --cut-over, \
-         or remove it to begin with an empty cluster"
+        "{path} is an incomplete migration from etcd: finish it by running the same reeveutl migrate command with --cut-over, \
+         or remove it to start an empty cluster"
     )]
     Migrating {
-        /// The copy.
+        /// The incomplete copy.
         path: PathBuf,
     },
 }
 
-/// A data directory, locked for this process until this is dropped and its last write has landed.
+/// A data directory, locked until this is dropped and the last write has completed.
 #[derive(Debug)]
 pub struct DataDirectory {
     member: PathBuf,
@@ -101,7 +101,7 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Makes the directory if it does not exist, and locks it, together with that of the log.
+    /// Creates the data and WAL directories if necessary, and locks both.
     ///
     /// # Errors
     /// See [`DataDirectoryError`].
@@ -114,12 +114,12 @@ impl DataDirectory {
         }
         make_directory(&member)?;
         let mut locks = Locks::default();
-        locks.take(Use::Member, &member)?;
-        let write_ahead_log = log_directory(data_dir, wal_dir);
+        locks.take(LockKind::Member, &member)?;
+        let write_ahead_log = wal_directory(data_dir, wal_dir);
         make_directory(&write_ahead_log)?;
-        locks.take(Use::Log, &write_ahead_log)?;
+        locks.take(LockKind::Log, &write_ahead_log)?;
         for directory in [&member, &write_ahead_log] {
-            overwrite_in_place(directory);
+            disable_copy_on_write(directory);
         }
         Ok(Self {
             member,
@@ -128,7 +128,7 @@ impl DataDirectory {
         })
     }
 
-    /// Refuses a directory with etcd's data.
+    /// Rejects a directory that contains etcd's data.
     pub(crate) fn check_owner(
         data_dir: &Path,
         wal_dir: Option<&Path>,
@@ -142,8 +142,8 @@ impl DataDirectory {
         }
     }
 
-    /// Waits for a while until no process has the directories, and nothing of one that has ended is on its way to them.
-    /// Only then is what lies there worth a look. Makes nothing.
+    /// Waits briefly until no process holds the locks and no writes of an exited process are in flight. Only then can the contents
+    /// be trusted. Creates nothing.
     ///
     /// # Errors
     /// [`DataDirectoryError::Locked`] or [`DataDirectoryError::LogLocked`].
@@ -152,51 +152,51 @@ impl DataDirectory {
         wal_dir: Option<&Path>,
     ) -> Result<(), DataDirectoryError> {
         let member = data_dir.join(MEMBER);
-        let log = log_directory(data_dir, wal_dir);
-        await_release(&[(Use::Member, &member), (Use::Log, &log)])
+        let log = wal_directory(data_dir, wal_dir);
+        await_release(&[(LockKind::Member, &member), (LockKind::Log, &log)])
     }
 
-    /// Whether no member has a log there.
+    /// Whether there is no WAL yet.
     #[must_use]
     pub fn is_fresh(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
-        !holds_log(&log_directory(data_dir, wal_dir))
+        !has_wal(&wal_directory(data_dir, wal_dir))
     }
 
-    /// The directory `member`.
+    /// The `member` directory.
     #[must_use]
     pub fn member(&self) -> &Path {
         &self.member
     }
 
-    /// The file of the trees.
+    /// The path of the page file.
     #[must_use]
     pub fn pages(&self) -> PathBuf {
         self.member.join("reeve.pages")
     }
 
-    /// The directory of the log.
+    /// The WAL directory.
     #[must_use]
     pub fn write_ahead_log(&self) -> &Path {
         &self.write_ahead_log
     }
 
-    /// The locks, for the ring that writes there to hold.
+    /// The locks, so that the io_uring that writes to these directories can hold them too.
     pub(crate) fn locks(&self) -> Locks {
         self.locks.clone()
     }
 }
 
-/// The member's directory in the data directory.
+/// The name of the member's subdirectory.
 const MEMBER: &str = "member";
 
-fn log_directory(data_dir: &Path, wal_dir: Option<&Path>) -> PathBuf {
+fn wal_directory(data_dir: &Path, wal_dir: Option<&Path>) -> PathBuf {
     let own = || data_dir.join(MEMBER).join("reeve-wal");
     wal_dir.map_or_else(own, Path::to_path_buf)
 }
 
-/// Whether a log lies in its directory. It begins with its first whole segment: a start that ended earlier may have left a
-/// half-made one, which says nothing and of which nothing was ever acknowledged, and a disk may hold other files.
-pub(crate) fn holds_log(directory: &Path) -> bool {
+/// Whether the directory contains a WAL, that is, at least one complete segment. An interrupted first start may leave a partial
+/// segment, from which nothing was acknowledged, and the directory may contain unrelated files.
+pub(crate) fn has_wal(directory: &Path) -> bool {
     let segment = |entry: io::Result<std::fs::DirEntry>| match entry {
         Ok(entry) => Path::new(&entry.file_name()).extension() == Some("wal".as_ref()),
         Err(_) => true,
@@ -222,35 +222,38 @@ pub(crate) fn mark_as_used(member: &Path, is_new: bool, has_peers: bool, agreed_
     }
 }
 
-/// Makes a directory, and those above it, if it is not there: for this user alone. It is durable then.
+/// Durably creates a directory and any missing parents, with mode 0700.
 pub(crate) fn make_directory(path: &Path) -> Result<(), DataDirectoryError> {
-    make_each(path, &mut sync_directory).map_err(|source| DataDirectoryError::Unusable {
+    create_components(path, &mut sync_directory).map_err(|source| DataDirectoryError::Unusable {
         path: path.to_path_buf(),
         source,
     })
 }
 
-/// Makes what is missing of a path, from the top, with a flush of the directory around each.
-fn make_each(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    let around = parent.unwrap_or(Path::new("."));
+/// Creates the missing components of a path from the top down, and fsyncs the parent of each.
+fn create_components(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    let containing = parent.unwrap_or(Path::new("."));
     if path.is_dir() {
-        // An earlier start may have made it and ended before the flush. Others' directories may refuse to be opened.
-        let _ = sync(around);
+        // An earlier start may have created it and crashed before the fsync. Errors are ignored, because the parent may not be
+        // readable.
+        let _ = sync(containing);
         return Ok(());
     }
     if let Some(parent) = parent {
-        make_each(parent, sync)?;
+        create_components(parent, sync)?;
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
-        Ok(()) | Err(_) => sync(around),
+        Ok(()) | Err(_) => sync(containing),
     }
 }
 
-/// Has btrfs overwrite the files that will be made in a directory where they are. Otherwise each write takes new space, and
-/// on a full disk nothing can be written any more, not even what frees space. Log and pages have checksums of their own.
-fn overwrite_in_place(directory: &Path) {
+/// On btrfs, disables copy-on-write for new files in the directory. Otherwise every write allocates new space, and a full disk
+/// blocks even the writes that free space. The WAL and the pages have their own checksums.
+fn disable_copy_on_write(directory: &Path) {
     let set = || -> io::Result<()> {
         let btrfs = 0x9123_683e;
         let directory = File::open(directory)?;
@@ -265,7 +268,7 @@ fn overwrite_in_place(directory: &Path) {
     };
     if let Err(error) = set() {
         crate::warn!(
-            "cannot switch off copy-on-write: a full disk may hold this member up until there is room",
+            "failed to disable copy-on-write; a full disk may stall this member until space is freed",
             "path" => directory.display().to_string(),
             "error" => error.to_string(),
         );
@@ -297,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn one_log_directory_serves_one_server() {
+    fn two_servers_cannot_share_a_wal_directory() {
         let [one, other, log] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let first = DataDirectory::open(one.path(), Some(log.path())).unwrap();
         let refused = DataDirectory::open(other.path(), Some(log.path())).unwrap_err();
@@ -308,13 +311,13 @@ mod tests {
         assert!(refused.to_string().contains("--wal-dir"), "{refused}");
         drop(first);
         DataDirectory::open(other.path(), Some(log.path())).unwrap();
-        // The log may lie in the directory of the member.
+        // The WAL may be in the `member` directory itself.
         let member = one.path().join("member");
         DataDirectory::open(one.path(), Some(&member)).unwrap();
     }
 
     #[test]
-    fn a_ring_holds_the_locks_beyond_the_process() {
+    fn an_io_uring_keeps_the_locks_after_the_directory_is_dropped() {
         let parent = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open(parent.path(), None).unwrap();
         let disk = reeve_engine::disk::UringDisk::new().unwrap();
@@ -331,13 +334,13 @@ mod tests {
     }
 
     #[test]
-    fn each_new_directory_is_flushed_into_the_one_around_it() {
+    fn the_parent_of_each_new_directory_is_fsynced() {
         let parent = tempfile::tempdir().unwrap();
         let (a, b) = (parent.path().join("a"), parent.path().join("a/b"));
         let made = |path: &Path| {
             let mut synced = Vec::new();
-            make_each(path, &mut |around| {
-                synced.push((around.to_path_buf(), a.exists(), b.exists()));
+            create_components(path, &mut |containing| {
+                synced.push((containing.to_path_buf(), a.exists(), b.exists()));
                 Ok(())
             })
             .unwrap();
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_copy_of_etcd_is_no_empty_cluster() {
+    fn an_incomplete_migration_does_not_start_an_empty_cluster() {
         let parent = tempfile::tempdir().unwrap();
         let copy = parent.path().join("member.migrating");
         std::fs::create_dir(&copy).unwrap();

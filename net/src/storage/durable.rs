@@ -1,16 +1,18 @@
-//! Files and names that outlast a power cut.
+//! File and directory operations that survive a power failure.
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Makes what has happened to the names in a file's directory durable.
+/// Fsyncs the directory that contains `path`.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     sync_directory(parent.unwrap_or(Path::new(".")))
 }
 
-/// Writes a file under another name, and gives it its own when it is durable.
+/// Writes a file atomically and durably: writes a temporary file, fsyncs it and renames it.
 pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("tmp");
     let mut file = File::create(&unfinished)?;
@@ -20,10 +22,10 @@ pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     match File::open(path)?.sync_all() {
-        // Some file systems have no flush for directories; they write names at once, or whenever they like.
+        // Some file systems do not support fsync on directories. Nothing more can be done on those.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }

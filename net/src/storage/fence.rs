@@ -1,31 +1,31 @@
-//! The mark on the data directory of a member that was found to differ from the others: it must not serve again.
+//! The fence marker, which keeps a member that has diverged from its peers from serving again.
 
 use super::durable::write_durably;
 use super::remedy::FatalError;
 use std::io;
 use std::path::Path;
 
-/// Its name in the directory `member`.
+/// The marker's file name in the `member` directory.
 const NAME: &str = "reeve.fenced";
 
-/// Leaves the mark, with the reason for whoever finds it.
+/// Writes the marker, with the reason for the operator.
 ///
 /// # Errors
-/// Those of the disk.
+/// The file cannot be written.
 pub(crate) fn mark(member: &Path, reason: &str) -> io::Result<()> {
     write_durably(&member.join(NAME), format!("{reason}\n").as_bytes())
 }
 
-/// Refuses a directory with the mark.
+/// Rejects a directory that contains the marker.
 ///
 /// # Errors
-/// The reason, and what to do.
+/// The recorded reason, and what to do.
 pub(crate) fn check(member: &Path) -> Result<(), FatalError> {
     let path = member.join(NAME);
     match std::fs::read_to_string(&path) {
         Ok(reason) => Err(FatalError::NeedsRepair(format!(
-            "{}: {}. This member does not serve again with this data: build it anew from the others with `reeve rebuild` \
-             and the flags of this start",
+            "{}: {}. This member cannot serve this data again: run `reeve rebuild` with the same flags to rebuild it from its \
+             peers",
             path.display(),
             reason.trim_end()
         ))),

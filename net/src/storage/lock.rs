@@ -1,9 +1,8 @@
-//! Who may write to a directory: one process at a time, and only when nothing that another one has written is still on its
-//! way.
+//! Directory locks: only one process may write, and only after all writes of the previous one have completed.
 //!
-//! A lock goes with the process that holds it, but what a killed process has given to the disk does not: it may land after
-//! a successor has written the same place. So the disk that all writes go through holds the lock as well
-//! ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and a start waits for a while.
+//! A lock is released when its process dies, but writes that the process has submitted can still complete later and overwrite those
+//! of its successor. The disk backend therefore holds the lock too ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and
+//! startup waits briefly for it.
 
 use super::data_directory::DataDirectoryError;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -14,52 +13,57 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-/// How long a start waits for the writes of a process that has ended. A server that runs is refused after that, too.
-const PATIENCE: Duration = match cfg!(test) {
-    true => Duration::from_millis(100),
-    false => Duration::from_secs(5),
+/// How long startup waits for the writes of an exited process. If a server is still running, startup fails after this time.
+const LOCK_TIMEOUT: Duration = if cfg!(test) {
+    Duration::from_millis(100)
+} else {
+    Duration::from_secs(5)
 };
 
-/// How often it looks.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// How often the lock is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What a lock is for: it decides the name of its file and what a refusal says.
+/// What a lock protects, which determines its file name and its error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Use {
-    /// The directory of the member.
+pub(crate) enum LockKind {
+    /// The `member` directory.
     Member,
-    /// The directory of the log, which `--wal-dir` may name. It may be that of the member, so the names differ.
+    /// The WAL directory. `--wal-dir` may name the `member` directory, so the two lock files have different names.
     Log,
 }
 
-impl Use {
-    /// The file of the lock in its directory.
+impl LockKind {
+    /// The name of the lock file.
     pub(crate) fn file(self) -> &'static str {
         match self {
-            Use::Member => "reeve.lock",
-            Use::Log => "reeve-wal.lock",
+            LockKind::Member => "reeve.lock",
+            LockKind::Log => "reeve-wal.lock",
         }
     }
 
-    fn refusal(self, path: PathBuf) -> DataDirectoryError {
+    fn locked_error(self, path: PathBuf) -> DataDirectoryError {
         match self {
-            Use::Member => DataDirectoryError::Locked { path },
-            Use::Log => DataDirectoryError::LogLocked { path },
+            LockKind::Member => DataDirectoryError::Locked { path },
+            LockKind::Log => DataDirectoryError::LogLocked { path },
         }
     }
 }
 
-/// Locks that are held as long as a copy of this is there; in the kernel, also as long as a ring that was told to hold them.
+/// File locks that are held while any clone of this exists, or while an io_uring holds their files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locks(Vec<Arc<File>>);
 
 impl Locks {
-    /// Takes the lock of a directory as well.
+    /// Adds the lock on a directory.
     ///
     /// # Errors
-    /// Another process has it, or it cannot be made.
-    pub(super) fn take(&mut self, what: Use, directory: &Path) -> Result<(), DataDirectoryError> {
-        let path = directory.join(what.file());
+    /// Another process holds the lock, or the lock file cannot be created.
+    pub(super) fn take(
+        &mut self,
+        kind: LockKind,
+        directory: &Path,
+    ) -> Result<(), DataDirectoryError> {
+        let path = directory.join(kind.file());
         let opened = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -67,27 +71,27 @@ impl Locks {
             .mode(0o600)
             .open(&path);
         let file = opened.map_err(|source| unusable(&path, source))?;
-        lock(what, &path, &file)?;
+        lock(kind, &path, &file)?;
         self.0.push(Arc::new(file));
         Ok(())
     }
 
-    /// The files, for a ring to hold.
+    /// The lock files, for an io_uring to hold.
     pub(crate) fn files(&self) -> Vec<BorrowedFd<'_>> {
         self.0.iter().map(AsFd::as_fd).collect()
     }
 }
 
-/// Waits until nobody has the locks of these directories, as far as there are any. Makes nothing.
+/// Waits until the existing lock files in these directories are unlocked. Creates nothing.
 ///
 /// # Errors
-/// Another process has one of them.
-pub(super) fn await_release(directories: &[(Use, &Path)]) -> Result<(), DataDirectoryError> {
-    for (what, directory) in directories {
-        let path = directory.join(what.file());
-        // What is wrong with one that cannot be opened, who takes it says.
+/// Another process still holds one of the locks.
+pub(super) fn await_release(directories: &[(LockKind, &Path)]) -> Result<(), DataDirectoryError> {
+    for (kind, directory) in directories {
+        let path = directory.join(kind.file());
+        // A lock file that cannot be opened is reported later, when the lock is taken.
         if let Ok(file) = OpenOptions::new().write(true).open(&path) {
-            lock(*what, &path, &file)?;
+            lock(*kind, &path, &file)?;
         }
     }
     Ok(())
@@ -100,27 +104,28 @@ fn unusable(path: &Path, source: io::Error) -> DataDirectoryError {
     }
 }
 
-fn lock(what: Use, path: &Path, file: &File) -> Result<(), DataDirectoryError> {
+fn lock(kind: LockKind, path: &Path, file: &File) -> Result<(), DataDirectoryError> {
     let begun = Instant::now();
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(()),
             Err(TryLockError::Error(source)) => return Err(unusable(path, source)),
-            Err(TryLockError::WouldBlock) if begun.elapsed() >= PATIENCE => {
-                return Err(what.refusal(path.to_path_buf()));
+            Err(TryLockError::WouldBlock) if begun.elapsed() >= LOCK_TIMEOUT => {
+                return Err(kind.locked_error(path.to_path_buf()));
             }
             Err(TryLockError::WouldBlock) => {}
         }
-        // The ring of a process that has just ended takes some milliseconds to go, which is not worth a word.
-        if !is_told && begun.elapsed() >= PATIENCE / 10 {
-            is_told = true;
+        // The io_uring of a process that has just exited takes a few milliseconds to close, which is not worth a warning.
+        if !has_warned && begun.elapsed() >= LOCK_TIMEOUT / 10 {
+            has_warned = true;
             crate::warn!(
-                "waiting for a lock: another server is running here, or the last writes of one that has ended are under way",
+                "waiting for a lock: another server is using this directory, or the last writes of a stopped one are still in \
+                 flight",
                 "path" => path.display().to_string(),
-                "patience" => PATIENCE,
+                "timeout" => LOCK_TIMEOUT,
             );
         }
-        thread::sleep(INTERVAL);
+        thread::sleep(RETRY_INTERVAL);
     }
 }

@@ -1,34 +1,35 @@
-//! Room that the log takes to spare its disk some work, as far as that has plenty.
+//! Lets the WAL use extra space to save disk work, if the volume has plenty of free space.
 
 use std::path::Path;
 
-/// The part of what is free that padding may take between two checkpoints. The log holds about three times as much.
-const PADDING_PART: u64 = 64;
+/// The fraction of the free space that WAL padding may use between two checkpoints. The WAL retains about three times that.
+const PADDING_DIVISOR: u64 = 64;
 
-/// And how many times as much as the log of a small store has there otherwise. Each put of a lone client takes a block: so there
-/// is a checkpoint after 49,152 of them instead of 8,192.
-const PADDING_TIMES: u64 = 5;
+/// The padding limit as a multiple of a small store's usual WAL size between checkpoints. Each put of a single client takes a whole
+/// block, so a checkpoint follows after 49,152 puts instead of 8,192.
+const PADDING_FACTOR: u64 = 5;
 
-/// Segments that even a small store soon needs.
-const STOCK: usize = 4;
+/// The number of segments to preallocate. Even a small store soon needs them.
+const SPARE_SEGMENTS: usize = 4;
 
-/// With less free, each is made only when it is needed.
-const FREE_FOR_STOCK: u64 = 2 << 30;
+/// With less free space than this, segments are created only on demand.
+const MIN_FREE_FOR_SPARES: u64 = 2 << 30;
 
-/// Bytes of padding in the log in this directory that bring no checkpoint nearer, where one comes after `log_bytes`.
-pub(crate) fn padding_bytes(log_directory: &Path, log_bytes: u64) -> u64 {
-    (free_bytes(log_directory) / PADDING_PART).min(log_bytes * PADDING_TIMES)
+/// How many bytes of WAL padding do not count towards the checkpoint threshold `log_bytes`.
+pub(crate) fn padding_bytes(wal_directory: &Path, log_bytes: u64) -> u64 {
+    (free_bytes(wal_directory) / PADDING_DIVISOR).min(log_bytes * PADDING_FACTOR)
 }
 
-/// Files that the log in this directory makes ahead of need.
-pub(super) fn stock(log_directory: &Path) -> usize {
-    match free_bytes(log_directory) >= FREE_FOR_STOCK {
-        true => STOCK,
-        false => 0,
+/// How many segments to preallocate in this directory.
+pub(super) fn spare_segments(wal_directory: &Path) -> usize {
+    if free_bytes(wal_directory) >= MIN_FREE_FOR_SPARES {
+        SPARE_SEGMENTS
+    } else {
+        0
     }
 }
 
-/// The statistics of the file system on which this path is, or will be.
+/// The statistics of the file system that contains `path`, or will contain it once it is created.
 pub(super) fn volume(path: &Path) -> Option<rustix::fs::StatVfs> {
     let path = Path::new(".").join(path);
     path.ancestors().flat_map(rustix::fs::statvfs).next()
@@ -43,10 +44,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_is_yet_to_be_made_has_the_room_of_the_one_above() {
+    fn a_missing_directory_has_the_free_space_of_its_parent() {
         assert!(free_bytes(Path::new("not/there")) > 0);
-        // This file system has no room at all.
+        // This file system has no free space.
         let none = Path::new("/proc/not/there");
-        assert_eq!((padding_bytes(none, 1 << 20), stock(none)), (0, 0));
+        assert_eq!((padding_bytes(none, 1 << 20), spare_segments(none)), (0, 0));
     }
 }

@@ -1,28 +1,28 @@
-//! What a member has on its disk: the data directory and its locks, the log and the page file, and what an operator can do when
-//! they are damaged.
+//! A member's on-disk state: the data directory and its locks, opening the WAL and the page file, and the errors when they are
+//! corrupt.
 
 mod cache_size;
 mod data_directory;
 mod durable;
+mod fatal_error;
 pub(crate) mod fence;
 mod lock;
 mod log_size;
 mod open;
-mod remedy;
 mod small_volume;
 
+#[allow(deprecated, reason = "kept for programs that use it")]
+pub use crate::deprecated::asks_for_repair;
 pub use data_directory::{DataDirectory, DataDirectoryError};
 pub use open::StorageError;
-#[allow(deprecated, reason = "kept for programs that use it")]
-pub use remedy::asks_for_repair;
 
-pub(crate) use cache_size::{changed_page_bytes, memory_limit, recovered_bytes};
-pub(crate) use data_directory::{holds_log, make_directory, mark_as_used};
+pub(crate) use cache_size::{dirty_page_bytes, memory_limit, recovered_bytes};
+pub(crate) use data_directory::{has_wal, make_directory, mark_as_used};
 pub(crate) use durable::{sync_parent, write_durably};
-pub(crate) use lock::{Locks, Use};
+pub(crate) use fatal_error::FatalError;
+pub(crate) use lock::{LockKind, Locks};
 pub(crate) use log_size::padding_bytes;
 pub(crate) use open::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, REBUILD, Storage, open_storage,
 };
-pub(crate) use remedy::FatalError;
 pub(crate) use small_volume::fit_checkpoints;

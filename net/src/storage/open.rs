@@ -1,7 +1,7 @@
-//! Opening what is on the disk: the log, and the page file at a checkpoint from which the log goes on.
+//! Opens the WAL, and the page file at a checkpoint from which the WAL can be replayed.
 
 use super::cache_size::{page_cache_bytes, recovered_bytes};
-use super::data_directory::holds_log;
+use super::data_directory::has_wal;
 use super::lock::Locks;
 use super::small_volume::{reserve_bytes, segment_bytes};
 use crate::config::Config;
@@ -17,40 +17,40 @@ use reeve_node::{PageFiles, recover_page_files};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Bytes of log entries that a member alone keeps in memory after they are applied.
+/// The bytes of applied log entries that a single member caches in memory.
 pub(crate) const LOG_CACHE_BYTES: usize = 4 << 20;
 
-/// The same for a member with peers, some of which may lag a little.
+/// The same for a member with peers, which may lag slightly.
 pub(crate) const CLUSTER_LOG_CACHE_BYTES: usize = 32 << 20;
 
 /// Address space for the page file (1 TiB), if that much is available: it is mapped once, and never moves.
 const RANGE_BYTES: u64 = 1 << 40;
 
-/// A page file of up to this many bytes is read and checked as a whole before the server serves: it takes some ten
-/// milliseconds. In a larger one a page is checked when it is first needed.
+/// A page file up to this size is verified completely at startup, which takes tens of milliseconds. In a larger one, each page is
+/// verified on first use.
 const CHECKED_WHOLE_BYTES: u64 = 64 << 20;
 
-/// Why what is on the disk cannot be opened. Each text says what to do.
+/// Why the storage cannot be opened. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The disk cannot be reached.
+    /// The disk I/O backend is unavailable.
     #[error(transparent)]
     Unreachable(#[from] DiskUnavailable),
-    /// The log.
+    /// The WAL cannot be opened.
     #[error("write-ahead log: {0}")]
     Log(#[from] WalError),
-    /// The page file cannot be opened, or its meta pages or maps are damaged.
+    /// The page file cannot be opened, or its meta pages or maps are corrupt.
     #[error("page file: {0}. {REBUILD}. Nothing was changed")]
     Open(#[from] OpenError),
-    /// A page is damaged.
+    /// A page is corrupt.
     #[error("{}: {damage}. {REBUILD}. Nothing was changed", path.display())]
     Damaged {
         /// The page file.
         path: PathBuf,
-        /// What is wrong.
+        /// The corruption that was found.
         damage: Damage,
     },
-    /// The disk refuses.
+    /// An I/O operation on the page file failed.
     #[error("page file: {0}")]
     Disk(#[from] DiskError),
     /// The page file cannot be mapped.
@@ -61,18 +61,18 @@ pub enum StorageError {
     Unmappable {
         /// The page file.
         path: PathBuf,
-        /// What the system answered.
+        /// The underlying error.
         source: io::Error,
     },
-    /// One of the two is missing.
-    #[error("{} is missing, but {} is there: they belong together. {REBUILD}. Nothing was changed", missing.display(), there.display())]
+    /// Only one of the WAL and the page file exists.
+    #[error("{} is missing, but {} exists; a member needs both. {REBUILD}. Nothing was changed", missing.display(), there.display())]
     Missing {
-        /// What is missing.
+        /// The one that is missing.
         missing: PathBuf,
-        /// What is there.
+        /// The one that exists.
         there: PathBuf,
     },
-    /// The page file is of another member.
+    /// The page file belongs to another member.
     #[error(
         "{} belongs to member {found:x} of cluster {cluster:x}, not to this one: check --data-dir, --initial-advertise-peer-urls \
          and --initial-cluster-token. Nothing was changed",
@@ -81,37 +81,37 @@ pub enum StorageError {
     OtherMember {
         /// The page file.
         path: PathBuf,
-        /// The cluster named in it.
+        /// The cluster ID in the page file.
         cluster: u64,
-        /// The member named in it.
+        /// The member ID in the page file.
         found: u64,
     },
 }
 
-/// What an operator can do about damage.
-pub(crate) const REBUILD: &str = "Build this member anew from the others with `reeve rebuild` and the flags of this start; if there are no \
-                       others, put a copy in its place that was made while the server was stopped";
+/// The advice for the operator when data is corrupt or lost.
+pub(crate) const REBUILD: &str = "Run `reeve rebuild` with the same flags to rebuild this member from its peers; if it has no peers, restore a copy that was \
+ made while the server was stopped";
 
-/// What a node is put together from.
+/// The opened storage from which a node is started.
 pub(crate) struct Storage {
     pub(crate) disk: TimedDisk,
     pub(crate) log: Recovered,
     pub(crate) store: OpenedStore,
 }
 
-/// Opens log and page file, or makes them if there are none yet. Blocks.
+/// Opens the WAL and the page file, or creates them for a new member. Blocks.
 pub(crate) fn open_storage(
     config: &Config,
     pages: &Path,
-    log_directory: &Path,
+    wal_directory: &Path,
     locks: &Locks,
     identity: Identity,
     log_cache_bytes: usize,
 ) -> Result<Storage, StorageError> {
     let pages_exist = pages.exists();
-    if pages_exist && !holds_log(log_directory) {
+    if pages_exist && !has_wal(wal_directory) {
         return Err(StorageError::Missing {
-            missing: log_directory.to_path_buf(),
+            missing: wal_directory.to_path_buf(),
             there: pages.to_path_buf(),
         });
     }
@@ -122,20 +122,21 @@ pub(crate) fn open_storage(
         disk.disable();
     }
     let mut disk = TimedDisk::new(disk);
-    // What a checkpoint contains is not applied again. A page file that cannot be read is reported when it is opened.
-    let applied = match pages_exist {
-        true => newest_applied(&mut disk, pages).unwrap_or(0),
-        false => 0,
+    // Entries in the checkpoint are not replayed. An unreadable page file is reported later, when it is opened.
+    let applied = if pages_exist {
+        newest_applied(&mut disk, pages).unwrap_or(0)
+    } else {
+        0
     };
     let options = WalOptions {
-        segment_bytes: segment_bytes(log_directory, config.max_request_bytes),
-        stock: super::log_size::stock(log_directory),
+        segment_bytes: segment_bytes(wal_directory, config.max_request_bytes),
+        stock: super::log_size::spare_segments(wal_directory),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
         recovered_bytes: usize::try_from(recovered_bytes()).unwrap_or(usize::MAX),
         ..WalOptions::new(identity)
     };
-    let mut log = Wal::open(&mut disk, log_directory, options)?;
+    let mut log = Wal::open(&mut disk, wal_directory, options)?;
     // Without fsync, buffered I/O is intended and says nothing about the file system.
     log.notices
         .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
@@ -146,7 +147,7 @@ pub(crate) fn open_storage(
         if log.wal.first_index() > 1 {
             return Err(StorageError::Missing {
                 missing: pages.to_path_buf(),
-                there: log_directory.to_path_buf(),
+                there: wal_directory.to_path_buf(),
             });
         }
         create_page_file(&mut disk, pages, [identity.cluster_id, identity.member_id])?;
@@ -174,12 +175,12 @@ fn map(path: &Path) -> io::Result<MappedSource> {
 fn sizes(pages: &Path) -> StoreOptions {
     StoreOptions {
         reserve_bytes: reserve_bytes(pages),
-        // What falls out is still in the page cache of the system.
+        // Evicted pages usually remain in the kernel's page cache.
         cache_bytes: page_cache_bytes(),
     }
 }
 
-/// The page file, and those that are built beside it from snapshots.
+/// The page file, and the new page files that are built next to it from snapshots.
 #[derive(Debug)]
 pub(crate) struct MappedPageFiles {
     pub(crate) pages: PathBuf,
@@ -216,7 +217,7 @@ fn open_pages(
             other = Some(summary.identity);
             return false;
         }
-        // All entries after the checkpoint are in the log.
+        // The WAL must contain all entries after the checkpoint.
         summary.applied_index + 1 >= wal.first_index() && summary.applied_index <= wal.last_index()
     };
     let opened = Store::open(disk, path, Box::new(source), &options, usable);

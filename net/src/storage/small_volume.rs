@@ -43,7 +43,7 @@ fn fitting_segment(capacity: u64, max_request_bytes: u64) -> u64 {
         .unwrap_or(DEFAULT_SEGMENT_BYTES)
 }
 
-/// Has checkpoints truncate the WAL in this directory before it fills a small volume.
+/// Adjusts the checkpoint options so that the WAL is truncated before it fills a small volume.
 pub(crate) fn fit_checkpoints(options: CheckpointOptions, wal: &Path) -> CheckpointOptions {
     let Some(capacity) = small_capacity(wal) else {
         return options;

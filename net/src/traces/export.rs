@@ -1,4 +1,4 @@
-//! The thread that sends spans to the collector, many at a time.
+//! The thread that sends spans to the collector in batches.
 
 use super::otlp::{EXPORT, Request, Response, Span};
 use crate::client::{Client, ClientError, Connection, plain_connection};
@@ -6,32 +6,32 @@ use crate::config::Tracing;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
-/// Spans that go together, and how long the first of them waits for others.
-const TOGETHER: usize = 512;
-const PAUSE: Duration = Duration::from_secs(1);
+/// The maximum batch size, and how long the first span of a batch waits for more.
+const MAX_BATCH: usize = 512;
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// The collector has this long to take them.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout of an export request.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the reactors tell.
-pub(super) enum Told {
-    /// A call has ended.
+/// A message to the exporter thread.
+pub(super) enum ExportMessage {
+    /// A finished span.
     Span(Span),
-    /// The server ends; whoever said so waits until all has been sent.
+    /// The server is shutting down. The sender is notified when all spans have been sent.
     End(SyncSender<()>),
 }
 
-/// Sends until the server ends.
-pub(super) fn run(options: &Tracing, told: &Receiver<Told>) {
+/// Exports spans until the server shuts down.
+pub(super) fn run(options: &Tracing, messages: &Receiver<ExportMessage>) {
     let client = match client(options) {
         Ok(client) => client,
         Err(error) => {
             return crate::warn!("failed to start the trace exporter", "error" => error.to_string());
         }
     };
-    let (mut ends, mut has_failed) = (None, false);
-    while ends.is_none() {
-        let spans = gather(told, &mut ends);
+    let (mut shutdown, mut has_failed) = (None, false);
+    while shutdown.is_none() {
+        let spans = gather(messages, &mut shutdown);
         if !spans.is_empty() {
             let sent = client.call::<Response>(EXPORT, &Request::new(options, spans));
             if let Err(error) = &sent
@@ -43,44 +43,47 @@ pub(super) fn run(options: &Tracing, told: &Receiver<Told>) {
             has_failed = sent.is_err();
         }
     }
-    if let Some(Some(waiting)) = ends {
-        // It may have given up.
+    if let Some(Some(waiting)) = shutdown {
+        // The waiter may have timed out.
         let _ = waiting.try_send(());
     }
 }
 
 fn client(options: &Tracing) -> Result<Client, ClientError> {
     let connection = Connection {
-        dial_timeout: PATIENCE,
+        dial_timeout: EXPORT_TIMEOUT,
         keepalive_time: Duration::from_secs(3600),
-        keepalive_timeout: PATIENCE,
-        limit: PATIENCE,
+        keepalive_timeout: EXPORT_TIMEOUT,
+        limit: EXPORT_TIMEOUT,
         ..plain_connection()
     };
     Client::new(&connection, std::slice::from_ref(&options.address))
 }
 
-/// Waits for spans, and takes what comes soon after the first. `ends` is set when the server ends, with whoever waits for it.
-fn gather(told: &Receiver<Told>, ends: &mut Option<Option<SyncSender<()>>>) -> Vec<Span> {
+/// Collects the next batch. On shutdown, sets `shutdown`, with the waiter to notify if there is one.
+fn gather(
+    messages: &Receiver<ExportMessage>,
+    shutdown: &mut Option<Option<SyncSender<()>>>,
+) -> Vec<Span> {
     let mut spans = Vec::new();
     let mut until: Option<Instant> = None;
-    while spans.len() < TOGETHER {
+    while spans.len() < MAX_BATCH {
         let next = match until {
-            None => told.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            Some(until) => told.recv_timeout(until.saturating_duration_since(Instant::now())),
+            None => messages.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            Some(until) => messages.recv_timeout(until.saturating_duration_since(Instant::now())),
         };
         match next {
-            Ok(Told::Span(span)) => {
+            Ok(ExportMessage::Span(span)) => {
                 spans.push(span);
-                until.get_or_insert_with(|| Instant::now() + PAUSE);
+                until.get_or_insert_with(|| Instant::now() + BATCH_DELAY);
             }
-            Ok(Told::End(waiting)) => {
-                *ends = Some(Some(waiting));
+            Ok(ExportMessage::End(waiting)) => {
+                *shutdown = Some(Some(waiting));
                 break;
             }
             Err(RecvTimeoutError::Timeout) => break,
             Err(RecvTimeoutError::Disconnected) => {
-                *ends = Some(None);
+                *shutdown = Some(None);
                 break;
             }
         }

@@ -1,8 +1,7 @@
-//! Traces for an OpenTelemetry collector, if `--enable-distributed-tracing` says so: a span for each call with one answer that is
-//! sampled.
+//! OpenTelemetry tracing, with `--enable-distributed-tracing`: one span per sampled unary RPC.
 //!
-//! Whoever calls may name the trace that a call belongs to, and say whether it is sampled (the header `traceparent`); among the
-//! others the lot decides. Without the flag a call costs one comparison more.
+//! A client can pass its trace and its sampling decision in the `traceparent` header. Other RPCs are sampled at random. Without the
+//! flag, tracing costs one comparison per RPC.
 
 mod export;
 mod otlp;
@@ -10,7 +9,7 @@ mod parent;
 
 use crate::config::Tracing;
 use crate::grpc::{BeginTrace, Code, RequestContext};
-use export::Told;
+use export::ExportMessage;
 use parent::Parent;
 use reeve_random::SplitMix64;
 use std::cell::RefCell;
@@ -21,34 +20,34 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, SystemTime};
 
-/// Spans that wait for the collector; further ones are lost.
-const WAITING: usize = 2048;
+/// The maximum number of queued spans. Further ones are dropped.
+const QUEUE_CAPACITY: usize = 2048;
 
-/// The collector has this long to take the last spans when the server ends.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long shutdown waits for the last spans to be exported.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What spans go to on their way to the collector; the process has one.
+/// The process's exporter, if tracing is enabled.
 static EXPORTER: OnceLock<Exporter> = OnceLock::new();
 
 struct Exporter {
-    spans: SyncSender<Told>,
-    /// Of all traces, in parts of 2^63.
+    spans: SyncSender<ExportMessage>,
+    /// The sampling rate, as a fraction of 2^63.
     sampled: u64,
 }
 
-/// Begins to send spans, if that is wanted.
+/// Starts the exporter thread if tracing is enabled.
 pub(crate) fn start(options: &Tracing) -> std::io::Result<()> {
     if !options.is_enabled {
         return Ok(());
     }
-    let (sender, receiver) = sync_channel(WAITING);
-    let theirs = options.clone();
+    let (sender, receiver) = sync_channel(QUEUE_CAPACITY);
+    let thread_options = options.clone();
     std::thread::Builder::new()
         .name("traces".to_owned())
-        .spawn(move || export::run(&theirs, &receiver))?;
+        .spawn(move || export::run(&thread_options, &receiver))?;
     let rate = options.sampling_rate.clamp(0, 1_000_000) as u128;
     let sampled = (rate << 63) / 1_000_000;
-    // One server runs in a process.
+    // A process runs only one server.
     let _ = EXPORTER.set(Exporter {
         spans: sender,
         sampled: u64::try_from(sampled).unwrap_or(u64::MAX),
@@ -56,26 +55,26 @@ pub(crate) fn start(options: &Tracing) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Has what was traced last sent before the server ends.
+/// Flushes the queued spans at shutdown.
 pub(crate) fn finish() {
     let Some(exporter) = EXPORTER.get() else {
         return;
     };
     let (sender, receiver) = sync_channel(1);
-    if exporter.spans.try_send(Told::End(sender)).is_ok() {
-        // Who does not take them in time does not get them.
-        let _ = receiver.recv_timeout(FAREWELL);
+    if exporter.spans.try_send(ExportMessage::End(sender)).is_ok() {
+        // Spans that are not exported in time are lost.
+        let _ = receiver.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
-/// What a reactor traces its calls with.
+/// One reactor's tracer.
 pub(crate) struct Tracer {
     exporter: &'static Exporter,
-    /// Drawn at the start, and moved on with each number.
+    /// The generator of trace and span IDs, seeded randomly at startup.
     numbers: RefCell<SplitMix64>,
 }
 
-/// A call that is traced.
+/// The span of an RPC in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Span {
     trace: [u8; 16],
@@ -87,7 +86,7 @@ struct Span {
 }
 
 impl Tracer {
-    /// What traces the calls of a reactor; `None` if nothing is traced.
+    /// The hook that traces a reactor's RPCs; `None` if tracing is disabled.
     pub(crate) fn hook() -> Option<BeginTrace> {
         let seed = RandomState::new().build_hasher().finish();
         let tracer = Rc::new(Tracer {
@@ -100,7 +99,7 @@ impl Tracer {
         }))
     }
 
-    /// Begins a span, unless the call is not among the sampled ones.
+    /// Starts a span if the RPC is sampled.
     fn begin(&self, context: &RequestContext) -> Option<Span> {
         let parent = context
             .metadata()
@@ -129,18 +128,18 @@ impl Tracer {
         })
     }
 
-    /// The call has ended.
+    /// Finishes a span and queues it for export.
     fn end(&self, span: Span, code: Code) {
         let end = SystemTime::now();
         let _ = self
             .exporter
             .spans
-            .try_send(Told::Span(otlp::Span::new(&span, end, code)));
+            .try_send(ExportMessage::Span(otlp::Span::new(&span, end, code)));
     }
 
-    /// Another number each time.
+    /// A random ID.
     fn number(&self) -> u64 {
-        // Zero is no identifier.
+        // Zero is not a valid ID.
         self.numbers.borrow_mut().draw().max(1)
     }
 }

@@ -1,14 +1,14 @@
-//! The messages that collectors take, as far as they are written here (opentelemetry.proto.collector.trace.v1).
+//! The subset of the OTLP messages (opentelemetry.proto.collector.trace.v1) that is written here.
 
 use crate::config::{REEVE_VERSION, Tracing};
 use crate::grpc::Code;
 use prost::{Message, Oneof};
 use std::time::SystemTime;
 
-/// The method that takes them.
+/// The collector's export method.
 pub(super) const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-/// Both are numbers of the form: whoever serves, and a call that failed through the server's fault.
+/// OTLP's `SPAN_KIND_SERVER` and `STATUS_CODE_ERROR`.
 const SERVER: i32 = 2;
 const ERROR: i32 = 2;
 
@@ -18,7 +18,7 @@ pub(super) struct Request {
     resources: Vec<ResourceSpans>,
 }
 
-/// Says nothing that matters here.
+/// None of the response's fields are needed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Response {}
 
@@ -114,7 +114,7 @@ fn text(key: &str, text: &str) -> Attribute {
 }
 
 impl Request {
-    /// These spans, as those of this server.
+    /// An export request for spans of this server.
     pub(super) fn new(options: &Tracing, spans: Vec<Span>) -> Self {
         let mut attributes = vec![text("service.name", &options.service_name)];
         if !options.instance_id.is_empty() {
@@ -137,7 +137,7 @@ impl Request {
 }
 
 impl Span {
-    /// The span of a call that ended with this code.
+    /// The span of an RPC that ended with `code`.
     pub(super) fn new(span: &super::Span, ended: SystemTime, code: Code) -> Self {
         let name = span.path.trim_start_matches('/');
         let (service, method) = name.split_once('/').unwrap_or((name, ""));
@@ -145,7 +145,7 @@ impl Span {
             let time = time.duration_since(SystemTime::UNIX_EPOCH);
             u64::try_from(time.unwrap_or_default().as_nanos()).unwrap_or(u64::MAX)
         };
-        let is_own_fault = matches!(
+        let is_server_error = matches!(
             code,
             Code::Unknown
                 | Code::DeadlineExceeded
@@ -168,7 +168,7 @@ impl Span {
                 text("rpc.method", method),
                 attribute("rpc.grpc.status_code", Kind::Number(code as i64)),
             ],
-            status: is_own_fault.then_some(Outcome { code: ERROR }),
+            status: is_server_error.then_some(Outcome { code: ERROR }),
         }
     }
 }

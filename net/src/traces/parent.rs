@@ -1,6 +1,6 @@
-//! The trace that a call belongs to, as the W3C's trace context writes it: `00-TRACE-SPAN-FLAGS`.
+//! Parses the W3C Trace Context `traceparent` header: `00-TRACE-SPAN-FLAGS`.
 
-/// The caller's place in a trace.
+/// The caller's trace and span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Parent {
     pub(super) trace: [u8; 16],
@@ -9,7 +9,7 @@ pub(super) struct Parent {
 }
 
 impl Parent {
-    /// `None` if the text is not of that form: then the call begins a trace.
+    /// `None` if the header is malformed, in which case the RPC starts a new trace.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('-');
         let [version] = number::<1>(parts.next()?)?;
@@ -30,7 +30,7 @@ impl Parent {
     }
 }
 
-/// Bytes as two small hexadecimal digits each.
+/// Decodes lowercase hexadecimal digits.
 fn number<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != 2 * BYTES || !text.bytes().all(is_digit) {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_read_by_the_rules() {
+    fn headers_are_parsed_as_specified() {
         let trace = "0af7651916cd43dd8448eb211c80319c";
         let span = "b7ad6b7169203331";
         let parse = |text: &str| {

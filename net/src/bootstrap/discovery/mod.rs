@@ -1,5 +1,5 @@
-//! Finding the members of a cluster that begins, where no list of them is given: by records of the domain name system
-//! ([`srv`]), or through another cluster ([`registry`], [`v2`]). Everything here blocks: it is for a start, before the reactors run.
+//! Discovers the members of a new cluster when `--initial-cluster` does not list them: through DNS SRV records ([`srv`]) or through
+//! another cluster ([`registry`], [`v2`]). Everything here blocks, because it runs before the reactors start.
 
 mod registry;
 mod registry_client;

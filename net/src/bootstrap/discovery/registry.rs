@@ -1,12 +1,12 @@
-//! What members of a new cluster write into another cluster to find each other: etcd's v3 discovery, with its keys and
-//! values, so that either side may be etcd.
+//! The registry of etcd's v3 discovery, which the members of a new cluster write to another cluster in order to find each other.
+//! The keys and values are etcd's, so either side may be etcd.
 //!
 //! ```text
-//! /_etcd/registry/<token>/_config/size    the number of members, in decimal; an operator puts it there
-//! /_etcd/registry/<token>/members/<id>    name=url,name=url of the member with this id (hex), put by itself
+//! /_etcd/registry/<token>/_config/size    the number of members, in decimal, set by the operator
+//! /_etcd/registry/<token>/members/<id>    name=url,name=url of the member with this ID (hex), written by that member
 //! ```
 //!
-//! The first of them by create revision, as many as the size says, are the cluster; whoever comes later is refused.
+//! The first `size` members by create revision form the cluster. Later ones are rejected.
 
 use crate::config::Url;
 
@@ -14,12 +14,12 @@ use crate::config::Url;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Keys {
     pub(super) size: String,
-    /// Beginning of the keys of the members.
+    /// The prefix of the member keys.
     pub(super) members: String,
 }
 
 impl Keys {
-    /// Those under a token.
+    /// The keys for a discovery token.
     pub(super) fn new(token: &str) -> Self {
         let prefix = cleaned(&format!("/_etcd/registry/{token}"));
         Keys {
@@ -34,7 +34,7 @@ impl Keys {
     }
 }
 
-/// A path without empty parts, `.` and `..`, as etcd makes it.
+/// Normalizes a path as etcd does, resolving empty components, `.` and `..`.
 fn cleaned(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -49,7 +49,7 @@ fn cleaned(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// Why members do not come together. The texts are etcd's.
+/// Why discovery failed. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RegistryError {
     #[error("discovery: size key not found")]
@@ -62,7 +62,7 @@ pub(super) enum RegistryError {
     BadUrl,
 }
 
-/// The size that stands at its key, if anything does.
+/// Parses the value of the size key, if the key exists.
 pub(super) fn read_size(value: Option<&[u8]>) -> Result<usize, RegistryError> {
     let value = value.ok_or(RegistryError::NoSize)?;
     let text = std::str::from_utf8(value).map_err(|_| RegistryError::BadSize)?;
@@ -82,24 +82,24 @@ pub(super) struct Registered {
     pub(super) create_revision: i64,
 }
 
-/// All that have registered, in the order in which they did.
+/// All registered members, in order of registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Registry(Vec<Registered>);
 
 impl Registry {
-    /// Puts them in order. What is no registration is handed to `complain`, with what is wrong with it.
+    /// Sorts the registrations. Invalid ones are skipped and passed to `on_invalid` with the reason.
     pub(super) fn new(
         registered: impl Iterator<Item = Registered>,
-        complain: &mut dyn FnMut(&Registered, &'static str),
+        on_invalid: &mut dyn FnMut(&Registered, &'static str),
     ) -> Self {
         let mut all: Vec<Registered> = Vec::new();
         for mut member in registered {
             member.key = member.key.trim().to_owned();
             member.addresses = member.addresses.trim().to_owned();
             if !member.addresses.contains('=') {
-                complain(&member, "invalid peer info returned from discovery service");
+                on_invalid(&member, "invalid peer info returned from discovery service");
             } else if all.iter().any(|known| known.key == member.key) {
-                complain(&member, "found duplicate peer from discovery service");
+                on_invalid(&member, "found duplicate peer from discovery service");
             } else {
                 all.push(member);
             }
@@ -116,19 +116,20 @@ impl Registry {
         self.0.iter()
     }
 
-    /// Whether a member with this key belongs to a cluster of this size, or may still register.
+    /// Checks that the member with key `own` is among the first `size`, or can still register.
     ///
     /// # Errors
     /// [`RegistryError::Full`].
-    pub(super) fn check_room(&self, size: usize, own: &str) -> Result<(), RegistryError> {
-        let place = self.0.iter().position(|member| member.key == own);
-        match place.unwrap_or(self.0.len()) < size {
-            true => Ok(()),
-            false => Err(RegistryError::Full),
+    pub(super) fn check_capacity(&self, size: usize, own: &str) -> Result<(), RegistryError> {
+        let position = self.0.iter().position(|member| member.key == own);
+        if position.unwrap_or(self.0.len()) < size {
+            Ok(())
+        } else {
+            Err(RegistryError::Full)
         }
     }
 
-    /// The first `size` members, as `--initial-cluster` lists them.
+    /// The first `size` members, in the format of `--initial-cluster`.
     ///
     /// # Errors
     /// [`RegistryError::BadUrl`].
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_to_register_are_the_cluster() {
+    fn the_first_members_to_register_form_the_cluster() {
         let all = [
             registered("k/a", "a=http://a:1", 9),
             registered("k/b", " b=http://b:1,b=http://b:2\n", 5),
@@ -187,27 +188,27 @@ mod tests {
         let registry = Registry::new(all.into_iter(), &mut |_, why| panic!("{why}"));
         let cluster = "b=http://b:1,b=http://b:2,c=http://c:1";
         assert_eq!(registry.cluster(2), Ok(cluster.to_owned()));
-        assert_eq!(registry.check_room(2, "k/b"), Ok(()));
-        assert_eq!(registry.check_room(2, "k/c"), Ok(()));
-        assert_eq!(registry.check_room(2, "k/a"), Err(RegistryError::Full));
-        assert_eq!(registry.check_room(3, "k/d"), Err(RegistryError::Full));
-        assert_eq!(registry.check_room(4, "k/d"), Ok(()));
+        assert_eq!(registry.check_capacity(2, "k/b"), Ok(()));
+        assert_eq!(registry.check_capacity(2, "k/c"), Ok(()));
+        assert_eq!(registry.check_capacity(2, "k/a"), Err(RegistryError::Full));
+        assert_eq!(registry.check_capacity(3, "k/d"), Err(RegistryError::Full));
+        assert_eq!(registry.check_capacity(4, "k/d"), Ok(()));
     }
 
     #[test]
-    fn what_is_no_registration_is_told() {
+    fn invalid_registrations_are_reported() {
         let all = [
             registered("k/a", "a=http://a:1", 1),
             registered("k/b", "nonsense", 2),
             registered("k/a", "b=http://b:1", 3),
             registered("k/c", "c=no URL", 4),
         ];
-        let mut told = Vec::new();
+        let mut warnings = Vec::new();
         let registry = Registry::new(all.into_iter(), &mut |member, why| {
-            told.push(format!("{} {why}", member.create_revision));
+            warnings.push(format!("{} {why}", member.create_revision));
         });
         assert_eq!(
-            told,
+            warnings,
             [
                 "2 invalid peer info returned from discovery service",
                 "3 found duplicate peer from discovery service"

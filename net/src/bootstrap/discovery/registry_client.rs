@@ -1,4 +1,4 @@
-//! Registering with the cluster that knows the others, and waiting for them.
+//! Registers this member with the discovery cluster and waits for the other members.
 
 use super::registry::{Keys, Registered, Registry, RegistryError, read_size};
 use crate::client::{Client, ClientError, Connection, plain_connection};
@@ -8,18 +8,18 @@ use reeve_api::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeRespon
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Between two looks at who has registered. A look asks for as many short pairs as the cluster will have members, so that
-/// asking again costs less than holding a watch open across restarts of the other cluster.
-const LOOK: Duration = Duration::from_millis(500);
+/// The interval between polls of the registry. A poll reads one short key-value per member, which is cheaper than keeping a watch
+/// open across restarts of the discovery cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Doublings of the pause after a failure, which begins at two seconds (etcd's numbers).
-const DOUBLINGS: u32 = 8;
+/// The retry backoff starts at two seconds and doubles up to this exponent, as in etcd.
+const MAX_BACKOFF_EXPONENT: u32 = 8;
 
-/// Registers the member with this id and these addresses (`name=url,...`), and waits until its companions have come. Gives
-/// all of them, as `--initial-cluster` lists them. Blocks for as long as they need.
+/// Registers the member with this ID and these addresses (`name=url,...`), and blocks until all members have registered. Returns
+/// them in the format of `--initial-cluster`.
 ///
 /// # Errors
-/// Why this member cannot be one of them, in etcd's words. That nobody answers is not among them: it is tried again.
+/// Why this member cannot join, with etcd's message. An unreachable discovery cluster is retried indefinitely.
 pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Result<String, String> {
     let failed = |error: &dyn std::fmt::Display| {
         let text = format!("failed to join discovery cluster ({error})");
@@ -33,14 +33,14 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
         text
     };
     let login = discovery.login();
-    let given = |path: &PathBuf| Some(path.clone()).filter(|path| !path.as_os_str().is_empty());
-    let (certificate, authorities) = (given(&discovery.cert), given(&discovery.cacert));
+    let non_empty = |path: &PathBuf| Some(path.clone()).filter(|path| !path.as_os_str().is_empty());
+    let (certificate, ca) = (non_empty(&discovery.cert), non_empty(&discovery.cacert));
     let connection = Connection {
         is_secure: !discovery.insecure_transport
             || discovery.insecure_skip_tls_verify
             || certificate.is_some()
-            || authorities.is_some(),
-        cacert: authorities,
+            || ca.is_some(),
+        cacert: ca,
         skips_verification: discovery.insecure_skip_tls_verify,
         identity: certificate.map(|certificate| (certificate, discovery.key.clone())),
         dial_timeout: discovery.dial_timeout,
@@ -69,18 +69,18 @@ struct Joining<'a> {
     /// The key of this member.
     own: String,
     addresses: &'a str,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     failures: u32,
 }
 
 impl Joining<'_> {
     fn run(mut self) -> Result<String, RegistryError> {
-        let size = self.persist("cluster status check", Self::size)?;
-        self.look(size)?;
-        self.persist("register member itself", Self::register);
+        let size = self.retry("cluster status check", Self::size)?;
+        self.poll(size)?;
+        self.retry("register member itself", Self::register);
         let mut found = 0;
         loop {
-            let registry = self.look(size)?;
+            let registry = self.poll(size)?;
             if registry.len() != found {
                 found = registry.len();
                 for member in registry.iter() {
@@ -90,23 +90,24 @@ impl Joining<'_> {
                         "memberInfo" => member.addresses,
                     );
                 }
-                let message = match found < size {
-                    true => "waiting for peers from discovery service",
-                    false => "found all needed peers from discovery service",
+                let message = if found < size {
+                    "waiting for peers from discovery service"
+                } else {
+                    "found all needed peers from discovery service"
                 };
                 crate::info!(message, "clusterSize" => size, "found-peers" => found);
             }
             if found >= size {
                 return registry.cluster(size);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Who has registered, this member among the first or not yet.
-    fn look(&mut self, size: usize) -> Result<Registry, RegistryError> {
-        let registry = self.persist("cluster status check", Self::registry);
-        registry.check_room(size, &self.own)?;
+    /// Reads the registry, and checks that this member is among the first `size` or can still register.
+    fn poll(&mut self, size: usize) -> Result<Registry, RegistryError> {
+        let registry = self.retry("cluster status check", Self::registry);
+        registry.check_capacity(size, &self.own)?;
         Ok(registry)
     }
 
@@ -115,12 +116,12 @@ impl Joining<'_> {
             key: Bytes::from(self.keys.size.clone()),
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = self.client.call(kv_methods::RANGE, &request)?;
-        Ok(read_size(answer.kvs.first().map(|pair| &pair.value[..])))
+        let response: RangeResponse = self.client.call(kv_methods::RANGE, &request)?;
+        Ok(read_size(response.kvs.first().map(|kv| &kv.value[..])))
     }
 
     fn registry(&self) -> Result<Registry, ClientError> {
-        // All keys with this beginning: `s`, its last letter, is followed by `t`.
+        // The range end for this prefix: its last letter, `s`, becomes `t`.
         let mut end = self.keys.members.clone().into_bytes();
         if let Some(last) = end.last_mut() {
             *last += 1;
@@ -130,12 +131,12 @@ impl Joining<'_> {
             range_end: Bytes::from(end),
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = self.client.call(kv_methods::RANGE, &request)?;
+        let response: RangeResponse = self.client.call(kv_methods::RANGE, &request)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let registered = answer.kvs.iter().map(|pair| Registered {
-            key: text(&pair.key),
-            addresses: text(&pair.value),
-            create_revision: pair.create_revision,
+        let registered = response.kvs.iter().map(|kv| Registered {
+            key: text(&kv.key),
+            addresses: text(&kv.value),
+            create_revision: kv.create_revision,
         });
         Ok(Registry::new(registered, &mut |member, why| {
             crate::warn!(
@@ -161,21 +162,21 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Asks again until there is an answer, ever more seldom.
-    fn persist<T>(
+    /// Retries a request with exponential backoff until it succeeds.
+    fn retry<T>(
         &mut self,
         step: &'static str,
-        ask: impl Fn(&Self) -> Result<T, ClientError>,
+        request: impl Fn(&Self) -> Result<T, ClientError>,
     ) -> T {
         loop {
-            let error = match ask(self) {
-                Ok(answer) => {
+            let error = match request(self) {
+                Ok(response) => {
                     self.failures = 0;
-                    return answer;
+                    return response;
                 }
                 Err(error) => error,
             };
-            self.failures = (self.failures + 1).min(DOUBLINGS);
+            self.failures = (self.failures + 1).min(MAX_BACKOFF_EXPONENT);
             let pause = Duration::from_secs(1 << self.failures);
             crate::warn!(
                 "retry connecting to discovery service",

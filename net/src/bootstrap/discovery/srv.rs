@@ -1,17 +1,18 @@
-//! The members of a new cluster from SRV records of a domain: `_etcd-server-ssl._tcp` names those that are reached by TLS,
-//! `_etcd-server._tcp` the others. A member finds its own record by resolving the addresses under which the others reach
-//! it. What the others are called the records do not say, so that each member has only its own name right; see
-//! [`Bootstrap`](crate::bootstrap::Bootstrap), which leaves the names out of what all members have to agree on.
+//! Discovers the members of a new cluster from a domain's SRV records: `_etcd-server-ssl._tcp` for TLS peers and
+//! `_etcd-server._tcp` for plaintext ones. A member identifies its own record by resolving its advertised peer URLs.
+//!
+//! The records contain no member names, so each member knows only its own. [`Bootstrap`](crate::bootstrap::Bootstrap) therefore
+//! omits the names from the initial membership, on which all members must agree.
 
 use crate::config::{Config, Url};
 use reeve_names::Service;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-/// The members that the records of `--discovery-srv` name, as `--initial-cluster` lists them. Blocks.
+/// The members in the SRV records of `--discovery-srv`, in the format of `--initial-cluster`. Blocks.
 ///
 /// # Errors
-/// Why they cannot be found, in etcd's words.
+/// Why discovery failed, with etcd's message.
 pub(crate) fn find_by_srv(config: &Config) -> Result<String, String> {
     Search {
         config,
@@ -21,20 +22,20 @@ pub(crate) fn find_by_srv(config: &Config) -> Result<String, String> {
     .run()
 }
 
-/// Addresses of a host's port, as the system finds them: hosts(5) and the domain name system.
+/// Resolves a host with the system resolver, which uses hosts(5) and DNS.
 fn system_addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, String> {
     let found = (host, port).to_socket_addrs();
     let found = found.map_err(|error| format!("lookup {host}: {error}"))?;
     Ok(found.collect())
 }
 
-/// Finds the services of a name.
+/// Looks up the SRV records of a name.
 type Services<'a> = &'a dyn Fn(&str) -> Result<Vec<Service>, String>;
 
-/// Finds the addresses of a host's port.
+/// Resolves a host and port to socket addresses.
 type Addresses<'a> = &'a dyn Fn(&str, u16) -> Result<BTreeSet<SocketAddr>, String>;
 
-/// What the search goes by.
+/// The inputs of an SRV discovery. Tests replace the lookups.
 struct Search<'a> {
     config: &'a Config,
     services: Services<'a>,
@@ -74,7 +75,7 @@ impl Search<'_> {
         Ok(texts.join(","))
     }
 
-    /// The members that the records of one service name.
+    /// The members in the records of one service.
     fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<Listed>, String> {
         let service = match &*self.config.discovery_srv_name {
             "" => service.to_owned(),
@@ -98,7 +99,7 @@ impl Search<'_> {
         found
     }
 
-    /// Where this member says that the others reach it, resolved.
+    /// This member's advertised peer URLs, with their resolved addresses.
     fn own_addresses(&self) -> Result<Vec<(&Url, BTreeSet<SocketAddr>)>, String> {
         let urls = self.config.initial_advertise_peer_urls.iter();
         let resolved = urls.filter(|url| !url.is_unix()).map(|url| {
@@ -126,9 +127,10 @@ impl Search<'_> {
                     continue;
                 }
             };
-            let url = match target.contains(':') {
-                true => format!("{scheme}://[{target}]:{port}"),
-                false => format!("{scheme}://{target}:{port}"),
+            let url = if target.contains(':') {
+                format!("{scheme}://[{target}]:{port}")
+            } else {
+                format!("{scheme}://{target}:{port}")
             };
             let mut matching = own.iter().filter(|(_, own)| !own.is_disjoint(&addresses));
             let is_own = match matching.next() {
@@ -149,15 +151,15 @@ impl Search<'_> {
     }
 }
 
-/// A member that a record names.
+/// A member found in an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Listed {
     url: String,
-    /// The addresses are those of this member.
+    /// The record resolves to one of this member's addresses.
     is_own: bool,
 }
 
-/// The members as `--initial-cluster` lists them: this one with its name, the others with numbers.
+/// Formats the members for `--initial-cluster`: this one under its name, the others under numbers.
 fn named(own: &str, found: &[Listed]) -> Vec<String> {
     let mut numbers = (0_u32..).map(|number| number.to_string());
     let mut texts = Vec::new();

@@ -1,11 +1,11 @@
-//! Members from the records of a domain that there is only here.
+//! Tests of SRV discovery with a fake resolver.
 
 use super::*;
 
 /// A record: name, port, target.
 type Record = (&'static str, u16, &'static str);
 
-/// Hosts of the tests have one address each.
+/// Each test host has one address.
 fn addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, String> {
     let address = match host {
         "a.example.org" | "localhost" | "127.0.0.1" => [127, 0, 0, 1],
@@ -63,7 +63,7 @@ fn a_member_finds_itself_by_its_addresses() {
         find(&own, &THREE).unwrap(),
         "m1=http://a.example.org:2380,0=http://b.example.org:2380,1=http://c.example.org:2381"
     );
-    // A number that is this member's name is no other's.
+    // If this member's name is a number, that number is skipped for the others.
     let own = config("0", "http://c.example.org:2381");
     assert_eq!(
         find(&own, &THREE).unwrap(),
@@ -72,7 +72,7 @@ fn a_member_finds_itself_by_its_addresses() {
 }
 
 #[test]
-fn records_with_the_suffix_are_those_of_this_cluster() {
+fn discovery_srv_name_selects_records_by_suffix() {
     let suffixed: [Record; 2] = [
         ("_etcd-server-one._tcp.example.org", 1, "a.example.org"),
         (PLAIN, 2, "a.example.org"),
@@ -85,7 +85,7 @@ fn records_with_the_suffix_are_those_of_this_cluster() {
 }
 
 #[test]
-fn records_of_both_kinds_count_and_have_to_fit_the_own_url() {
+fn tls_and_plain_records_are_merged_and_must_match_the_own_scheme() {
     let both: [Record; 2] = [
         (SECURE, 2380, "b.example.org"),
         (PLAIN, 2380, "a.example.org"),
@@ -105,7 +105,7 @@ fn records_of_both_kinds_count_and_have_to_fit_the_own_url() {
 }
 
 #[test]
-fn what_does_not_lead_to_a_cluster_is_told() {
+fn discovery_failures_are_reported() {
     let own = config("m", "http://127.0.0.1:2380");
     let refused = find(&own, &[]).unwrap_err();
     let expected = "error setting up initial cluster: error querying DNS SRV records for _etcd-server-ssl lookup \
@@ -116,7 +116,7 @@ fn what_does_not_lead_to_a_cluster_is_told() {
     let expected =
         "error setting up initial cluster: cannot find local etcd member \"m\" in SRV records";
     assert_eq!(elsewhere, expected);
-    // A host that cannot be resolved is left out, and so is not this member.
+    // A host that cannot be resolved is skipped.
     let unknown: [Record; 2] = [
         (PLAIN, 2380, "unknown.example.org"),
         (PLAIN, 2380, "a.example.org"),

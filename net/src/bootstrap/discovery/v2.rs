@@ -58,12 +58,12 @@ impl<'a> Service<'a> {
         let id = format!("{member:x}");
         let size = self.value("_config/size")?;
         let size = read_size(size.as_ref().map(String::as_bytes))?;
-        self.registry()?.check_room(size, &id)?;
+        self.registry()?.check_capacity(size, &id)?;
         self.register(&id, addresses)?;
         let mut found = 0;
         loop {
             let registry = self.registry()?;
-            registry.check_room(size, &id)?;
+            registry.check_capacity(size, &id)?;
             if registry.len() >= size {
                 return cluster_of(&registry, size);
             }

@@ -1,41 +1,38 @@
-//! `reeve rebuild`: a member whose disk is damaged gets a new place in its cluster, under a new id.
+//! `reeve rebuild`: replaces a member whose data is corrupt or lost with a new member under a new ID.
 //!
-//! It cannot go on under its old one. What it has promised to the others, votes and acknowledgements, lay on the damaged disk;
-//! a member that has forgotten them could vote twice in one term, or be counted for entries that it does not have, and
-//! acknowledged writes could be lost (Ongaro, "Consensus: Bridging Theory and Practice", section 11.7.2). So the old id
-//! is removed from the cluster, which it never returns to, and a learner with a new one takes its place. It counts for
-//! nothing until it has everything; then it asks for its vote. The same holds for a member that was rebuilt and is damaged
-//! again before it has caught up: it gets another id.
+//! The old ID cannot be reused. The member's votes and acknowledged entries were on the failed disk. Without them it could vote
+//! twice in one term, or be counted for entries that it does not have, and acknowledged writes could be lost (Ongaro, "Consensus:
+//! Bridging Theory and Practice", section 11.7.2). So the old ID is permanently removed from the cluster, and a learner with a new
+//! ID is added. The learner does not count towards any quorum, and requests promotion once it has caught up. A rebuilt member that
+//! loses its data again before it has caught up also gets a new ID.
 //!
-//! Each step may be the last before a crash: called again, the command goes on where it was. For that it writes down what it
-//! is about to do before it changes the cluster, in a directory beside the member's (`aside`). What can be refused is refused
-//! before that.
+//! The command may crash after any step, and resumes when it is run again. To allow that, it writes its plan to a directory next to
+//! the member's (`quarantine`) before it changes the cluster. All checks that can fail run before that.
 
-mod aside;
 mod client_options;
-mod others;
-mod past;
+mod cluster_client;
+mod previous_identity;
+mod quarantine;
 
 pub use client_options::ClientOptions;
 
-pub(crate) use aside::{check_unprepared, finish_interrupted};
+pub(crate) use quarantine::{check_no_pending_rebuild, finish_interrupted};
 
 use super::joining::{JOIN_TIMEOUT, fetch, texts};
 use super::{Bootstrap, Rebuilt, discovery};
-use crate::config::{Config, Url, lead_to_the_same};
+use crate::config::{Config, Url, urls_equivalent};
 use crate::peer::http::PeerClient;
 use crate::storage::DataDirectory;
 use crate::tls::Credentials;
-use aside::Aside;
-use others::Others;
-use past::Past;
+use cluster_client::ClusterClient;
+use previous_identity::PreviousIdentity;
+use quarantine::Quarantine;
 use reeve_node::MemberRecord;
 
-/// Gives the member with these flags a new place in its cluster, and puts its data aside. Answers what was done, for the
-/// operator. Blocks.
+/// Replaces the member described by `config` in its cluster, and quarantines its data. Returns a summary for the operator. Blocks.
 ///
 /// # Errors
-/// Why it cannot be done, for the operator; the data is where it was, unless the text says otherwise.
+/// Why the rebuild failed, as a message for the operator. The data has not been moved unless the message says so.
 pub fn rebuild(config: &Config) -> Result<String, String> {
     rebuild_with(config, &ClientOptions::default())
 }
@@ -49,104 +46,104 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
     let data = config.data_directory();
     finish_interrupted(&data).map_err(|error| error.to_string())?;
     let directory = DataDirectory::open(&data, wal).map_err(|error| error.to_string())?;
-    let past = Past::read(&data, &directory);
-    let asking = PeerClient {
+    let previous = PreviousIdentity::read(&data, &directory);
+    let peer_client = PeerClient {
         timeout: JOIN_TIMEOUT,
         credentials: Credentials::for_peers(config)?,
     };
-    let remote = fetch(&asking, &peer_urls(config, past.peers())?, true)
-        .map_err(|error| format!("no other member can be asked for the cluster: {error}"))?;
+    let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
+        .map_err(|error| format!("failed to get the member list from any other member: {error}"))?;
     let own_urls = texts(&config.initial_advertise_peer_urls);
-    let known = past.known(remote.id)?;
-    let others = Others::new(&remote, &own_urls, client.connection(config))?;
+    let known = previous.known(remote.id)?;
+    let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;
     let old = find_own(&members, &own_urls, known)?;
-    let role = past.role(old);
-    // Added by an earlier call that did not come to its end.
-    let waiting = old.filter(|old| old.learner && !old.is_started() && past.never_was(old.id));
-    let done = Done {
+    let role = previous.role(old);
+    // A learner that an earlier, interrupted run has added.
+    let waiting =
+        old.filter(|old| old.learner && !old.is_started() && previous.never_ran_as(old.id));
+    let summary = Summary {
         name: &config.name,
         role,
         old: old.map(|old| old.id),
     };
-    if let Some(waiting) = waiting.filter(|waiting| past.is_placed(waiting.id)) {
-        return Ok(done.again(waiting.id));
+    if let Some(waiting) = waiting.filter(|waiting| previous.is_rebuilt_as(waiting.id)) {
+        return Ok(summary.already_rebuilt_message(waiting.id));
     }
     if waiting.is_none() {
-        check_room(&members, old, config.max_learners)?;
+        check_learner_limit(&members, old, config.max_learners)?;
     }
     let plan = Bootstrap {
         cluster: remote.id,
-        member: done.old.or(known).unwrap_or_default(),
+        member: summary.old.or(known).unwrap_or_default(),
         founders: Vec::new(),
         peers: members.clone(),
         rebuilt: Some(role),
-        // Of the one that is replaced: it may have run, or else it is the one that waits.
+        // This describes the member being replaced, which may have run unless it is the waiting learner.
         begun: waiting.is_none(),
     };
-    let aside = Aside::prepare(&data, wal, &plan).map_err(|error| {
-        format!("the old data cannot be put aside: {error}. Nothing was changed")
-    })?;
-    let leaving = done.old.filter(|_| waiting.is_none());
-    let (member, peers) = others.take_place(leaving)?;
+    let quarantine = Quarantine::prepare(&data, wal, &plan)
+        .map_err(|error| format!("cannot move the old data: {error}. Nothing was changed"))?;
+    let leaving = summary.old.filter(|_| waiting.is_none());
+    let (member, peers) = others.replace_member(leaving)?;
     let bootstrap = Bootstrap {
         member,
         peers,
         begun: false,
         ..plan
     };
-    let kept = aside.carry_out(&bootstrap).map_err(|error| {
+    let kept = quarantine.commit(&bootstrap).map_err(|error| {
         format!(
-            "member {member:x} has the place in the cluster now, but the old data cannot be put aside: {error}. Give the \
-             command again when that is mended"
+            "member {member:x} was added to the cluster, but the old data cannot be moved: {error}. Fix that and run the \
+             command again"
         )
     })?;
-    Ok(done.tell(member, &kept))
+    Ok(summary.rebuilt_message(member, &kept))
 }
 
-/// What is told to the operator at the end.
-struct Done<'a> {
+/// The summary that is printed at the end.
+struct Summary<'a> {
     name: &'a str,
     role: Rebuilt,
-    /// The id of the member that is replaced, as far as the cluster still had it.
+    /// The ID of the replaced member, if it was still in the cluster.
     old: Option<u64>,
 }
 
-impl Done<'_> {
-    fn tell(&self, member: u64, kept: &[std::path::PathBuf]) -> String {
+impl Summary<'_> {
+    fn rebuilt_message(&self, member: u64, kept: &[std::path::PathBuf]) -> String {
         let was = self.old.filter(|old| *old != member);
-        let was = was.map_or(String::new(), |old| format!(" It was {old:x}."));
+        let was = was.map_or(String::new(), |old| format!(" The old ID was {old:x}."));
         let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
         format!(
-            "member {member:x} takes the place of {}.{was} {}. The old data is in {}; remove it when the member is well",
+            "member {member:x} replaces {}.{was} {}. The old data is in {}; remove it once the member is healthy",
             self.name,
-            self.then(),
+            self.next_steps(),
             kept.join(" and "),
         )
     }
 
-    fn again(&self, member: u64) -> String {
+    fn already_rebuilt_message(&self, member: u64) -> String {
         format!(
-            "member {member:x} has the place of {} already and has not started yet. {}",
+            "member {member:x} already replaces {} and has not started yet. {}",
             self.name,
-            self.then()
+            self.next_steps()
         )
     }
 
-    fn then(&self) -> &'static str {
+    fn next_steps(&self) -> &'static str {
         match self.role {
             Rebuilt::Voter => {
-                "Start it as before: it gets everything from the others, and its vote when it has caught up"
+                "Start it as before: it gets its data from the other members, and becomes a voter once it has caught up"
             }
             Rebuilt::Learner => {
-                "Start it as before: it gets everything from the others, and stays a learner until it is promoted (etcdctl \
+                "Start it as before: it gets its data from the other members, and stays a learner until it is promoted (etcdctl \
                  member promote)"
             }
         }
     }
 }
 
-/// Where other members are reached: as the flags say, and as this member knew when it began.
+/// The peer URLs of the other members, from the flags and from the bootstrap records.
 fn peer_urls<'a>(
     config: &Config,
     known: impl Iterator<Item = &'a MemberRecord>,
@@ -163,17 +160,18 @@ fn peer_urls<'a>(
     urls.retain(|url| !config.initial_advertise_peer_urls.contains(url));
     urls.sort();
     urls.dedup();
-    match urls.is_empty() {
-        true => Err(
-            "a member can be rebuilt only from others, and none is known: name them with --initial-cluster (and leave out the \
-             flags of --discovery, if there are any)"
+    if urls.is_empty() {
+        Err(
+            "a member can be rebuilt only from other members, and none is known: list them in --initial-cluster (and omit any \
+             --discovery flags)"
                 .to_owned(),
-        ),
-        false => Ok(urls),
+        )
+    } else {
+        Ok(urls)
     }
 }
 
-/// This member's record in the cluster; `None` if it was removed from it already.
+/// This member's record in the cluster; `None` if it has already been removed.
 fn find_own<'a>(
     members: &'a [MemberRecord],
     own_urls: &[String],
@@ -181,52 +179,51 @@ fn find_own<'a>(
 ) -> Result<Option<&'a MemberRecord>, String> {
     let by_urls = members
         .iter()
-        .find(|member| lead_to_the_same(&member.peer_urls, own_urls));
+        .find(|member| urls_equivalent(&member.peer_urls, own_urls));
     let by_id = members.iter().find(|member| Some(member.id) == known);
     match (by_urls, by_id) {
-        // The directory is that of somebody who had the place before.
-        (Some(by_urls), _) if by_urls.is_started() && known.is_some_and(|it| it != by_urls.id) => {
+        // The directory belongs to a previous member with these peer URLs.
+        (Some(by_urls), _) if by_urls.is_started() && known.is_some_and(|id| id != by_urls.id) => {
             Err(format!(
-                "member {:x} has the place of this one in the cluster and has started, and the data here is that of {:x}: does \
-                 it run elsewhere? If it does not, move the data directory away, and give the command again. Nothing was \
-                 changed",
+                "member {:x} has this member's peer URLs and has started, but the data here belongs to {:x}. Check whether it \
+                 is running elsewhere. If not, move the data directory away and run the command again. Nothing was changed",
                 by_urls.id,
                 known.unwrap_or_default()
             ))
         }
         (Some(by_urls), _) => Ok(Some(by_urls)),
         (None, Some(by_id)) => Err(format!(
-            "the cluster knows member {:x} by the peer URLs {}, and --initial-advertise-peer-urls says {}",
+            "the cluster lists member {:x} with the peer URLs {}, but --initial-advertise-peer-urls is {}",
             by_id.id,
             by_id.peer_urls.join(","),
             own_urls.join(",")
         )),
         (None, None) if known.is_some() => Ok(None),
         (None, None) => Err(format!(
-            "no member of the cluster has the peer URLs {}: check --initial-advertise-peer-urls. If the member was removed from \
-             the cluster already, add it again as a new one: etcdctl member add",
+            "no member of the cluster has the peer URLs {}: check --initial-advertise-peer-urls. If the member was already \
+             removed, add it as a new member with `etcdctl member add`",
             own_urls.join(",")
         )),
     }
 }
 
-/// Refuses what the cluster would refuse when the old member is out already: one more learner than there may be.
-fn check_room(
+/// Checks the learner limit in advance. The cluster would reject the new learner only after the old member was removed.
+fn check_learner_limit(
     members: &[MemberRecord],
     old: Option<&MemberRecord>,
     max_learners: u64,
 ) -> Result<(), String> {
     let learners: Vec<String> = members
         .iter()
-        .filter(|it| it.learner && Some(it.id) != old.map(|old| old.id))
-        .map(|it| format!("{:x}", it.id))
+        .filter(|member| member.learner && Some(member.id) != old.map(|old| old.id))
+        .map(|member| format!("{:x}", member.id))
         .collect();
     if (learners.len() as u64) < max_learners {
         return Ok(());
     }
     Err(format!(
-        "the rebuilt member comes back as a learner, and the cluster may have {max_learners} of them (--max-learners) and has \
-         {} besides ({}): promote or remove one first, or start all members with a higher limit. Nothing was changed",
+        "the rebuilt member joins as a learner, but the cluster allows {max_learners} (--max-learners) and already has {} ({}): \
+         promote or remove one first, or restart all members with a higher limit. Nothing was changed",
         learners.len(),
         learners.join(", ")
     ))

@@ -1,7 +1,7 @@
-//! What a rebuild goes by, what it asks for, and what it does to the directories.
+//! Tests of a rebuild's decisions, its membership requests and its directory changes.
 
-use super::others::{Step, change, next_step};
-use super::past::Log;
+use super::cluster_client::{Step, change, next_step};
+use super::previous_identity::Log;
 use super::*;
 use crate::client::ClientError;
 use reeve_engine::wal::Identity;
@@ -51,8 +51,8 @@ fn waiting(id: u64) -> MemberRecord {
     }
 }
 
-/// A note of the member `id` of cluster 7.
-fn note(id: u64, rebuilt: Option<Rebuilt>) -> Bootstrap {
+/// A bootstrap record of member `id` in cluster 7.
+fn record(id: u64, rebuilt: Option<Rebuilt>) -> Bootstrap {
     Bootstrap {
         cluster: 7,
         member: id,
@@ -70,25 +70,25 @@ fn log_of(member_id: u64) -> Log {
     })
 }
 
-fn past(log: Log, noted: Option<Bootstrap>, pending: Option<Bootstrap>) -> Past {
-    Past {
+fn previous(log: Log, saved: Option<Bootstrap>, pending: Option<Bootstrap>) -> PreviousIdentity {
+    PreviousIdentity {
         log,
-        noted,
+        saved,
         pending,
     }
 }
 
 #[test]
-fn others_are_those_of_the_flags_and_of_the_note() {
-    let noted = Bootstrap {
+fn peer_urls_come_from_the_flags_and_the_record() {
+    let saved = Bootstrap {
         peers: vec![
             member(1, "http://127.0.0.1:1"),
             member(2, OWN),
             member(3, "http://127.0.0.1:3"),
         ],
-        ..note(2, None)
+        ..record(2, None)
     };
-    let known = past(Log::Missing, Some(noted), None);
+    let known = previous(Log::Missing, Some(saved), None);
     let urls = peer_urls(&config(OWN), known.peers()).unwrap();
     assert_eq!(texts(&urls), ["http://127.0.0.1:1", "http://127.0.0.1:3"]);
     let alone = Config {
@@ -100,10 +100,10 @@ fn others_are_those_of_the_flags_and_of_the_note() {
 }
 
 #[test]
-fn the_own_record_is_found_by_its_addresses_and_never_guessed() {
+fn the_own_record_is_matched_by_peer_urls_and_never_guessed() {
     let members = [member(1, "http://127.0.0.1:1"), member(2, OWN)];
     let own = |url: &str, known| {
-        find_own(&members, &[url.to_owned()], known).map(|found| found.map(|it| it.id))
+        find_own(&members, &[url.to_owned()], known).map(|found| found.map(|member| member.id))
     };
     assert_eq!(own("http://localhost:2", None), Ok(Some(2)));
     assert_eq!(
@@ -113,18 +113,18 @@ fn the_own_record_is_found_by_its_addresses_and_never_guessed() {
     );
     let moved = own("http://127.0.0.1:9", Some(2)).unwrap_err();
     assert!(moved.contains(OWN), "{moved}");
-    let stranger = own("http://127.0.0.1:9", None).unwrap_err();
+    let unknown = own("http://127.0.0.1:9", None).unwrap_err();
     assert!(
-        stranger.contains("--initial-advertise-peer-urls"),
-        "{stranger}"
+        unknown.contains("--initial-advertise-peer-urls"),
+        "{unknown}"
     );
 }
 
 #[test]
-fn who_has_taken_the_place_over_and_serves_is_left_alone() {
+fn a_started_replacement_is_not_removed() {
     let own = |member: MemberRecord, known| {
         let members = [member];
-        find_own(&members, &[OWN.to_owned()], known).map(|found| found.map(|it| it.id))
+        find_own(&members, &[OWN.to_owned()], known).map(|found| found.map(|member| member.id))
     };
     let refused = own(voter(9), Some(2)).unwrap_err();
     assert!(refused.contains("Nothing was changed"), "{refused}");
@@ -134,108 +134,117 @@ fn who_has_taken_the_place_over_and_serves_is_left_alone() {
 }
 
 #[test]
-fn a_member_is_known_by_its_log_or_else_by_what_is_noted() {
-    let (noted, planned) = (Some(note(3, None)), Some(note(4, None)));
-    let known = |log, noted: &Option<Bootstrap>, pending: &Option<Bootstrap>| {
-        past(log, noted.clone(), pending.clone()).known(7)
+fn the_previous_id_comes_from_the_wal_or_else_from_the_records() {
+    let (saved, planned) = (Some(record(3, None)), Some(record(4, None)));
+    let known = |log, saved: &Option<Bootstrap>, pending: &Option<Bootstrap>| {
+        previous(log, saved.clone(), pending.clone()).known(7)
     };
-    assert_eq!(known(log_of(2), &noted, &planned), Ok(Some(2)));
-    assert_eq!(known(Log::Unreadable, &noted, &planned), Ok(Some(3)));
+    assert_eq!(known(log_of(2), &saved, &planned), Ok(Some(2)));
+    assert_eq!(known(Log::Unreadable, &saved, &planned), Ok(Some(3)));
     assert_eq!(known(Log::Unreadable, &None, &planned), Ok(Some(4)));
     assert_eq!(known(Log::Missing, &None, &None), Ok(None));
-    let other = past(log_of(2), None, None).known(8).unwrap_err();
+    let other = previous(log_of(2), None, None).known(8).unwrap_err();
     assert!(other.contains("cluster 7"), "{other}");
 }
 
 #[test]
-fn an_id_is_taken_only_by_who_has_never_run_under_it() {
-    let planned = || Some(note(2, Some(Rebuilt::Voter)));
+fn an_id_is_taken_only_if_the_member_never_ran_under_it() {
+    let planned = || Some(record(2, Some(Rebuilt::Voter)));
     let unused = Bootstrap {
         begun: false,
-        ..note(9, Some(Rebuilt::Voter))
+        ..record(9, Some(Rebuilt::Voter))
     };
-    // Called again after the addition, the old data still in place.
-    assert!(past(log_of(2), Some(note(2, None)), planned()).never_was(9));
-    // Damaged again while it caught up.
-    assert!(!past(log_of(9), Some(note(9, None)), None).never_was(9));
-    assert!(!past(Log::Unreadable, None, planned()).never_was(9));
-    assert!(!past(Log::Missing, Some(note(9, None)), None).never_was(9));
-    assert!(!past(Log::Missing, Some(note(9, None)), planned()).never_was(9));
-    // An earlier call was about to replace it, and could not.
-    assert!(!past(Log::Missing, None, Some(note(9, None))).never_was(9));
-    assert!(past(Log::Missing, None, Some(unused.clone())).never_was(9));
-    // A new disk: who knows what was on the old one?
-    assert!(!past(Log::Missing, None, None).never_was(9));
-    // A new disk, and called again.
-    assert!(past(Log::Missing, None, planned()).never_was(9));
-    // All was done; only the start is missing.
-    let placed = past(Log::Missing, Some(unused), None);
-    assert!(placed.never_was(9) && placed.is_placed(9));
-    assert!(!placed.is_placed(8));
+    // A second run after the learner was added, with the old data still in place.
+    assert!(previous(log_of(2), Some(record(2, None)), planned()).never_ran_as(9));
+    // The data was lost again while the member was catching up.
+    assert!(!previous(log_of(9), Some(record(9, None)), None).never_ran_as(9));
+    assert!(!previous(Log::Unreadable, None, planned()).never_ran_as(9));
+    assert!(!previous(Log::Missing, Some(record(9, None)), None).never_ran_as(9));
+    assert!(!previous(Log::Missing, Some(record(9, None)), planned()).never_ran_as(9));
+    // An earlier run failed while it was replacing this ID.
+    assert!(!previous(Log::Missing, None, Some(record(9, None))).never_ran_as(9));
+    assert!(previous(Log::Missing, None, Some(unused.clone())).never_ran_as(9));
+    // A new disk: the old one may have held a WAL for this ID.
+    assert!(!previous(Log::Missing, None, None).never_ran_as(9));
+    // A second run on a new disk.
+    assert!(previous(Log::Missing, None, planned()).never_ran_as(9));
+    // The rebuild is complete, but the member has not started yet.
+    let placed = previous(Log::Missing, Some(unused), None);
+    assert!(placed.never_ran_as(9) && placed.is_rebuilt_as(9));
+    assert!(!placed.is_rebuilt_as(8));
 }
 
 #[test]
-fn a_vote_is_for_those_who_had_one() {
-    let none = || past(log_of(2), Some(note(2, None)), None);
+fn only_former_voters_become_voters() {
+    let none = || previous(log_of(2), Some(record(2, None)), None);
     assert_eq!(none().role(Some(&voter(2))), Rebuilt::Voter);
     assert_eq!(none().role(Some(&learner(2))), Rebuilt::Learner);
     assert_eq!(none().role(Some(&waiting(2))), Rebuilt::Learner);
-    // It was rebuilt, serves as a learner, and waits for its vote.
+    // The member was rebuilt, is running as a learner, and may be waiting for promotion.
     for (role, own) in [
         (Rebuilt::Voter, learner(2)),
         (Rebuilt::Voter, waiting(2)),
         (Rebuilt::Learner, learner(2)),
     ] {
-        let rebuilt = past(Log::Unreadable, Some(note(2, Some(role))), None);
+        let rebuilt = previous(Log::Unreadable, Some(record(2, Some(role))), None);
         assert_eq!(rebuilt.role(Some(&own)), role);
     }
-    // An earlier call was interrupted after the addition, or after the removal.
+    // An earlier run was interrupted after the addition, or after the removal.
     for role in [Rebuilt::Voter, Rebuilt::Learner] {
-        let interrupted = past(log_of(2), Some(note(2, None)), Some(note(2, Some(role))));
+        let interrupted = previous(
+            log_of(2),
+            Some(record(2, None)),
+            Some(record(2, Some(role))),
+        );
         assert_eq!(interrupted.role(Some(&waiting(9))), role);
         assert_eq!(interrupted.role(None), role);
     }
-    // The plan of a call that came to nothing says nothing of a learner that came later.
-    let stale = past(
+    // The plan of an abandoned run does not apply to a learner that was added later.
+    let stale = previous(
         log_of(9),
-        Some(note(9, None)),
-        Some(note(2, Some(Rebuilt::Voter))),
+        Some(record(9, None)),
+        Some(record(2, Some(Rebuilt::Voter))),
     );
     assert_eq!(stale.role(Some(&learner(9))), Rebuilt::Learner);
 }
 
 #[test]
-fn who_was_removed_by_hand_has_its_vote_back_if_it_is_known_to_have_had_one() {
+fn a_manually_removed_member_becomes_a_voter_if_its_record_shows_it_was_one() {
     let founder = Bootstrap {
         founders: vec![voter(2)],
-        ..note(2, None)
+        ..record(2, None)
     };
-    let role = |noted| past(log_of(2), noted, None).role(None);
+    let role = |saved| previous(log_of(2), saved, None).role(None);
     assert_eq!(role(Some(founder)), Rebuilt::Voter);
     let joined = Bootstrap {
         peers: vec![waiting(2)],
-        ..note(2, None)
+        ..record(2, None)
     };
     assert_eq!(role(Some(joined)), Rebuilt::Learner);
     assert_eq!(role(None), Rebuilt::Learner);
 }
 
 #[test]
-fn room_for_a_learner_is_looked_for_first() {
-    let standing = MemberRecord {
+fn the_learner_limit_is_checked_first() {
+    let other_learner = MemberRecord {
         learner: true,
         ..member(5, "http://127.0.0.1:5")
     };
-    let room = |members: &[MemberRecord], limit| check_room(members, Some(&members[0]), limit);
-    assert_eq!(room(&[voter(2)], 1), Ok(()));
-    assert_eq!(room(&[learner(2)], 1), Ok(()), "it makes room itself");
-    assert_eq!(room(&[voter(2), standing.clone()], 2), Ok(()));
-    let refused = room(&[voter(2), standing], 1).unwrap_err();
+    let check =
+        |members: &[MemberRecord], limit| check_learner_limit(members, Some(&members[0]), limit);
+    assert_eq!(check(&[voter(2)], 1), Ok(()));
+    assert_eq!(
+        check(&[learner(2)], 1),
+        Ok(()),
+        "the replaced learner does not count"
+    );
+    assert_eq!(check(&[voter(2), other_learner.clone()], 2), Ok(()));
+    let refused = check(&[voter(2), other_learner], 1).unwrap_err();
     assert!(refused.contains("Nothing was changed"), "{refused}");
 }
 
 #[test]
-fn steps_follow_from_who_is_there() {
+fn the_next_step_follows_from_the_member_list() {
     let own = [OWN.to_owned()];
     let next = |members: &[MemberRecord], leaving| next_step(members, &own, leaving);
     assert_eq!(next(&[voter(2)], Some(2)), Ok(Step::Remove(2)));
@@ -247,7 +256,7 @@ fn steps_follow_from_who_is_there() {
 }
 
 #[test]
-fn a_refusal_after_a_lost_answer_is_looked_into() {
+fn a_rejection_after_a_lost_response_is_not_final() {
     let refusal = |status: Status| ClientError::Refused(Box::new(status));
     let not_found = || refusal(Status::not_found("member not found"));
     assert!(change(|| Ok(())).is_ok());
@@ -263,7 +272,7 @@ fn a_refusal_after_a_lost_answer_is_looked_into() {
     });
     assert!(repeated.is_ok(), "{repeated:?}");
     assert_eq!(asked, 2);
-    // No answer was lost.
+    // No response was lost, so the rejection is final.
     let mut asked = 0;
     let mut first = Some(refusal(Status::unavailable(
         "etcdserver: unhealthy cluster",
@@ -276,8 +285,8 @@ fn a_refusal_after_a_lost_answer_is_looked_into() {
     assert_eq!(asked, 2);
 }
 
-/// A data directory with damaged files, and a directory for the log.
-fn damaged(folder: &Path) -> (std::path::PathBuf, std::path::PathBuf) {
+/// Creates a data directory and a WAL directory with corrupt files.
+fn corrupt_directories(folder: &Path) -> (std::path::PathBuf, std::path::PathBuf) {
     let (data, wal) = (folder.join("data"), folder.join("wal"));
     std::fs::create_dir_all(data.join("member")).unwrap();
     std::fs::create_dir_all(wal.join("lost+found")).unwrap();
@@ -287,35 +296,35 @@ fn damaged(folder: &Path) -> (std::path::PathBuf, std::path::PathBuf) {
 }
 
 #[test]
-fn directories_are_kept_aside_and_the_note_is_left() {
+fn the_old_data_is_quarantined_and_the_record_is_written() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, wal) = damaged(folder.path());
-    let plan = note(2, Some(Rebuilt::Voter));
-    let aside = Aside::prepare(&data, Some(&wal), &plan).unwrap();
-    // Nothing has moved yet, and the plan is there for another call.
+    let (data, wal) = corrupt_directories(folder.path());
+    let plan = record(2, Some(Rebuilt::Voter));
+    let quarantine = Quarantine::prepare(&data, Some(&wal), &plan).unwrap();
+    // Nothing has moved yet, and the plan is available to another run.
     assert!(!DataDirectory::is_fresh(&data, Some(&wal)));
-    assert_eq!(aside::prepared(&data), Some(plan));
+    assert_eq!(quarantine::prepared(&data), Some(plan));
     finish_interrupted(&data).unwrap();
     assert!(data.join("member/reeve.pages").exists());
     let bootstrap = Bootstrap {
         begun: false,
-        ..note(9, Some(Rebuilt::Voter))
+        ..record(9, Some(Rebuilt::Voter))
     };
-    let kept = aside.carry_out(&bootstrap).unwrap();
+    let kept = quarantine.commit(&bootstrap).unwrap();
     let content = |path: std::path::PathBuf| std::fs::read(path).unwrap();
     assert_eq!(content(kept[0].join("0000000000000001.wal")), b"damaged");
     assert_eq!(content(kept[1].join("reeve.pages")), b"damaged");
     assert!(DataDirectory::is_fresh(&data, Some(&wal)));
     assert!(wal.join("lost+found").exists() && !data.join("member.new").exists());
-    let noted = Bootstrap::noted(&data.join("member")).unwrap();
-    assert_eq!(noted, Some(bootstrap));
+    let saved = Bootstrap::load(&data.join("member")).unwrap();
+    assert_eq!(saved, Some(bootstrap));
     let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&data.join("member")), 0o700);
     assert_eq!(mode(&kept[0]), 0o700);
-    // Again at once: nothing gets a name that is taken.
+    // An immediate second rebuild must not reuse the names.
     std::fs::write(wal.join("0000000000000001.wal"), b"once more").unwrap();
-    let aside = Aside::prepare(&data, Some(&wal), &note(9, None)).unwrap();
-    let again = aside.carry_out(&note(10, None)).unwrap();
+    let quarantine = Quarantine::prepare(&data, Some(&wal), &record(9, None)).unwrap();
+    let again = quarantine.commit(&record(10, None)).unwrap();
     assert!(
         kept.iter()
             .all(|path| path.exists() && !again.contains(path))
@@ -327,56 +336,56 @@ fn a_rebuild_that_ended_between_its_last_steps_is_finished() {
     let folder = tempfile::tempdir().unwrap();
     let (data, next) = (folder.path(), folder.path().join("member.new"));
     std::fs::create_dir(&next).unwrap();
-    note(2, Some(Rebuilt::Voter)).plan(&next).unwrap();
+    record(2, Some(Rebuilt::Voter)).plan(&next).unwrap();
     finish_interrupted(data).unwrap();
     assert!(!data.join("member").exists(), "a plan is not enough");
-    // Nobody begins there meanwhile.
-    let refused = check_unprepared(data).unwrap_err();
+    // No member may bootstrap in the directory in the meantime.
+    let refused = check_no_pending_rebuild(data).unwrap_err();
     assert!(refused.needs_repair(), "{refused}");
-    let bootstrap = note(9, Some(Rebuilt::Voter));
-    bootstrap.note_instead_of_plan(&next).unwrap();
+    let bootstrap = record(9, Some(Rebuilt::Voter));
+    bootstrap.replace_plan(&next).unwrap();
     finish_interrupted(data).unwrap();
     assert_eq!(
-        Bootstrap::noted(&data.join("member")).unwrap(),
+        Bootstrap::load(&data.join("member")).unwrap(),
         Some(bootstrap)
     );
     assert!(!next.exists());
     finish_interrupted(data).unwrap();
-    check_unprepared(data).unwrap();
-    // It was interrupted before it had written anything down, so it has not changed anything either.
+    check_no_pending_rebuild(data).unwrap();
+    // A rebuild that was interrupted before it wrote its plan has changed nothing.
     std::fs::create_dir(&next).unwrap();
-    check_unprepared(data).unwrap();
+    check_no_pending_rebuild(data).unwrap();
 }
 
 #[test]
-fn what_is_mounted_is_known() {
+fn mount_points_are_detected() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("member")).unwrap();
-    let mounted = |path: &Path| aside::is_mount_point(path.parent().unwrap(), path).unwrap();
+    let mounted = |path: &Path| quarantine::is_mount_point(path.parent().unwrap(), path).unwrap();
     assert!(mounted(Path::new("/proc")));
     assert!(!mounted(&folder.path().join("member")));
 }
 
 #[test]
-fn what_cannot_be_put_aside_is_refused_before_anything_happens() {
+fn data_that_cannot_be_moved_is_rejected_before_any_change() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     std::fs::create_dir_all(data.join("member")).unwrap();
-    // A file where the prepared directory goes.
+    // A file blocks the path of the new directory.
     std::fs::write(data.join("member.new"), b"").unwrap();
-    let plan = note(2, Some(Rebuilt::Voter));
-    let refused = Aside::prepare(&data, None, &plan).unwrap_err();
+    let plan = record(2, Some(Rebuilt::Voter));
+    let refused = Quarantine::prepare(&data, None, &plan).unwrap_err();
     assert!(refused.contains("member.new"), "{refused}");
-    // Its successor would lie on another disk.
+    // The replacement could end up on a different disk.
     let linked = folder.path().join("linked");
     std::fs::create_dir(&linked).unwrap();
     std::os::unix::fs::symlink(data.join("member"), linked.join("member")).unwrap();
-    let refused = Aside::prepare(&linked, None, &plan).unwrap_err();
+    let refused = Quarantine::prepare(&linked, None, &plan).unwrap_err();
     assert!(refused.contains("symbolic link"), "{refused}");
     assert!(!linked.join("member.new").exists());
-    // No directory for the log.
+    // The WAL path is not a directory.
     let wal = folder.path().join("wal");
     std::fs::write(&wal, b"").unwrap();
-    let refused = Aside::prepare(&data, Some(&wal), &plan).unwrap_err();
+    let refused = Quarantine::prepare(&data, Some(&wal), &plan).unwrap_err();
     assert!(refused.contains("wal"), "{refused}");
 }

@@ -1,7 +1,6 @@
-//! What the process spends processor time on: a signal strikes a hundred times in each second of it, and the stack that it
-//! finds is noted.
+//! CPU profiles: SIGPROF fires 100 times per second of CPU time, and each signal records the current stack.
 
-use super::format::{Place, Profile};
+use super::format::{Profile, SourceLocation};
 use crate::thread_reply::ThreadReply;
 use pprof::{Error, Frames, ProfilerGuardBuilder, Report, Symbol};
 use signal_hook::consts::SIGPROF;
@@ -9,22 +8,22 @@ use signal_hook::low_level::raise;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
-/// Samples in a second of processor time, as with Go.
+/// Samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
 
-/// Held by whoever samples: the library is free for a moment between its preparation and the samples.
-static UNDER_WAY: Mutex<()> = Mutex::new(());
+/// Held for a whole profile, because the library's own lock is released between [`prepare`] and the sampling.
+static IN_PROGRESS: Mutex<()> = Mutex::new(());
 
-/// Between two looks whether somebody still waits.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How often to check whether the client is still waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why there is no profile.
+/// Why profiling failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CpuError {
-    /// One at a time.
+    /// Another profile is in progress.
     #[error("Could not enable CPU profiling: cpu profiling already in use")]
     Busy,
-    /// The library or the system.
+    /// The profiling library or the system failed.
     #[error("Could not enable CPU profiling: {0}")]
     Failed(String),
 }
@@ -38,25 +37,24 @@ impl From<Error> for CpuError {
     }
 }
 
-/// Samples for so long, in a thread of its own: finding the names behind the addresses takes a while, too. It ends when nobody
-/// waits any more.
+/// Profiles for `time` on a dedicated thread, because symbolization is slow too. Stops early if the future is dropped.
 pub(super) async fn sample(time: Duration) -> Result<Vec<u8>, CpuError> {
     let reply = Arc::new(ThreadReply::default());
-    let theirs = Arc::clone(&reply);
+    let sender = Arc::clone(&reply);
     let started = std::thread::Builder::new()
         .name("profile".to_owned())
         .spawn(move || {
-            let profile = take(time, || Arc::strong_count(&theirs) > 1);
-            theirs.give(profile);
+            let profile = take(time, || Arc::strong_count(&sender) > 1);
+            sender.give(profile);
         });
     started.map_err(|error| CpuError::Failed(error.to_string()))?;
     reply.wait().await
 }
 
 fn take(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuError> {
-    let _turn = match UNDER_WAY.try_lock() {
+    let _turn = match IN_PROGRESS.try_lock() {
         Err(TryLockError::WouldBlock) => return Err(CpuError::Busy),
-        // Who has panicked samples no more.
+        // The previous profile panicked, so it is no longer running.
         Err(TryLockError::Poisoned(turn)) => turn.into_inner(),
         Ok(turn) => turn,
     };
@@ -67,22 +65,22 @@ fn take(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuErr
     let end = Instant::now() + time;
     loop {
         if !is_awaited() {
-            // Finding the names would keep the next one waiting.
-            return Err(CpuError::Failed("nobody waits for it".to_owned()));
+            // Skip symbolization, which would only delay the next profile.
+            return Err(CpuError::Failed("the client has disconnected".to_owned()));
         }
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
         }
-        std::thread::sleep(left.min(PAUSE));
+        std::thread::sleep(left.min(POLL_INTERVAL));
     }
     let report = profiler.report().build()?;
     drop(profiler);
     Ok(write(&report))
 }
 
-/// The first sample makes what all of them need, and takes memory for it. A signal may strike in the midst of an allocation, so
-/// that one has to come here, where this thread does nothing else.
+/// Takes one sample in advance, because the first sample allocates. A signal can interrupt another allocation, so the first one
+/// must arrive here, where this thread is doing nothing else.
 fn prepare() -> Result<(), CpuError> {
     let profiler = ProfilerGuardBuilder::default().frequency(1).build()?;
     let raised = raise(SIGPROF);
@@ -103,8 +101,9 @@ fn write(report: &Report) -> Vec<u8> {
     profile.finish()
 }
 
-/// The name of a function. Where it lacks the modules, as in builds with few notes for debuggers, the file tells them apart.
-fn placed(function: String, file: &str) -> String {
+/// A function's display name. If the name lacks its module path, as in builds with limited debug info, the file is appended to
+/// disambiguate it.
+fn display_name(function: String, file: &str) -> String {
     let mut parts = file.rsplit('/');
     match (parts.next(), parts.next(), parts.next()) {
         (Some(name), Some(folder), Some(above)) if !function.contains("::") => {
@@ -114,16 +113,16 @@ fn placed(function: String, file: &str) -> String {
     }
 }
 
-fn stack(frames: &Frames) -> Vec<Vec<Place>> {
-    let place = |symbol: &Symbol| {
+fn stack(frames: &Frames) -> Vec<Vec<SourceLocation>> {
+    let source = |symbol: &Symbol| {
         let (function, file) = (symbol.name(), symbol.filename().into_owned());
-        Place {
-            function: placed(function, &file),
+        SourceLocation {
+            function: display_name(function, &file),
             file,
             line: symbol.lineno(),
         }
     };
-    let frame = |symbols: &Vec<Symbol>| symbols.iter().map(place).collect();
+    let frame = |symbols: &Vec<Symbol>| symbols.iter().map(source).collect();
     frames.frames.iter().map(frame).collect()
 }
 
@@ -132,8 +131,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_are_told_apart() {
-        let name = |function: &str, file| placed(function.to_owned(), file);
+    fn unqualified_functions_get_their_file_name() {
+        let name = |function: &str, file| display_name(function.to_owned(), file);
         assert_eq!(
             name("turn", "/a/node/src/node.rs"),
             "turn [node/src/node.rs]"

@@ -1,4 +1,4 @@
-//! The form of profiles that pprof reads: samples with the stacks that they were taken in, each name written once.
+//! The pprof profile format: samples with their stacks, and deduplicated tables of strings, functions and locations.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -7,85 +7,85 @@ use std::collections::HashMap;
 use std::io::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// A function on a stack, and where in it.
+/// A function and a line in it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct SourceLocation {
     pub(super) function: String,
     pub(super) file: String,
     pub(super) line: u32,
 }
 
-/// A profile that is being put together.
+/// A builder for a profile.
 #[derive(Debug, Default)]
 pub(super) struct Profile {
-    written: Written,
+    proto: ProfileProto,
     strings: HashMap<String, i64>,
     functions: HashMap<(i64, i64), u64>,
     locations: HashMap<Vec<Line>, u64>,
 }
 
 impl Profile {
-    /// A profile whose samples have these values, each with its name and its unit.
+    /// Creates a profile whose samples have these value types, each a name and a unit.
     pub(super) fn new(values: &[(&str, &str)]) -> Self {
         let mut profile = Profile::default();
-        // By the rules of the form the first is empty.
+        // The format requires the first string to be empty.
         profile.string("");
         for (name, unit) in values {
             let (name, unit) = (profile.string(name), profile.string(unit));
-            profile.written.values.push(ValueType { name, unit });
+            profile.proto.values.push(ValueType { name, unit });
         }
         profile
     }
 
-    /// Says when it was taken, for how long, and how many of the last value there are from one sample to the next.
+    /// Sets the start time, the duration, and the sampling period in units of the last value type.
     pub(super) fn set_time(&mut self, began: SystemTime, took: Duration, period: i64) {
         let began = began.duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-        self.written.began = nanoseconds(began.unwrap_or_default());
-        self.written.took = nanoseconds(took);
-        self.written.period_type = self.written.values.last().copied();
-        self.written.period = period;
+        self.proto.began = nanoseconds(began.unwrap_or_default());
+        self.proto.took = nanoseconds(took);
+        self.proto.period_type = self.proto.values.last().copied();
+        self.proto.period = period;
     }
 
-    /// Adds a sample: its stack from the innermost frame on, each with what was inlined into it first.
-    pub(super) fn add(&mut self, stack: &[Vec<Place>], values: Vec<i64>, thread: &str) {
+    /// Adds a sample. The stack starts at the innermost frame, and each frame lists its inlined functions first.
+    pub(super) fn add(&mut self, stack: &[Vec<SourceLocation>], values: Vec<i64>, thread: &str) {
         let locations = stack.iter().map(|frame| self.location(frame)).collect();
         let label = Label {
             key: self.string("thread"),
             text: self.string(thread),
         };
-        self.written.samples.push(Sample {
+        self.proto.samples.push(Sample {
             locations,
             values,
             labels: vec![label],
         });
     }
 
-    /// The bytes, compressed as the form demands.
+    /// Encodes the profile with gzip, as the format requires.
     pub(super) fn finish(self) -> Vec<u8> {
-        let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         // Writing to memory does not fail.
-        let _ = packed.write_all(&self.written.encode_to_vec());
-        packed.finish().unwrap_or_default()
+        let _ = encoder.write_all(&self.proto.encode_to_vec());
+        encoder.finish().unwrap_or_default()
     }
 
     fn string(&mut self, text: &str) -> i64 {
         if let Some(known) = self.strings.get(text) {
             return *known;
         }
-        let number = self.written.strings.len() as i64;
-        self.written.strings.push(text.to_owned());
+        let number = self.proto.strings.len() as i64;
+        self.proto.strings.push(text.to_owned());
         self.strings.insert(text.to_owned(), number);
         number
     }
 
-    fn function(&mut self, place: &Place) -> u64 {
-        let key = (self.string(&place.function), self.string(&place.file));
+    fn function(&mut self, source: &SourceLocation) -> u64 {
+        let key = (self.string(&source.function), self.string(&source.file));
         if let Some(known) = self.functions.get(&key) {
             return *known;
         }
-        let id = self.written.functions.len() as u64 + 1;
-        self.written.functions.push(Function {
+        let id = self.proto.functions.len() as u64 + 1;
+        self.proto.functions.push(Function {
             id,
             name: key.0,
             system_name: key.0,
@@ -95,17 +95,17 @@ impl Profile {
         id
     }
 
-    fn location(&mut self, frame: &[Place]) -> u64 {
-        let line = |place: &Place| Line {
-            function: self.function(place),
-            line: i64::from(place.line),
+    fn location(&mut self, frame: &[SourceLocation]) -> u64 {
+        let line = |source: &SourceLocation| Line {
+            function: self.function(source),
+            line: i64::from(source.line),
         };
         let lines: Vec<Line> = frame.iter().map(line).collect();
         if let Some(known) = self.locations.get(&lines) {
             return *known;
         }
-        let id = self.written.locations.len() as u64 + 1;
-        self.written.locations.push(Location {
+        let id = self.proto.locations.len() as u64 + 1;
+        self.proto.locations.push(Location {
             id,
             lines: lines.clone(),
         });
@@ -114,10 +114,10 @@ impl Profile {
     }
 }
 
-// The messages of pprof's profile.proto, as far as they are written here.
+// The subset of pprof's profile.proto that is written here.
 
 #[derive(Clone, PartialEq, Message)]
-struct Written {
+struct ProfileProto {
     #[prost(message, repeated, tag = "1")]
     values: Vec<ValueType>,
     #[prost(message, repeated, tag = "2")]
@@ -199,29 +199,33 @@ mod tests {
     use std::io::Read as _;
 
     #[test]
-    fn what_repeats_is_written_once() {
+    fn repeated_entries_are_deduplicated() {
         let mut profile = Profile::new(&[("samples", "count"), ("cpu", "nanoseconds")]);
         profile.set_time(SystemTime::UNIX_EPOCH, Duration::from_secs(1), 10);
-        let place = |function: &str, line| Place {
+        let source = |function: &str, line| SourceLocation {
             function: function.to_owned(),
             file: "a.rs".to_owned(),
             line,
         };
-        let inner = vec![place("inlined", 1), place("outer", 2)];
-        profile.add(&[inner.clone(), vec![place("main", 3)]], vec![1, 10], "one");
+        let inner = vec![source("inlined", 1), source("outer", 2)];
+        profile.add(
+            &[inner.clone(), vec![source("main", 3)]],
+            vec![1, 10],
+            "one",
+        );
         profile.add(&[inner], vec![2, 20], "two");
         let mut bytes = Vec::new();
         GzDecoder::new(&*profile.finish())
             .read_to_end(&mut bytes)
             .unwrap();
-        let written = Written::decode(&*bytes).unwrap();
-        assert_eq!(written.strings[0], "");
-        assert_eq!((written.functions.len(), written.locations.len()), (3, 2));
-        assert_eq!(written.samples[0].locations, [1, 2]);
-        assert_eq!(written.samples[1].locations, [1]);
-        let outer = written.locations[0].lines[1];
-        let name = written.functions[outer.function as usize - 1].name;
-        assert_eq!((&*written.strings[name as usize], outer.line), ("outer", 2));
-        assert_eq!(written.period_type, Some(written.values[1]));
+        let proto = ProfileProto::decode(&*bytes).unwrap();
+        assert_eq!(proto.strings[0], "");
+        assert_eq!((proto.functions.len(), proto.locations.len()), (3, 2));
+        assert_eq!(proto.samples[0].locations, [1, 2]);
+        assert_eq!(proto.samples[1].locations, [1]);
+        let outer = proto.locations[0].lines[1];
+        let name = proto.functions[outer.function as usize - 1].name;
+        assert_eq!((&*proto.strings[name as usize], outer.line), ("outer", 2));
+        assert_eq!(proto.period_type, Some(proto.values[1]));
     }
 }

@@ -1,4 +1,4 @@
-//! `/debug/pprof`: profiles for `go tool pprof` and what else reads its form, if `--enable-pprof` says so.
+//! `/debug/pprof`: profiles for `go tool pprof` and compatible tools, with `--enable-pprof`.
 
 mod cpu;
 mod format;
@@ -11,19 +11,19 @@ use std::time::Duration;
 
 const ROOT: &str = "/debug/pprof";
 
-/// As long as with Go unless the request says otherwise, and at most.
-const SECONDS: u64 = 30;
-const MOST_SECONDS: u64 = 600;
+/// The default profile duration, which is Go's, and the maximum.
+const DEFAULT_SECONDS: u64 = 30;
+const MAX_SECONDS: u64 = 600;
 
-/// What Go's servers have and this one cannot tell.
+/// Go's profiles that this server cannot provide.
 const MISSING: [&str; 5] = ["allocs", "block", "heap", "mutex", "trace"];
 
-/// Whether an answer takes so long that it has to end with its client: others get no profile before.
+/// Whether a request is a CPU profile, which must be canceled if its client disconnects because it blocks other profiles.
 pub(crate) fn takes_long(request: &Request) -> bool {
     request.path.strip_prefix(ROOT) == Some("/profile")
 }
 
-/// Answers a request for profiles, if it is one.
+/// Handles a request under `/debug/pprof`; `None` for other paths.
 pub(super) async fn answer(request: &Request) -> Option<Response> {
     let name = request.path.strip_prefix(ROOT)?;
     Some(match name {
@@ -35,10 +35,14 @@ pub(super) async fn answer(request: &Request) -> Option<Response> {
             let line = without_secrets(&arguments).join("\0");
             Response::new(200, "text/plain; charset=utf-8", line)
         }
-        // Whoever asks for the names behind addresses hears that the profiles have them.
+        // The profiles are already symbolized, so this endpoint is only a stub.
         "/symbol" => Response::new(200, "text/plain; charset=utf-8", "num_symbols: 1\n"),
-        name if MISSING.iter().any(|it| name.strip_prefix('/') == Some(*it)) => {
-            let text = "There is no such profile of this server; /debug/pprof/profile tells what it spends its time on";
+        name if MISSING
+            .iter()
+            .any(|value| name.strip_prefix('/') == Some(*value)) =>
+        {
+            let text =
+                "This server has no such profile; use /debug/pprof/profile for a CPU profile";
             Response::error(404, text)
         }
         _ => Response::not_found(),
@@ -51,12 +55,9 @@ fn index() -> String {
     let lines = [
         (
             "profile",
-            "where processor time goes, sampled for 30 seconds or ?seconds=N",
+            "CPU profile, sampled for 30 seconds or ?seconds=N",
         ),
-        (
-            "goroutine",
-            "the threads of the process; ?debug=1 for a text",
-        ),
+        ("goroutine", "the threads of the process; ?debug=1 for text"),
         ("cmdline", "the command line"),
     ];
     let list: String = lines.into_iter().map(line).collect();
@@ -69,8 +70,8 @@ async fn profile(request: &Request) -> Response {
     let seconds = request.query_values("seconds").next();
     let seconds = seconds
         .and_then(|text| text.parse().ok())
-        .filter(|it| *it > 0);
-    let time = Duration::from_secs(seconds.unwrap_or(SECONDS).min(MOST_SECONDS));
+        .filter(|value| *value > 0);
+    let time = Duration::from_secs(seconds.unwrap_or(DEFAULT_SECONDS).min(MAX_SECONDS));
     match cpu::sample(time).await {
         Ok(profile) => file("profile", profile),
         Err(error @ CpuError::Busy) => Response::error(409, &error.to_string()),
@@ -83,18 +84,19 @@ fn threads(request: &Request) -> Response {
     let is_text = request
         .query_values("debug")
         .next()
-        .is_some_and(|it| it != "0");
-    match is_text {
-        true => Response::new(
+        .is_some_and(|value| value != "0");
+    if is_text {
+        Response::new(
             200,
             "text/plain; charset=utf-8",
             threads::describe(&threads),
-        ),
-        false => file("goroutine", threads::profile(&threads)),
+        )
+    } else {
+        file("goroutine", threads::profile(&threads))
     }
 }
 
-/// A profile for whoever reads its form.
+/// A response with a profile as a file download.
 fn file(name: &'static str, profile: Vec<u8>) -> Response {
     Response::new(200, "application/octet-stream", profile)
         .with("X-Content-Type-Options", "nosniff")
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
     use futures_lite::future::block_on;
 
-    fn ask(target: &str) -> Option<(u16, String)> {
+    fn get(target: &str) -> Option<(u16, String)> {
         let text = format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n");
         let request = Request::parse(text.as_bytes()).unwrap().0;
         let answer = block_on(answer(&request))?;
@@ -120,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn each_path_has_a_sensible_answer() {
-        assert_eq!(ask("/debug/vars"), None);
+    fn each_path_has_the_expected_response() {
+        assert_eq!(get("/debug/vars"), None);
         for (path, status, text) in [
             ("/debug/pprof/", 200, "profile"),
             ("/debug/pprof/symbol", 200, "num_symbols: 1"),
@@ -129,7 +131,7 @@ mod tests {
             ("/debug/pprof/nothing", 404, "404 page not found"),
             ("/debug/pprof/goroutine?debug=2", 200, "threads: "),
         ] {
-            let answer = ask(path).unwrap();
+            let answer = get(path).unwrap();
             assert_eq!(answer.0, status, "{path}");
             assert!(answer.1.contains(text), "{path}: {}", answer.1);
         }

@@ -1,16 +1,16 @@
-//! The threads of the process: what comes next to Go's goroutines.
+//! The threads of the process, the closest equivalent of Go's goroutine profile.
 
-use super::format::{Place, Profile};
+use super::format::{Profile, SourceLocation};
 use std::fs;
 
-/// A thread.
+/// A thread's name and scheduler state.
 #[derive(Debug)]
 pub(super) struct Thread {
     name: String,
     state: &'static str,
 }
 
-/// All threads that the system tells of.
+/// Lists the threads in `/proc/self/task`.
 pub(super) fn all() -> Vec<Thread> {
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     let thread = |task: std::io::Result<fs::DirEntry>| {
@@ -34,15 +34,15 @@ pub(super) fn describe(threads: &[Thread]) -> String {
     format!("threads: {}\n{lines}", threads.len())
 }
 
-/// The same as a profile, with the name of each thread for its only function.
+/// The threads as a profile, in which each thread's name is its only stack frame.
 pub(super) fn profile(threads: &[Thread]) -> Vec<u8> {
     let mut profile = Profile::new(&[("goroutine", "count")]);
     for thread in threads {
-        let place = Place {
+        let source = SourceLocation {
             function: thread.name.clone(),
-            ..Place::default()
+            ..SourceLocation::default()
         };
-        profile.add(&[vec![place]], vec![1], &thread.name);
+        profile.add(&[vec![source]], vec![1], &thread.name);
     }
     profile.finish()
 }

@@ -1,4 +1,4 @@
-//! Asking a peer over HTTP. It blocks: for a start, and for helper threads.
+//! A blocking HTTP client for the peer port, used at startup and on blocking threads.
 
 use crate::config::Url;
 use crate::tls::{ClientSession, Credentials};
@@ -8,62 +8,52 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An answer may be this large: a list of hundreds of members.
-const MAX_ANSWER_BYTES: u64 = 4 << 20;
+/// The maximum response size, enough for a list of hundreds of members.
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
-/// Headers of an answer.
+/// The maximum number of response headers.
 const MAX_HEADERS: usize = 64;
 
-/// Why a peer gave no answer.
+/// Why a request to a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerClientError {
-    /// It cannot be reached, or breaks off.
+    /// The peer is unreachable, or the connection broke.
     #[error("{url}: {source}")]
     Unreachable {
-        /// Where it was asked.
+        /// The request URL.
         url: String,
-        /// What the system answered.
         source: io::Error,
     },
-    /// The URL cannot be asked.
+    /// No TLS session can be set up for the URL.
     #[error("{url}: {why}")]
-    Unusable {
-        /// The URL.
-        url: String,
-        /// Why.
-        why: String,
-    },
-    /// What came is no answer.
-    #[error("{url} does not answer with HTTP")]
-    NotHttp {
-        /// Where it was asked.
-        url: String,
-    },
+    Unusable { url: String, why: String },
+    /// The response is not valid HTTP.
+    #[error("{url} did not send a valid HTTP response")]
+    NotHttp { url: String },
 }
 
-/// An answer.
+/// An HTTP response from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerAnswer {
+pub(crate) struct PeerResponse {
     /// The HTTP status.
     pub(crate) status: u16,
     headers: Vec<(String, String)>,
-    /// The body.
     pub(crate) body: Vec<u8>,
 }
 
-impl PeerAnswer {
-    /// An answer without headers.
+impl PeerResponse {
+    /// Creates a response without headers.
     #[cfg(test)]
     pub(crate) fn new(status: u16, body: Vec<u8>) -> Self {
         let headers = Vec::new();
-        PeerAnswer {
+        PeerResponse {
             status,
             headers,
             body,
         }
     }
 
-    /// A header by name.
+    /// Looks up a header, ignoring case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.headers.iter();
         let found = headers.find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -71,47 +61,47 @@ impl PeerAnswer {
     }
 }
 
-/// Asks peers.
+/// Sends HTTP requests to peers.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerClient {
-    /// For one request in all.
+    /// The timeout for a whole request.
     pub(crate) timeout: Duration,
-    /// For peers that are asked over TLS.
+    /// The credentials for peers that use TLS.
     pub(crate) credentials: Arc<Credentials>,
 }
 
 impl PeerClient {
-    /// Sends a request without a body and reads the answer to its end.
+    /// Sends a request without a body and reads the whole response.
     ///
     /// # Errors
     /// [`PeerClientError`].
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &self,
         method: &str,
         url: &Url,
         path: &str,
-    ) -> Result<PeerAnswer, PeerClientError> {
-        self.ask_with(method, url, path, "", "")
+    ) -> Result<PeerResponse, PeerClientError> {
+        self.request_with(method, url, path, "", "")
     }
 
-    /// The same with further headers, each ended by a line break, and a body.
+    /// Sends a request with a body and extra headers, each terminated by CRLF.
     ///
     /// # Errors
     /// [`PeerClientError`].
-    pub(crate) fn ask_with(
+    pub(crate) fn request_with(
         &self,
         method: &str,
         url: &Url,
         path: &str,
         headers: &str,
         body: &str,
-    ) -> Result<PeerAnswer, PeerClientError> {
+    ) -> Result<PeerResponse, PeerClientError> {
         let deadline = Instant::now() + self.timeout;
         let unreachable = |source| PeerClientError::Unreachable {
             url: format!("{url}{path}"),
             source,
         };
-        // HTTP/1.0, so that the answer comes in one piece and the connection ends with it.
+        // With HTTP/1.0, the response is not chunked and the connection closes after it.
         let length = match body.len() {
             0 => String::new(),
             length => format!("Content-Length: {length}\r\n"),
@@ -121,16 +111,15 @@ impl PeerClient {
             host(url)
         );
         let stream = Timed::connect(url, deadline).map_err(unreachable)?;
-        let bytes = match url.is_secure() {
-            false => exchange(stream, &request),
-            true => {
-                let session = self.credentials.client_session(url);
-                let session = session.map_err(|why| PeerClientError::Unusable {
-                    url: url.to_string(),
-                    why,
-                })?;
-                exchange_encrypted(stream, session, &request)
-            }
+        let bytes = if url.is_secure() {
+            let session = self.credentials.client_session(url);
+            let session = session.map_err(|why| PeerClientError::Unusable {
+                url: url.to_string(),
+                why,
+            })?;
+            exchange_encrypted(stream, session, &request)
+        } else {
+            exchange(stream, &request)
         };
         let bytes = bytes.map_err(unreachable)?;
         parse(&bytes).ok_or_else(|| PeerClientError::NotHttp {
@@ -153,8 +142,8 @@ fn connect(url: &Url, deadline: Instant) -> io::Result<TcpStream> {
     connect_to_any(&addresses, deadline)
 }
 
-/// Connects to the first of the addresses that takes the connection. Each has its share of the time that is left: one that
-/// drops what comes must not be all that is tried.
+/// Connects to the first address that accepts. Each address gets an equal share of the remaining time, so that one that drops
+/// packets cannot use it all.
 fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
@@ -167,7 +156,7 @@ fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<Tcp
     Err(last)
 }
 
-/// The time that is left; timeouts of zero are not allowed by the system.
+/// The time until the deadline. Zero is an error, because sockets do not accept a zero timeout.
 fn left(deadline: Instant) -> io::Result<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() {
@@ -176,7 +165,7 @@ fn left(deadline: Instant) -> io::Result<Duration> {
     Ok(left)
 }
 
-/// A stream that gives up at a deadline.
+/// A stream whose operations fail after a deadline.
 struct Timed {
     stream: TimedStream,
     deadline: Instant,
@@ -189,9 +178,10 @@ enum TimedStream {
 
 impl Timed {
     fn connect(url: &Url, deadline: Instant) -> io::Result<Timed> {
-        let stream = match url.is_unix() {
-            true => TimedStream::Unix(UnixStream::connect(&url.path)?),
-            false => TimedStream::Tcp(connect(url, deadline)?),
+        let stream = if url.is_unix() {
+            TimedStream::Unix(UnixStream::connect(&url.path)?)
+        } else {
+            TimedStream::Tcp(connect(url, deadline)?)
         };
         Ok(Timed { stream, deadline })
     }
@@ -211,7 +201,7 @@ impl Timed {
     }
 }
 
-/// The system says "would block" where a timeout is over.
+/// The kernel reports an expired socket timeout as EWOULDBLOCK.
 fn timed_out(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::WouldBlock => io::ErrorKind::TimedOut.into(),
@@ -273,8 +263,8 @@ fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>>
             return Ok(bytes);
         }
         bytes.extend_from_slice(piece.get(..count).unwrap_or_default());
-        if bytes.len() as u64 > MAX_ANSWER_BYTES {
-            return Err(io::Error::other("the answer is too large"));
+        if bytes.len() as u64 > MAX_RESPONSE_BYTES {
+            return Err(io::Error::other("the response is too large"));
         }
         // etcd's peer port can keep a connection open for seconds after its response.
         if is_complete(&bytes) {
@@ -298,7 +288,7 @@ fn is_complete(bytes: &[u8]) -> bool {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<PeerAnswer> {
+fn parse(bytes: &[u8]) -> Option<PeerResponse> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut response = httparse::Response::new(&mut headers);
     let Ok(httparse::Status::Complete(length)) = response.parse(bytes) else {
@@ -310,18 +300,18 @@ fn parse(bytes: &[u8]) -> Option<PeerAnswer> {
         .iter()
         .map(|header| (header.name.to_owned(), text(header.value)))
         .collect();
-    let answer = PeerAnswer {
+    let parsed = PeerResponse {
         status: response.code?,
         headers,
         body: bytes.get(length..)?.to_vec(),
     };
-    // An answer that broke off must not pass for a whole one.
-    let announced: Option<usize> = answer
+    // A truncated response must not be mistaken for a complete one.
+    let announced: Option<usize> = parsed
         .header("content-length")
-        .and_then(|it| it.parse().ok());
+        .and_then(|value| value.parse().ok());
     announced
-        .is_none_or(|length| length == answer.body.len())
-        .then_some(answer)
+        .is_none_or(|length| length == parsed.body.len())
+        .then_some(parsed)
 }
 
 #[cfg(test)]
@@ -342,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_drops_what_comes_is_not_the_only_one_that_is_tried() {
+    fn the_next_address_is_tried_if_one_drops_packets() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let there = listener.local_addr().unwrap();
         let gone = SocketAddr::from(([127, 0, 0, 2], there.port()));

@@ -1,4 +1,4 @@
-//! The paths over a real stream, asked by the client that members use.
+//! Tests of the peer HTTP endpoints over real sockets, using the members' own client.
 
 use super::{
     PeerClient, PeerHash, PeerOutcome, PeerRefusal, PeerSource, handler, read_listing,
@@ -24,7 +24,7 @@ fn members() -> Vec<MemberRecord> {
         client_urls: name
             .chars()
             .take(1)
-            .map(|it| format!("http://{it}:1"))
+            .map(|letter| format!("http://{letter}:1"))
             .collect(),
         learner,
         ..MemberRecord::bare(id)
@@ -81,8 +81,8 @@ impl PeerSource for Source {
     }
 }
 
-/// Serves so many connections, one after the other, on a reactor of their own while `ask` runs.
-fn against_server(connections: usize, ask: impl FnOnce(SocketAddr)) {
+/// Runs `request` while a separate reactor serves `connections` connections, one after another.
+fn against_server(connections: usize, request: impl FnOnce(SocketAddr)) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let server = std::thread::spawn(move || {
@@ -90,7 +90,7 @@ fn against_server(connections: usize, ask: impl FnOnce(SocketAddr)) {
             let source: Rc<dyn PeerSource> = Rc::new(Source);
             let serve = handler(Rc::new(OnceCell::from(source)));
             for _ in 0..connections {
-                // Nothing else runs here, so that it may block.
+                // Blocking is fine, because nothing else runs on this reactor.
                 let (stream, _) = listener.accept().unwrap();
                 stream.set_nonblocking(true).unwrap();
                 let socket = Socket::new(Stream::Tcp(stream));
@@ -99,54 +99,54 @@ fn against_server(connections: usize, ask: impl FnOnce(SocketAddr)) {
             }
         });
     });
-    ask(address);
+    request(address);
     server.join().unwrap();
 }
 
 #[test]
-fn the_paths_answer_as_etcd_does() {
+fn the_endpoints_respond_as_in_etcd() {
     let client = PeerClient {
         timeout: Duration::from_secs(10),
         credentials: Credentials::for_peers(&Config::default()).unwrap(),
     };
     against_server(5, |address| {
         let url = Url::parse(&format!("http://{address}")).unwrap();
-        let ask = |method: &str, path: &str| client.ask(method, &url, path).unwrap();
-        let listed = ask("GET", "/members");
+        let request = |method: &str, path: &str| client.request(method, &url, path).unwrap();
+        let listed = request("GET", "/members");
         assert_eq!(listed.status, 200);
         assert_eq!(listed.header("x-etcd-cluster-id"), Some("cdf818194e3a8c32"));
         assert_eq!(read_listing(&listed.body).unwrap(), members());
-        let version = ask("GET", "/version").body;
+        let version = request("GET", "/version").body;
         let expected = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
         assert_eq!(String::from_utf8_lossy(&version), expected);
-        assert_eq!(ask("GET", "/downgrade/enabled").body, b"false");
-        let unknown = ask("POST", "/members/promote/2");
+        assert_eq!(request("GET", "/downgrade/enabled").body, b"false");
+        let unknown = request("POST", "/members/promote/2");
         assert_eq!(
             (unknown.status, unknown.body.as_slice()),
             (404, &b"membership: ID not found\n"[..])
         );
-        assert_eq!(ask("GET", "/health").status, 404);
+        assert_eq!(request("GET", "/health").status, 404);
     });
 }
 
-/// Writes the texts in turn, and reads an answer of one connection to its end.
-fn talk(address: SocketAddr, text: &str) -> String {
+/// Sends raw text on a new connection and reads the response until it closes.
+fn send_raw(address: SocketAddr, text: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     stream.write_all(text.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
-fn bodies_headers_and_methods_are_looked_at() {
+fn bodies_headers_and_methods_are_validated() {
     against_server(5, |address| {
         let hash = |cluster: &str, body: &str| {
             let length = body.len();
             let request = format!(
                 "GET /members/hashkv HTTP/1.0\r\nX-Etcd-Cluster-ID: {cluster}\r\nContent-Length: {length}\r\n\r\n{body}"
             );
-            talk(address, &request)
+            send_raw(address, &request)
         };
         let hashed = hash("cdf818194e3a8c32", r#"{"revision":3}"#);
         assert!(hashed.contains(r#""hash_revision":3"#), "{hashed}");
@@ -156,13 +156,13 @@ fn bodies_headers_and_methods_are_looked_at() {
         );
         assert!(hash("7", "{}").starts_with("HTTP/1.1 412 "));
         assert!(hash("cdf818194e3a8c32", "nonsense").starts_with("HTTP/1.1 400 "));
-        let wrong = talk(address, "POST /members HTTP/1.0\r\n\r\n");
+        let wrong = send_raw(address, "POST /members HTTP/1.0\r\n\r\n");
         assert!(
             wrong.starts_with("HTTP/1.1 405 ") && wrong.contains("Allow: GET"),
             "{wrong}"
         );
         let large = "GET /members HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999\r\n\r\n";
-        assert!(talk(address, large).starts_with("HTTP/1.1 413 "));
+        assert!(send_raw(address, large).starts_with("HTTP/1.1 413 "));
     });
 }
 

@@ -1,17 +1,17 @@
-//! The list of the members as `/members` shows it: etcd's JSON, with ids as numbers.
+//! The member list of `/members`, in etcd's JSON format with numeric IDs.
 
 use reeve_node::MemberRecord;
 use serde_json::Value;
 
-/// A list of members that cannot be read.
+/// A member list that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a list of members: {0}")]
 pub(crate) struct ListingError(String);
 
-/// Writes a list. What a member has not said is left out, as etcd does.
+/// Formats a member list. As in etcd, attributes that a member has not published are omitted.
 pub(crate) fn write_listing(members: &[MemberRecord]) -> String {
     let member = |record: &MemberRecord| {
-        // In etcd's order.
+        // The fields are in etcd's order.
         let peer_urls = Value::from(record.peer_urls.clone());
         let mut text = format!("{{\"id\":{},\"peerURLs\":{peer_urls}", record.id);
         if record.learner {
@@ -31,7 +31,7 @@ pub(crate) fn write_listing(members: &[MemberRecord]) -> String {
     format!("[{}]\n", list.join(","))
 }
 
-/// Reads what [`write_listing`], or an etcd member, wrote.
+/// Parses a member list written by [`write_listing`] or by etcd.
 ///
 /// # Errors
 /// [`ListingError`].
@@ -41,7 +41,7 @@ pub(crate) fn read_listing(text: &[u8]) -> Result<Vec<MemberRecord>, ListingErro
     let list = match list {
         Value::Null => Vec::new(),
         Value::Array(list) => list,
-        _ => return Err(wrong("it is no array")),
+        _ => return Err(wrong("expected an array")),
     };
     let texts = |value: Option<&Value>| match value {
         None | Some(Value::Null) => Ok(Vec::new()),
@@ -49,8 +49,8 @@ pub(crate) fn read_listing(text: &[u8]) -> Result<Vec<MemberRecord>, ListingErro
             .iter()
             .map(|text| text.as_str().map(str::to_owned))
             .collect::<Option<Vec<_>>>()
-            .ok_or_else(|| wrong("a URL is no text")),
-        Some(_) => Err(wrong("URLs are no array")),
+            .ok_or_else(|| wrong("a URL is not a string")),
+        Some(_) => Err(wrong("the URLs are not an array")),
     };
     let member = |value: &Value| {
         let id = value.get("id").and_then(Value::as_u64);
@@ -58,7 +58,7 @@ pub(crate) fn read_listing(text: &[u8]) -> Result<Vec<MemberRecord>, ListingErro
         Ok(MemberRecord {
             id: id
                 .filter(|id| *id != 0)
-                .ok_or_else(|| wrong("a member has no id"))?,
+                .ok_or_else(|| wrong("a member has no ID"))?,
             name: name.unwrap_or_default().to_owned(),
             peer_urls: texts(value.get("peerURLs"))?,
             client_urls: texts(value.get("clientURLs"))?,

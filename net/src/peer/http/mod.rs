@@ -1,12 +1,12 @@
-//! The HTTP paths of the peer port: those that etcd's members and tools ask there, with etcd's shapes.
+//! The HTTP endpoints of the peer port, which etcd's members and tools use, in etcd's formats.
 //!
 //! ```text
 //! GET  /members               the members, as JSON
-//! POST /members/promote/<id>  promote a learner (decimal id); needs root's token in `Authorization` if auth is enabled
-//! GET  /members/hashkv        the hash of the history up to a revision, which stands in the body as JSON
+//! POST /members/promote/<id>  promote a learner (decimal ID); needs root's token in `Authorization` if auth is enabled
+//! GET  /members/hashkv        the hash of the history up to the revision in the JSON body
 //! GET  /members/report        status, metrics and certificate expiry for the console (Reeve only)
-//! GET  /version               versions of server, cluster and storage
-//! GET  /downgrade/enabled     whether a downgrade is under way
+//! GET  /version               the server, cluster and storage versions
+//! GET  /downgrade/enabled     whether a downgrade is in progress
 //! ```
 
 mod client;
@@ -16,7 +16,7 @@ mod serve;
 #[cfg(test)]
 mod http_test;
 
-pub(crate) use client::{PeerAnswer, PeerClient};
+pub(crate) use client::{PeerClient, PeerResponse};
 pub(crate) use listing::{read_listing, write_listing};
 pub(crate) use serve::handler;
 
@@ -26,46 +26,47 @@ use reeve_node::MemberRecord;
 use std::future::Future;
 use std::pin::Pin;
 
-/// Names the cluster in the answers that etcd gives it in. (Go's spelling; the case of a field's name means nothing.)
+/// The header with the cluster ID, set on the same responses as in etcd. This is Go's capitalization; header names are
+/// case-insensitive.
 pub(crate) const CLUSTER_ID: &str = "X-Etcd-Cluster-Id";
 
-/// Names the release of Reeve: so that a member which joins knows that it is not among etcd's.
+/// The header with the Reeve release, by which a joining member distinguishes Reeve from etcd.
 pub(crate) const REEVE_VERSION: &str = "X-Reeve-Version";
 
-/// A hash over the history.
+/// A hash of the key-value history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerHash {
     /// CRC-32C.
     pub(crate) hash: u32,
-    /// The compacted revision that it was computed with; -1 if there is none.
+    /// The compact revision at the time of hashing; -1 if there is none.
     pub(crate) compact_revision: i64,
-    /// The revision up to which history counts.
+    /// The last revision included in the hash.
     pub(crate) hash_revision: i64,
     /// The current revision.
     pub(crate) revision: i64,
 }
 
-/// Why a request was not carried out: the status and text of the answer.
+/// An HTTP error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerRefusal {
     /// The HTTP status.
     pub(crate) status: u16,
-    /// What is said.
+    /// The response body.
     pub(crate) text: String,
 }
 
-/// What becomes of a request, later.
+/// The future result of a request.
 pub(crate) type PeerOutcome<T> = Pin<Box<dyn Future<Output = Result<T, PeerRefusal>>>>;
 
-/// What the paths ask.
+/// The data source behind the endpoints.
 pub(crate) trait PeerSource {
-    /// The id of the cluster.
+    /// The cluster ID.
     fn cluster(&self) -> u64;
-    /// What `/version` answers.
+    /// The versions for `/version`.
     fn versions(&self) -> Versions;
     /// This member's report for the console, as JSON.
     fn report(&self) -> PeerOutcome<String>;
-    /// The members, by id.
+    /// The members, sorted by ID.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
     /// Promotes a learner for the holder of `token`, and returns the members. A forwarded request is not forwarded again.
     fn promote(
@@ -76,9 +77,9 @@ pub(crate) trait PeerSource {
     ) -> PeerOutcome<Vec<MemberRecord>>;
     /// Checks, on the leader, that a learner may be promoted. Changes nothing.
     fn check_promotion(&self, id: u64) -> PeerOutcome<()>;
-    /// The hash up to a revision; 0 for the current one.
+    /// The hash up to `revision`, or up to the current revision if it is 0.
     fn hash(&self, revision: i64) -> PeerOutcome<PeerHash>;
-    /// Whether a downgrade is under way, known after asking the cluster.
+    /// Whether a downgrade is in progress, determined by a linearizable read.
     fn downgrade_enabled(&self) -> PeerOutcome<bool>;
 }
 
@@ -87,10 +88,10 @@ pub(crate) const REPORT: &str = "/members/report";
 
 const PROMOTE: &str = "/members/promote/";
 
-/// Marks, in the query, what a member asks of the leader on behalf of somebody who has asked it.
+/// The query parameter that marks a request that a member has forwarded to the leader.
 const FORWARDED: &str = "forwarded";
 
-/// Marks, in the query, a promotion that is only to be checked. Success is 202.
+/// The query parameter that marks a dry run of a promotion. Success is status 202.
 const CHECK_ONLY: &str = "check-only";
 
 /// The path at which a member asks the leader to promote a learner, or only to check that it may be promoted.
@@ -120,12 +121,12 @@ async fn answer(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Resp
     response.with(REEVE_VERSION, crate::config::REEVE_VERSION.to_owned())
 }
 
-/// Names the cluster in an answer.
-fn named(response: Response, source: &dyn PeerSource) -> Response {
+/// Adds the cluster ID header.
+fn with_cluster_id(response: Response, source: &dyn PeerSource) -> Response {
     response.with(CLUSTER_ID, format!("{:x}", source.cluster()))
 }
 
-/// Refuses all other methods.
+/// Responds with 405 unless the request uses `method`.
 async fn only(
     method: &'static str,
     request: &Request,
@@ -140,7 +141,7 @@ async fn only(
 
 async fn report(source: &dyn PeerSource) -> Response {
     match source.report().await {
-        Ok(report) => named(Response::new(200, JSON, report), source),
+        Ok(report) => with_cluster_id(Response::new(200, JSON, report), source),
         Err(refusal) => refused(&refusal),
     }
 }
@@ -150,7 +151,7 @@ async fn members(source: &dyn PeerSource) -> Response {
         Ok(members) => Response::new(200, JSON, write_listing(&members)),
         Err(refusal) => refused(&refusal),
     };
-    named(response, source)
+    with_cluster_id(response, source)
 }
 
 async fn promote(source: &dyn PeerSource, request: &Request, id: &str) -> Response {
@@ -167,17 +168,17 @@ async fn promote(source: &dyn PeerSource, request: &Request, id: &str) -> Respon
         },
         Err(_) => Response::error(404, &format!("member {id} not found in cluster")),
     };
-    named(response, source)
+    with_cluster_id(response, source)
 }
 
 async fn hash(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
     let own = format!("{:x}", source.cluster());
-    let asked = request.header("x-etcd-cluster-id");
-    if asked.is_some_and(|cluster| cluster != own) {
+    let requested = request.header("x-etcd-cluster-id");
+    if requested.is_some_and(|cluster| cluster != own) {
         return Response::error(412, "cluster ID mismatch");
     }
-    let asked: Result<serde_json::Value, _> = serde_json::from_slice(body);
-    let revision = match &asked {
+    let requested: Result<serde_json::Value, _> = serde_json::from_slice(body);
+    let revision = match &requested {
         Ok(serde_json::Value::Object(fields)) => match fields.get("revision") {
             None => Some(0),
             Some(revision) => revision.as_i64(),
@@ -188,13 +189,13 @@ async fn hash(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Respon
         return Response::error(400, "error unmarshalling request");
     };
     match source.hash(revision).await {
-        // In etcd's order.
+        // The fields are in etcd's order.
         Ok(hash) => {
             let body = format!(
                 r#"{{"header":{{"revision":{}}},"hash":{},"compact_revision":{},"hash_revision":{}}}"#,
                 hash.revision, hash.hash, hash.compact_revision, hash.hash_revision
             );
-            named(Response::new(200, JSON, body), source)
+            with_cluster_id(Response::new(200, JSON, body), source)
         }
         Err(refusal) => refused(&refusal),
     }
@@ -208,7 +209,7 @@ async fn downgrade(source: &dyn PeerSource) -> Response {
             text: format!("failed linearized read: {}", refusal.text),
         }),
     };
-    named(response, source)
+    with_cluster_id(response, source)
 }
 
 fn refused(refusal: &PeerRefusal) -> Response {

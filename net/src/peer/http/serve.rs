@@ -10,21 +10,27 @@ use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a connection may last: members and tools ask one thing at a time.
-const LIFE: Duration = Duration::from_secs(60);
+/// The maximum lifetime of a connection. Members and tools send one request at a time.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Serves the connections of the peer port as soon as there is somebody who knows the answers; before that it closes them.
+/// Returns the handler for HTTP connections on the peer port. It closes all connections until `source` is set.
 pub(crate) fn handler(source: Rc<OnceCell<Rc<dyn PeerSource>>>) -> HttpHandler {
     let connections = Connections::new();
     Rc::new(move |stream, first| {
         let (source, connections) = (Rc::clone(&source), Rc::clone(&connections));
         Box::pin(async move {
             if let Some(source) = source.get() {
-                let connection = Connection::new(&stream, LIFE);
+                let connection = Connection::new(&stream, CONNECTION_TIMEOUT);
                 let requests = Requests(Rc::clone(source));
-                let served = serve(&connections, &connection, first, &requests, LIFE);
+                let served = serve(
+                    &connections,
+                    &connection,
+                    first,
+                    &requests,
+                    CONNECTION_TIMEOUT,
+                );
                 futures_lite::future::or(served, async {
-                    reactor::sleep(LIFE).await;
+                    reactor::sleep(CONNECTION_TIMEOUT).await;
                 })
                 .await;
             }

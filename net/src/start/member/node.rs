@@ -1,4 +1,4 @@
-//! From what the disk holds to a node, before anything is served.
+//! Recovers the node from disk at startup.
 
 use super::warm_up::warm_up;
 use super::{Member, Shared, random};
@@ -8,8 +8,7 @@ use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
     CLUSTER_LOG_CACHE_BYTES, FatalError, LOG_CACHE_BYTES, MappedPageFiles, StorageError,
-    changed_page_bytes, fit_checkpoints, mark_as_used, open_storage, padding_bytes,
-    recovered_bytes,
+    dirty_page_bytes, fit_checkpoints, mark_as_used, open_storage, padding_bytes, recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
@@ -19,33 +18,33 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Bytes of committed entries that a member may have waiting in memory to be applied.
+/// The maximum size of committed entries that wait in memory to be applied.
 const ENTRIES_BYTES: u64 = 64 << 20;
 
-/// Bytes of pages written in a millisecond while clients write.
+/// The rate at which checkpoints write pages while clients are writing, in bytes per millisecond.
 const PAGES_PACE: u64 = 64 << 10;
 
-/// Threads that bring pages in from the disk. They mostly wait, and disks do many reads at once in the time of one.
-const PAGE_HELPERS: usize = 8;
+/// The number of page loader threads. They mostly wait, and disks serve many concurrent reads in the time of one.
+const PAGE_LOADER_THREADS: usize = 8;
 
-/// From so many keys on, what puts change of them is kept apart: their rows then take more than what changes in memory
-/// between two checkpoints.
+/// From this many keys on, the metadata that puts modify is stored separately from the keys, because the key rows are then larger
+/// than the dirty pages allowed between two checkpoints.
 const LARGE_STORE_KEYS: u64 = 1 << 18;
 
-/// How often the leader compares the states of the members, unless it is told otherwise.
-const COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
+/// The default interval of the leader's corruption check.
+const CORRUPTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Logs what was found when the log was opened.
-fn tell(notice: &Notice) {
+/// Logs a notice from WAL recovery.
+fn log_notice(notice: &Notice) {
     match notice {
-        // Any stop may leave one.
+        // Any shutdown can leave a spare segment behind.
         Notice::RemovedSpare { .. } => crate::info!(notice.to_string()),
         _ => crate::warn!(notice.to_string()),
     }
 }
 
 impl Member {
-    /// Reads the log and the page file, and puts a node together. Blocks; nothing is served yet.
+    /// Opens the WAL and the page file, and starts the node. Blocks, which is fine because nothing is served yet.
     pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), FatalError> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let identity = Identity {
@@ -62,30 +61,32 @@ impl Member {
             cache_bytes,
         );
         let mut storage = storage?;
-        // From here on others may be promised something under this id: without its log it must not be taken up again.
-        match self.bootstrap.note_begun(self.directory()) {
+        // From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
+        match self.bootstrap.mark_wal_created(self.directory()) {
             Err(error) if storage.log.created => return Err(text(&error).into()),
-            // A directory of an early release, which had no such note, on a full disk perhaps.
-            Err(error) => crate::warn!("cannot note that there is a log", "error" => Shown(error)),
+            // Probably the directory of an early release that had no bootstrap record, on a full disk.
+            Err(error) => {
+                crate::warn!("failed to update the bootstrap record", "error" => Shown(error))
+            }
             Ok(()) => {}
         }
-        storage.log.notices.iter().for_each(tell);
+        storage.log.notices.iter().for_each(log_notice);
         if let Some(error) = &storage.store.passed_over {
             crate::warn!(
-                "one meta page of the page file cannot be read, as after a crash; going on from the other",
+                "one meta page of the page file is unreadable, which is expected after a crash; using the other one",
                 "path" => self.pages.display().to_string(),
                 "error" => error.to_string(),
             );
         }
-        self.decide_to_stand_alone(&mut storage)?;
+        self.decide_force_new_cluster(&mut storage)?;
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
         let space = Arc::clone(store.space());
-        let pager = Pager::start(&space, PAGE_HELPERS).map_err(|error| text(&error))?;
-        let way = |_| Some((store.reader(), pager.clone()));
-        let ways = self.to_reactors.iter().map(way).collect();
+        let pager = Pager::start(&space, PAGE_LOADER_THREADS).map_err(|error| text(&error))?;
+        let reader = |_| Some((store.reader(), pager.clone()));
+        let readers = self.to_reactors.iter().map(reader).collect();
         let options = NodeOptions {
-            force_new_cluster: self.stands_alone.load(Ordering::Acquire),
+            force_new_cluster: self.forces_new_cluster.load(Ordering::Acquire),
             ..self.node_options()
         };
         let is_new = storage.log.created;
@@ -112,24 +113,24 @@ impl Member {
             self.check_with_peers(&started.node, &stored)
                 .map_err(FatalError::NeedsRepair)?;
         }
-        if self.is_worth_a_defragmentation(&started.node.status()) {
+        if self.needs_defragmentation(&started.node.status()) {
             started.node.defragment();
         }
-        Ok((started, Shared { ways }))
+        Ok((started, Shared { readers }))
     }
 
-    /// Whether as much of the page file is free as `--bootstrap-defrag-threshold-megabytes` says.
-    fn is_worth_a_defragmentation(&self, status: &reeve_node::Status) -> bool {
+    /// Whether the free space in the page file reaches `--bootstrap-defrag-threshold-megabytes`.
+    fn needs_defragmentation(&self, status: &reeve_node::Status) -> bool {
         let free = status.file_bytes.saturating_sub(status.used_bytes);
-        let least = self.config.bootstrap_defrag_threshold_megabytes;
-        least > 0 && free >> 20 >= least
+        let threshold = self.config.bootstrap_defrag_threshold_megabytes;
+        threshold > 0 && free >> 20 >= threshold
     }
 
     pub(super) fn node_options(&self) -> NodeOptions {
         let config = &self.config;
         let ticks = config.election_timeout / config.heartbeat_interval.max(1);
         let checkpoints =
-            CheckpointOptions::for_dirty_bytes(changed_page_bytes(config.checkpoint_bytes));
+            CheckpointOptions::for_dirty_bytes(dirty_page_bytes(config.checkpoint_bytes));
         let checkpoints = fit_checkpoints(checkpoints, &self.write_ahead_log);
         NodeOptions {
             member_id: self.identity.member,
@@ -140,7 +141,7 @@ impl Member {
             election_ms: config.election_timeout,
             pre_vote: config.pre_vote,
             minimum_lease_ttl: self.settings.minimum_lease_ttl,
-            lease_retry_ms: self.settings.patience.as_millis() as u64,
+            lease_retry_ms: self.settings.timeout.as_millis() as u64,
             append_bytes: 1 << 20,
             log_cache_bytes: self.log_cache_bytes(),
             apply_bytes: ENTRIES_BYTES,
@@ -159,18 +160,18 @@ impl Member {
             large_store_keys: LARGE_STORE_KEYS,
             snapshots: SnapshotOptions::for_ticks_of(config.heartbeat_interval),
             comparison_ticks: self.comparison_ticks(),
-            // It was checked when it was read.
+            // It was validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),
             planted: Planted::default(),
         }
     }
 
-    /// Heartbeats between two comparisons of the members' states: as `--corrupt-check-time` says, or every five seconds; and
-    /// with the feature gate CompactHashCheck at least as often as that one says.
+    /// The interval of the corruption check, in heartbeats: `--corrupt-check-time`, or five seconds by default. With the
+    /// CompactHashCheck feature gate, it is at most `--compact-hash-check-time`.
     fn comparison_ticks(&self) -> u64 {
         let config = &self.config;
         let mut interval = match config.corrupt_check_time {
-            Duration::ZERO => COMPARISON_INTERVAL,
+            Duration::ZERO => CORRUPTION_CHECK_INTERVAL,
             interval => interval,
         };
         if config.feature_gates.compact_hash_check() {
@@ -180,7 +181,7 @@ impl Member {
         u64::try_from(ticks).unwrap_or(u64::MAX).max(1)
     }
 
-    /// A member with peers keeps more of its log in memory, for those that lag a little.
+    /// A member with peers caches more of its log, for followers that lag slightly.
     fn log_cache_bytes(&self) -> usize {
         match self.bootstrap.founders.len() {
             1 => LOG_CACHE_BYTES,

@@ -1,4 +1,4 @@
-//! The task that runs the node, and its links to the other members.
+//! Starts the sequencer task and the peer links.
 
 use super::{Member, random};
 use crate::config::{Config, REEVE_VERSION};
@@ -8,7 +8,7 @@ use crate::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::reactor::{self, Names, StopSignal};
 use crate::sequencer::{Pager, Sequencer, Wiring, report_own_removal};
 use crate::services::tell_slow_entry;
-use crate::start::launch::{STOP_DAMAGED, STOP_FAILED, STOP_REMOVED};
+use crate::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::storage::{FatalError, fence};
 use reeve_node::{Node, NodeError};
 use std::net::IpAddr;
@@ -17,15 +17,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-/// Bytes of a frame between members, about: far above what is grouped, so that members with different limits of requests
-/// understand each other.
+/// The approximate maximum size of a peer frame. It is far above the batch size, so that members with different request size limits
+/// can communicate.
 const LINK_FRAME_BYTES: usize = 64 << 20;
 
-/// The version of what this build writes to logs and pages.
+/// The version of the WAL and page formats that this build writes.
 const STORED_FORMAT: u32 = 1;
 
 impl Member {
-    /// Links to the other members, and the peer port. Both run on this reactor.
+    /// Starts the peer links and the peer port, both on the current reactor.
     fn start_links(&self, http: HttpHandler) -> (Rc<Links>, PeerPort) {
         let local = reeve_peer::Local {
             cluster: self.identity.cluster,
@@ -48,7 +48,7 @@ impl Member {
         (links, port)
     }
 
-    /// Starts the sequencer as a task; the future ends when it has sealed the log.
+    /// Spawns the sequencer. The returned future completes when the WAL has been sealed.
     pub(super) fn run_sequencer(
         self: &Arc<Self>,
         mut node: Node<TimedDisk>,
@@ -57,8 +57,8 @@ impl Member {
         stop: StopSignal,
     ) -> Result<reactor::Detached<()>, String> {
         if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
-            // The first election comes early: nobody leads when a cluster starts, and where somebody does, the others
-            // keep to their leader when they are asked.
+            // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
+            // request and keep their leader.
             for _ in 1..self.node_options().election_ticks {
                 node.tick();
             }
@@ -69,7 +69,7 @@ impl Member {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let submissions = submissions.ok_or("the sequencer runs already")?;
+        let submissions = submissions.ok_or("the sequencer is already running")?;
         let tick = Duration::from_millis(self.config.heartbeat_interval);
         let wiring = Wiring {
             submissions,
@@ -81,16 +81,17 @@ impl Member {
             links,
             authentication: Arc::clone(&self.authentication),
             tick,
-            patience: self.settings.patience,
+            timeout: self.settings.timeout,
             election: self.settings.election,
-            tell_slow_entry: {
+            on_slow_entry: {
                 let limit = self.settings.slow_apply;
                 Box::new(move |took, command| tell_slow_entry(limit, took, command))
             },
             known_members: self.bootstrap.peers.clone(),
         };
         let sequencer = Sequencer::new(node, wiring);
-        let sequencer = sequencer.map_err(|error| format!("cannot watch the disk: {error}"))?;
+        let sequencer =
+            sequencer.map_err(|error| format!("failed to start the sequencer: {error}"))?;
         let member = Arc::clone(self);
         let task = async move {
             let leaving = || stop.reason().is_some();
@@ -101,11 +102,11 @@ impl Member {
                 stop.raise(STOP_REMOVED);
             };
             if let Err(error) = sequencer.run(leaving, ended, on_removal).await {
-                member.fence_if_differing(&error);
+                member.fence_if_diverged(&error);
                 let reason = member.record_failure(&FatalError::of_node(&error, &member.pages));
-                crate::fatal!("the member cannot go on", "error" => reason.clone());
+                crate::fatal!("the member has failed and is shutting down", "error" => reason.clone());
                 let end = if member.needs_repair() {
-                    STOP_DAMAGED
+                    STOP_CORRUPT
                 } else {
                     STOP_FAILED
                 };
@@ -117,19 +118,20 @@ impl Member {
         Ok(reactor::spawn(task).detach())
     }
 
-    /// A member that differs from the others must not serve again with its data.
-    fn fence_if_differing(&self, error: &NodeError) {
+    /// Fences a member that has diverged from its peers, so that it never serves this data again.
+    fn fence_if_diverged(&self, error: &NodeError) {
         if !matches!(error, NodeError::Differs { .. }) {
             return;
         }
         if let Err(failure) = fence::mark(self.directory(), &error.to_string()) {
-            // It will be found to differ again.
-            crate::error!("cannot mark the data directory", "error" => Shown(failure));
+            // The next corruption check will detect the divergence again.
+            crate::error!("failed to write the fence marker to the data directory", "error" => Shown(failure));
         }
     }
 }
 
-/// The address from which other members are dialled, if it matters: the first under which they know this one that says something.
+/// The source address for peer connections, with the SetMemberLocalAddr feature gate: the first advertised peer IP that is neither
+/// loopback nor unspecified.
 fn local_address(config: &Config) -> Option<IpAddr> {
     let urls = config.initial_advertise_peer_urls.iter();
     let mut addresses = urls.filter_map(|url| url.host.parse::<IpAddr>().ok());

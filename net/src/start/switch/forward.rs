@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An etcd member that acknowledges nothing for this long is gone.
+/// A connection to etcd is dropped if sent data stays unacknowledged for this long.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 const BUFFER_BYTES: usize = 16 << 10;

@@ -1,7 +1,8 @@
 //! Starting on the data directory of an etcd member.
 //!
-//! The member imports etcd's data and then waits in [`standby`] until a majority of the voters run Reeve, which a single member
-//! is at once. `reeve_import::election` chooses whose data the cluster continues with; `reeve_import::switch` changes the files.
+//! The member imports etcd's data and then waits in [`standby`] until a majority of the voters run Reeve; a single-member cluster
+//! does not wait. `reeve_import::election` chooses which member's data the cluster continues with, and `reeve_import::switch`
+//! changes the files.
 
 mod forward;
 mod standby;
@@ -27,14 +28,14 @@ use survey::Survey;
 /// Timeout of a request to a peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time between two surveys while etcd serves, and while no server does.
+/// The interval between surveys while etcd has a quorum, and during an outage.
 const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why a member does not switch.
+/// Why the switch from etcd failed.
 #[derive(Debug, thiserror::Error)]
 enum SwitchError {
     #[error(transparent)]
@@ -56,7 +57,7 @@ enum SwitchError {
     StillServing,
 }
 
-/// If the data directory is etcd's, makes it Reeve's. Blocks until enough of the other members run Reeve.
+/// Converts the data directory if it is etcd's. Blocks until enough of the other members run Reeve.
 pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError> {
     if !config.import_etcd || !matches!(layout.kind(), Kind::Etcd | Kind::Fenced) {
         return Ok(());
@@ -81,7 +82,7 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         // Another process has just completed it.
         return Ok(());
     }
-    // Settings that would stop the server afterwards must stop it while etcd can still be put back.
+    // Check the settings now, so that invalid ones fail while it is still possible to go back to etcd.
     config.check_bootstrap(false).map_err(SwitchError::Setup)?;
     let tokens = TokenOptions::parse(&config.auth_token, config.auth_token_ttl);
     tokens.map_err(|error| SwitchError::Setup(error.to_string()))?;
@@ -91,7 +92,7 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     };
     let standby = Standby::start(config, &client.credentials).map_err(SwitchError::Setup)?;
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
-    notify::tell(notify::EXTEND_TIMEOUT);
+    notify::systemd(notify::EXTEND_TIMEOUT);
     let mut switch = Switch::open(layout.clone())?;
     let peers = match elect(config, &mut switch, &standby, &client) {
         Ok(peers) => peers,
@@ -108,8 +109,8 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         rebuilt: None,
         begun: true,
     };
-    let noted = bootstrap.note(layout.member());
-    noted.map_err(|error| SwitchError::Setup(error.to_string()))?;
+    let saved = bootstrap.save(layout.member());
+    saved.map_err(|error| SwitchError::Setup(error.to_string()))?;
     let kept = switch.install()?;
     let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
     crate::info!(
@@ -190,7 +191,7 @@ fn import(switch: &Switch) -> Result<(), Failure> {
         if logged.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             logged = Some(Instant::now());
             crate::info!("importing etcd's data", "imported-bytes" => done, "database-bytes" => total);
-            notify::tell(notify::EXTEND_TIMEOUT);
+            notify::systemd(notify::EXTEND_TIMEOUT);
         }
     };
     let Some(imported) = switch.import(&mut progress)? else {
@@ -227,7 +228,7 @@ fn log_stage(switch: &Switch) {
     }
 }
 
-/// Repeats why the member is waiting.
+/// Periodically logs why the member is waiting.
 #[derive(Default)]
 struct Reminder(Option<(bool, Instant)>);
 
@@ -252,8 +253,8 @@ impl Reminder {
             "reeve-peers" => survey.reports.len() as u64,
             "unreachable" => survey.errors.join("; "),
         );
-        // A service manager must not time out on a member that waits for the next one to be replaced.
-        notify::tell(if is_forwarding {
+        // systemd must not time out while this member waits for the next one to be switched.
+        notify::systemd(if is_forwarding {
             notify::READY
         } else {
             notify::EXTEND_TIMEOUT

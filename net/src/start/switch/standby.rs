@@ -6,7 +6,7 @@ use super::survey::REPORT_HEADER;
 use crate::client_port::{MetricsPort, Server, ServerOptions};
 use crate::config::{Config, ETCD_VERSION, Url};
 use crate::endpoints::{
-    Check, Endpoints, Health, HealthRequest, HttpOptions, Later, Source, Versions,
+    Check, Endpoints, Health, HealthRequest, HttpOptions, Source, SourceFuture, Versions,
 };
 use crate::grpc::{Router, Status};
 use crate::http::{self, Answering, BodyStream, Handler, Request, Response};
@@ -31,7 +31,7 @@ use std::time::Duration;
 
 const REASON: &str = "switching from etcd";
 
-/// Connections at a time. A forwarded one takes two file descriptors, so a low limit on those lowers this.
+/// The maximum number of connections. A forwarded one takes two file descriptors, so a low descriptor limit reduces this.
 const MAX_CLIENTS: usize = 8192;
 const MAX_PEERS: usize = 128;
 
@@ -40,7 +40,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What the thread that switches shares with the reactor.
+/// State shared between the switching thread and the reactor.
 #[derive(Default)]
 struct State {
     /// As JSON; empty until the import is complete.
@@ -69,7 +69,7 @@ pub(super) struct Standby {
     reactors: Option<Reactors>,
 }
 
-/// What the reactor serves with.
+/// The reactor's settings and credentials.
 struct Setup {
     shared: Shared,
     limits: Limits,
@@ -123,7 +123,7 @@ impl Standby {
         })
     }
 
-    /// Sets what peers are told and where new client connections go. Returns whether they are forwarded. Blocks.
+    /// Sets the report for peers and the upstreams for new client connections. Returns whether clients are forwarded. Blocks.
     pub(super) fn publish(&self, report: &Report, etcd_urls: &[Url]) -> bool {
         let upstreams = forward::resolve(etcd_urls, &self.own_addresses);
         let mut state = self.shared.get();
@@ -223,7 +223,7 @@ impl Setup {
         endpoints
     }
 
-    /// The etcd ports that speak what this client does, beginning with a different one at each `turn`.
+    /// The etcd addresses that match this client's TLS mode, rotated by `turn` for round-robin.
     fn upstreams_for(&self, arrival: &Arrival, turn: usize) -> Vec<SocketAddr> {
         let state = self.shared.get();
         // Members do not advertise their HTTP-only ports.
@@ -283,7 +283,7 @@ impl LocalServer {
 }
 
 impl Source for Shared {
-    fn health(&self, request: HealthRequest) -> Later<Health> {
+    fn health(&self, request: HealthRequest) -> SourceFuture<Health> {
         let healthy = request.serializable || self.is_forwarding();
         let reason = if healthy { "" } else { REASON }.to_owned();
         Box::pin(ready(Health { healthy, reason }))
@@ -301,7 +301,7 @@ impl Source for Shared {
         false
     }
 
-    fn check(&self, check: Check) -> Later<Result<(), String>> {
+    fn check(&self, check: Check) -> SourceFuture<Result<(), String>> {
         let passes = check != Check::LinearizableRead || self.is_forwarding();
         Box::pin(ready(if passes {
             Ok(())
@@ -310,7 +310,7 @@ impl Source for Shared {
         }))
     }
 
-    fn readings(&self) -> Later<String> {
+    fn readings(&self) -> SourceFuture<String> {
         Box::pin(ready(String::new()))
     }
 

@@ -1,7 +1,7 @@
 //! Asks every other member what it runs: etcd, Reeve in standby, or Reeve. One `GET /members` on the peer port shows all three.
 
 use crate::config::Url;
-use crate::peer::http::{CLUSTER_ID, PeerAnswer, PeerClient, REEVE_VERSION, read_listing};
+use crate::peer::http::{CLUSTER_ID, PeerClient, PeerResponse, REEVE_VERSION, read_listing};
 use reeve_import::election::Report;
 use reeve_node::MemberRecord;
 
@@ -55,7 +55,7 @@ impl Survey {
         survey
     }
 
-    fn add(&mut self, cluster: u64, peer: u64, response: &PeerAnswer) {
+    fn add(&mut self, cluster: u64, peer: u64, response: &PeerResponse) {
         if response.header(REPORT_HEADER).is_some() {
             let report = serde_json::from_slice::<Report>(&response.body).ok();
             self.reports
@@ -105,10 +105,10 @@ impl Survey {
     }
 }
 
-fn ask(peer: &MemberRecord, client: &PeerClient) -> Result<PeerAnswer, String> {
+fn ask(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, String> {
     let mut last = format!("member {:x} has no valid peer URL", peer.id);
     for url in peer.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        match client.ask("GET", &url, "/members") {
+        match client.request("GET", &url, "/members") {
             Ok(response) => return Ok(response),
             Err(error) => last = error.to_string(),
         }

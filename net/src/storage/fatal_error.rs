@@ -67,10 +67,3 @@ impl From<StorageError> for FatalError {
         }
     }
 }
-
-/// Guesses from an error message whether a member's data needs repair. The server does not use this.
-#[must_use]
-#[deprecated(note = "use `OpenError::NeedsRepair` and `Member::needs_repair`")]
-pub fn asks_for_repair(reason: &str) -> bool {
-    reason.contains("reeve rebuild")
-}

@@ -1,40 +1,41 @@
-//! A leader that is told to stop hands leadership over first, so that the others need not miss it for an election
-//! timeout. The log lines are etcd's.
+//! Leadership transfer at shutdown, which spares the cluster an election timeout without a leader. The log lines match etcd's.
 
 use super::task::Sequencer;
 use reeve_raft::{MemberId, PeerStatus};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-/// What a member that is told to stop does about its leadership.
+/// The state of the leadership transfer at shutdown.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum HandOver {
-    /// Nobody has told it to stop.
+pub(super) enum TransferState {
+    /// Shutdown has not been requested.
     #[default]
-    NotBegun,
-    /// Leadership is on its way to this member.
-    UnderWay { to: MemberId, since: Instant },
-    /// Another member leads, or none could be found that would.
-    Over,
+    NotStarted,
+    /// A transfer to member `to` is in progress.
+    InProgress { to: MemberId, since: Instant },
+    /// The transfer has finished, failed or been skipped.
+    Done,
 }
 
 impl Sequencer {
-    /// To be called in each turn once the process is to stop: begins to hand over, once, and sees how it goes.
-    pub(super) fn hand_over(&mut self, now: Instant, patience: Duration) {
-        self.hand_over = match self.hand_over {
-            HandOver::NotBegun => self.begin_hand_over(now),
-            HandOver::UnderWay { to, since } => self.follow_hand_over(to, now - since, patience),
-            HandOver::Over => return,
+    /// Starts the transfer or checks its progress. Called on every turn during shutdown.
+    pub(super) fn drive_transfer(&mut self, now: Instant, timeout: Duration) {
+        self.transfer = match self.transfer {
+            TransferState::NotStarted => self.start_transfer(now),
+            TransferState::InProgress { to, since } => {
+                self.check_transfer(to, now - since, timeout)
+            }
+            TransferState::Done => return,
         }
-        .unwrap_or(self.hand_over);
+        .unwrap_or(self.transfer);
     }
 
-    /// Whether the member has to stay for the sake of its leadership.
-    pub(super) fn hands_over(&self) -> bool {
-        matches!(self.hand_over, HandOver::UnderWay { .. })
+    /// Whether shutdown has to wait for a transfer in progress.
+    pub(super) fn is_transferring(&self) -> bool {
+        matches!(self.transfer, TransferState::InProgress { .. })
     }
 
-    fn begin_hand_over(&mut self, now: Instant) -> Option<HandOver> {
+    fn start_transfer(&mut self, now: Instant) -> Option<TransferState> {
         let own = self.node.consensus().id();
         let local = format!("{own:x}");
         if !self.node.consensus().is_leader() {
@@ -42,14 +43,14 @@ impl Sequencer {
                 "skipped leadership transfer; local server is not leader",
                 "local-member-id" => local,
             );
-            return Some(HandOver::Over);
+            return Some(TransferState::Done);
         }
         if self.node.members().voters().len() == 1 {
             crate::info!(
                 "skipped leadership transfer for single voting member cluster",
                 "local-member-id" => local,
             );
-            return Some(HandOver::Over);
+            return Some(TransferState::Done);
         }
         let activity = &self.published.activity;
         let peers = self.node.consensus().peers();
@@ -60,22 +61,22 @@ impl Sequencer {
                 "leadership transfer failed: no other voter can be reached",
                 "local-member-id" => local,
             );
-            return Some(HandOver::Over);
+            return Some(TransferState::Done);
         };
         crate::info!(
             "leadership transfer starting",
             "local-member-id" => local,
             "transferee-member-id" => format!("{to:x}"),
         );
-        Some(HandOver::UnderWay { to, since: now })
+        Some(TransferState::InProgress { to, since: now })
     }
 
-    fn follow_hand_over(
+    fn check_transfer(
         &self,
         to: MemberId,
         took: Duration,
-        patience: Duration,
-    ) -> Option<HandOver> {
+        timeout: Duration,
+    ) -> Option<TransferState> {
         let raft = self.node.consensus();
         let local = format!("{:x}", raft.id());
         if !raft.is_leader() && raft.leader().is_some() {
@@ -85,9 +86,9 @@ impl Sequencer {
                 "transferee-member-id" => format!("{to:x}"),
                 "took" => took,
             );
-            return Some(HandOver::Over);
+            return Some(TransferState::Done);
         }
-        if took < patience {
+        if took < timeout {
             return None;
         }
         crate::warn!(
@@ -96,13 +97,13 @@ impl Sequencer {
             "transferee-member-id" => format!("{to:x}"),
             "took" => took,
         );
-        Some(HandOver::Over)
+        Some(TransferState::Done)
     }
 }
 
-/// The voter to hand over to: of those that can be reached, the one that has most of the log, because until it has all of
-/// it nobody writes. Who has no room or a slow disk is behind. Among equals one that was heard of lately (which counts anew
-/// from each check of the quorum on), and then the one that has been reachable for longest without interruption.
+/// Picks the transferee: the reachable voter with the longest log, because writes are blocked until it has caught up. A member with
+/// a full or slow disk lags and so loses. Ties go to a member that has responded since the last quorum check, and then to the one
+/// that has been continuously reachable the longest.
 fn successor(
     peers: impl Iterator<Item = PeerStatus>,
     reachable_since: impl Fn(MemberId) -> Option<Instant>,
@@ -122,7 +123,7 @@ mod tests {
     use reeve_raft::PeerPhase;
 
     #[test]
-    fn the_heir_can_be_reached_and_has_most_of_the_log() {
+    fn the_transferee_is_the_reachable_voter_with_the_longest_log() {
         let begin = Instant::now();
         let peer = |member, matched| PeerStatus {
             member,
@@ -133,7 +134,7 @@ mod tests {
             active: true,
             inflight_bytes: 0,
         };
-        // Each is reachable for the longer the lower its id is.
+        // A lower ID has been reachable for longer.
         let seconds = |member: MemberId| Some(begin + Duration::from_secs(member));
         let of = |peers: &[PeerStatus]| successor(peers.iter().copied(), seconds);
         assert_eq!(of(&[]), None);

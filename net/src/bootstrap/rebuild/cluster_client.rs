@@ -1,8 +1,8 @@
-//! What a rebuild asks of the other members, by way of their client ports.
+//! The membership requests that a rebuild sends to the client ports of the other members.
 
 use crate::bootstrap::joining::RemoteCluster;
 use crate::client::{Client, ClientError, Connection};
-use crate::config::lead_to_the_same;
+use crate::config::urls_equivalent;
 use reeve_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, MemberRemoveResponse, cluster_methods,
@@ -10,52 +10,54 @@ use reeve_api::etcdserverpb::{
 use reeve_node::MemberRecord;
 use std::time::{Duration, Instant};
 
-/// How long the other members may refuse a request because the cluster is not well at the moment, and how often they are
-/// asked again. They count a member as connected only after five seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long, and at what interval, a request is retried while the cluster is unhealthy. The members count a peer as connected only
+/// after five seconds.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A removal, an addition, and a look at the end, each perhaps once more because an answer was lost.
-const STEPS: u32 = 8;
+/// Enough steps for a removal, an addition and a final check, each possibly repeated after a lost response.
+const MAX_STEPS: u32 = 8;
 
 const CREDENTIALS_HINT: &str = "If the client ports need other certificates than this member's, pass --cacert, --cert and --key; \
                                 if authentication is enabled, pass --user with a user that has the root role";
 
-/// The other members of the cluster.
-pub(super) struct Others {
+/// A client for the other members of the cluster.
+pub(super) struct ClusterClient {
     client: Client,
     cluster: u64,
-    /// The peer URLs of the member that is rebuilt.
+    /// The peer URLs of the member being rebuilt.
     own_urls: Vec<String>,
 }
 
-/// What is to be done next, so that the cluster has a learner that waits in this member's place.
+/// The next step towards having an unstarted learner with this member's peer URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The old member is still there.
+    /// Remove the old member.
     Remove(u64),
-    /// Nobody is.
+    /// No member has these peer URLs: add the learner.
     Add,
-    /// It waits there.
+    /// The learner exists and has this ID.
     Done(u64),
 }
 
-impl Others {
-    /// Those of a cluster who have a vote and say where clients reach them.
+impl ClusterClient {
+    /// Creates a client for the other voters that have published client URLs.
     ///
     /// # Errors
-    /// That there are none, for the operator.
+    /// There are no such voters.
     pub(super) fn new(
         remote: &RemoteCluster,
         own_urls: &[String],
         connection: Connection,
     ) -> Result<Self, String> {
-        let voters = remote.members.iter().filter(|it| !it.learner);
-        let others = voters.filter(|it| !lead_to_the_same(&it.peer_urls, own_urls));
-        let endpoints: Vec<String> = others.flat_map(|it| it.client_urls.clone()).collect();
+        let voters = remote.members.iter().filter(|member| !member.learner);
+        let others = voters.filter(|member| !urls_equivalent(&member.peer_urls, own_urls));
+        let endpoints: Vec<String> = others
+            .flat_map(|member| member.client_urls.clone())
+            .collect();
         if endpoints.is_empty() {
             return Err(
-                "a member can be rebuilt only from others, and no other voter of the cluster has told where clients reach it"
+                "a member can be rebuilt only from other members, and no other voter has published client URLs"
                     .to_owned(),
             );
         }
@@ -65,34 +67,34 @@ impl Others {
             ..connection
         };
         let client = Client::new(&connection, &endpoints);
-        Ok(Others {
+        Ok(ClusterClient {
             client: client.map_err(|error| error.to_string())?,
             cluster: remote.id,
             own_urls: own_urls.to_vec(),
         })
     }
 
-    /// The members, as a majority has confirmed: what one member says of itself may be old.
+    /// Fetches the member list with a linearizable request, because a single member's view may be stale.
     ///
     /// # Errors
-    /// Why they are not to be had, for the operator.
+    /// Why the list is unavailable, as a message for the operator.
     pub(super) fn members(&self) -> Result<Vec<MemberRecord>, String> {
         let request = MemberListRequest { linearizable: true };
-        let end = Instant::now() + PATIENCE;
-        let answer: MemberListResponse = loop {
+        let end = Instant::now() + RETRY_TIMEOUT;
+        let response: MemberListResponse = loop {
             match self.client.call(cluster_methods::MEMBER_LIST, &request) {
-                Ok(answer) => break answer,
-                Err(error) if error.may_pass() && Instant::now() < end => wait(&error),
+                Ok(response) => break response,
+                Err(error) if error.is_retryable() && Instant::now() < end => wait(&error),
                 Err(error) => {
                     return Err(format!(
-                        "a majority of the members cannot be asked for the cluster: {error}. {CREDENTIALS_HINT}"
+                        "failed to get the member list from a quorum: {error}. {CREDENTIALS_HINT}"
                     ));
                 }
             }
         };
-        match answer.header.map(|header| header.cluster_id) {
+        match response.header.map(|header| header.cluster_id) {
             Some(cluster) if cluster == self.cluster => {
-                Ok(answer.members.into_iter().map(record).collect())
+                Ok(response.members.into_iter().map(record).collect())
             }
             other => Err(format!(
                 "the client URLs of cluster {:x} lead to cluster {:x}",
@@ -102,16 +104,16 @@ impl Others {
         }
     }
 
-    /// Sees to it that a learner that has never run waits in this member's place; its id, and the members then. `leaving` is
-    /// who must not stay there. What an earlier request has come to whose answer was lost is looked up.
+    /// Ensures that a learner that has never run has this member's peer URLs, removing `leaving` if necessary. Returns the
+    /// learner's ID and the new member list. The list is fetched before each step, so lost responses do no harm.
     ///
     /// # Errors
-    /// Why it cannot be done, for the operator. What was done stays.
-    pub(super) fn take_place(
+    /// Why the replacement failed, as a message for the operator. Completed steps are not undone.
+    pub(super) fn replace_member(
         &self,
         leaving: Option<u64>,
     ) -> Result<(u64, Vec<MemberRecord>), String> {
-        for _ in 0..STEPS {
+        for _ in 0..MAX_STEPS {
             let members = self.members()?;
             match next_step(&members, &self.own_urls, leaving)? {
                 Step::Done(id) => return Ok((id, members)),
@@ -134,27 +136,27 @@ impl Others {
                     });
                     match added {
                         Ok(()) => {}
-                        // An id is made of the addresses and the second: that of a member which was added and removed
-                        // within this one does not return.
+                        // A member ID is derived from the peer URLs and the current second, so it collides with that of a member
+                        // that was added and removed within the same second.
                         Err(error) if error.is_not_found() => wait(&error),
                         Err(error) => {
                             return Err(format!(
-                                "the old member is out of the cluster, and the new one cannot be added yet: {error}. Give \
-                                 the command again when that is mended"
+                                "the old member was removed, but the new one cannot be added yet: {error}. Fix that and run the \
+                                 command again"
                             ));
                         }
                     }
                 }
             }
         }
-        Err("somebody else changes the members at the same time: give the command again".to_owned())
+        Err("the membership is being changed concurrently: run the command again".to_owned())
     }
 }
 
-/// What is to be done next, by who is in this member's place.
+/// Chooses the next step from the member that currently has these peer URLs.
 ///
 /// # Errors
-/// That somebody has come there who was not there before.
+/// An unexpected member has appeared with them.
 pub(super) fn next_step(
     members: &[MemberRecord],
     own_urls: &[String],
@@ -162,41 +164,41 @@ pub(super) fn next_step(
 ) -> Result<Step, String> {
     let own = members
         .iter()
-        .find(|it| lead_to_the_same(&it.peer_urls, own_urls));
+        .find(|member| urls_equivalent(&member.peer_urls, own_urls));
     match own {
         None => Ok(Step::Add),
         Some(own) if Some(own.id) == leaving => Ok(Step::Remove(own.id)),
         Some(own) if own.learner && !own.is_started() => Ok(Step::Done(own.id)),
         Some(own) => Err(format!(
-            "member {:x} has just come with the peer URLs of this one: does it run elsewhere?",
+            "member {:x} has just joined with this member's peer URLs: check whether it is running elsewhere",
             own.id
         )),
     }
 }
 
-/// Asks for a change until it is taken, or for as long as it may pass that it is refused. If an answer was lost, a refusal may
-/// come from that the change was carried out: the caller looks.
-pub(super) fn change<Answer>(
-    mut ask: impl FnMut() -> Result<Answer, ClientError>,
+/// Sends a membership change, retrying temporary errors until the timeout. After a lost response, a rejection may mean that the
+/// change was already applied, so this returns `Ok` and the caller checks the member list.
+pub(super) fn change<Response>(
+    mut send: impl FnMut() -> Result<Response, ClientError>,
 ) -> Result<(), ClientError> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + RETRY_TIMEOUT;
     let mut lost = false;
     loop {
-        match ask() {
+        match send() {
             Ok(_) => return Ok(()),
-            Err(error) if error.may_pass() && Instant::now() < end => {
+            Err(error) if error.is_retryable() && Instant::now() < end => {
                 lost |= !error.is_unhealthy();
                 wait(&error);
             }
-            Err(error) if error.may_pass() || !lost => return Err(error),
+            Err(error) if error.is_retryable() || !lost => return Err(error),
             Err(_) => return Ok(()),
         }
     }
 }
 
 fn wait(error: &ClientError) {
-    crate::warn!("the cluster is not well at the moment; asking again", "error" => error.to_string());
-    std::thread::sleep(PAUSE);
+    crate::warn!("the cluster is temporarily unavailable; retrying", "error" => error.to_string());
+    std::thread::sleep(RETRY_INTERVAL);
 }
 
 fn record(member: Member) -> MemberRecord {

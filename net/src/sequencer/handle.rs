@@ -1,16 +1,16 @@
-//! A reactor's way to the sequencer and to the store: proposals, reads, barriers, pages.
+//! A reactor's handle to the sequencer and the store, used for proposals, linearizable reads and loading pages.
 
 use super::event_ring::EventRing;
 use super::pager::PagerError;
 use super::published::Published;
 use super::read_rounds::ReadRounds;
 use super::slots::{Slots, Ticket, Waiter};
-use super::store_side::{CurrentStore, Replacements, StoreSide};
+use super::store_reader::{CurrentStore, Replacements, StoreReader};
 use super::{
-    AUTH_READ, Answer, Failure, LeaseQuery, Outcome, Reply, Submission, read_id, read_of_id,
+    AUTH_READ, Failure, LeaseQuery, Outcome, Reply, SlotReply, Submission, read_id, split_read_id,
 };
 use crate::auth::{self, Access, Authentication, Proposer};
-use crate::metrics::{Count, Level, count, shift};
+use crate::metrics::{Count, Gauge, count, shift};
 use crate::reactor::{self, Full, MailboxSender, Priority};
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
@@ -24,19 +24,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Proposals of one reactor that may wait for their answers.
+/// The maximum number of pending proposals per reactor.
 const SLOTS: usize = 1 << 16;
 
-/// Looks without a leader after which streams that ask for one are ended.
-const LEADERLESS_LOOKS: u32 = 3;
+/// Streams that require a leader are closed after this many consecutive checks without one.
+const LEADERLESS_CHECKS: u32 = 3;
 
-/// A linearizable read for which the leader takes longer counts as slow: after so long etcd asks again.
+/// A ReadIndex request that takes longer than this counts as slow. etcd retries after the same time.
 const SLOW_READ: Duration = Duration::from_millis(500);
 
-/// Bytes of commands of one reactor that may be under way.
-const BYTES_UNDER_WAY: usize = 128 << 20;
+/// The maximum total size of one reactor's pending proposals.
+const MAX_PENDING_BYTES: usize = 128 << 20;
 
-/// What flags say about requests. A new flag that services go by gets its field here.
+/// The flags that affect request handling. Add a field here for each new flag that the services need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestSettings {
     /// `--max-txn-ops`.
@@ -45,11 +45,11 @@ pub(crate) struct RequestSettings {
     pub(crate) request_bytes: usize,
     /// `--compress-values`.
     pub(crate) compress_values: bool,
-    /// How long a proposal may wait: 5 s and two election timeouts.
-    pub(crate) patience: Duration,
+    /// The request timeout: 5 s plus two election timeouts.
+    pub(crate) timeout: Duration,
     /// `--election-timeout`.
     pub(crate) election: Duration,
-    /// The least time to live of a lease, in seconds.
+    /// The minimum lease TTL, in seconds.
     pub(crate) minimum_lease_ttl: i64,
     /// `--warning-unary-request-duration`.
     pub(crate) slow_request: Duration,
@@ -57,19 +57,19 @@ pub(crate) struct RequestSettings {
     pub(crate) slow_apply: Duration,
 }
 
-/// Who answers.
+/// The IDs of this server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServerIdentity {
-    /// The cluster.
+    /// The cluster ID.
     pub(crate) cluster: u64,
-    /// This member.
+    /// The member ID.
     pub(crate) member: u64,
-    /// The member mixed with a number drawn at this start.
+    /// The member ID XORed with a random number chosen at startup, so that request IDs differ between restarts.
     pub(crate) request_nonce: u64,
 }
 
-/// Everything that the services of one reactor need. One for each reactor.
-pub(crate) struct Gate {
+/// The services' access to the sequencer and the store. Each reactor has one.
+pub(crate) struct SequencerHandle {
     pub(crate) identity: ServerIdentity,
     pub(crate) settings: RequestSettings,
     pub(crate) published: Arc<Published>,
@@ -89,8 +89,8 @@ pub(crate) struct Gate {
     pub(crate) access: Access,
 }
 
-impl Gate {
-    /// A gate for the reactor with this index.
+impl SequencerHandle {
+    /// Creates the handle for the reactor with index `reactor`.
     #[allow(clippy::too_many_arguments)]
     pub(crate) fn new(
         reactor: usize,
@@ -98,12 +98,12 @@ impl Gate {
         settings: RequestSettings,
         published: Arc<Published>,
         events: Arc<EventRing>,
-        store: StoreSide,
+        store: StoreReader,
         replacements: Arc<Replacements>,
         sequencer: MailboxSender<Submission>,
         authentication: Arc<Authentication>,
     ) -> Self {
-        Gate {
+        SequencerHandle {
             identity,
             settings,
             published,
@@ -112,7 +112,7 @@ impl Gate {
             store: CurrentStore::new(store),
             replacements,
             sequencer,
-            slots: RefCell::new(Slots::new(SLOTS, BYTES_UNDER_WAY)),
+            slots: RefCell::new(Slots::new(SLOTS, MAX_PENDING_BYTES)),
             reads: RefCell::default(),
             auth_reads: RefCell::default(),
             auth_confirmed_at: Cell::new(None),
@@ -122,12 +122,12 @@ impl Gate {
         }
     }
 
-    /// The store in use. Whoever keeps something of it keeps this, too: another one may take its place.
-    pub(crate) fn store(&self) -> Rc<StoreSide> {
+    /// The current store. A snapshot can replace it, so callers must hold on to it for as long as they use its pins or pages.
+    pub(crate) fn store(&self) -> Rc<StoreReader> {
         self.store.get(self.reactor, &self.replacements)
     }
 
-    /// The header of an answer at `revision`.
+    /// Builds a response header for `revision`.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.identity.cluster,
@@ -137,7 +137,7 @@ impl Gate {
         }
     }
 
-    /// Checks and proposes a command; `waiter` gets the outcome, now or later.
+    /// Validates and proposes a command. `waiter` is called with the outcome, possibly before this returns.
     pub(crate) fn propose_with(
         &self,
         proposer: Proposer<'_>,
@@ -145,19 +145,19 @@ impl Gate {
         priority: Priority,
         waiter: impl FnOnce(Outcome) + 'static,
     ) {
-        let caller = match self.accept(proposer, body) {
+        let caller = match self.validate(proposer, body) {
             Ok(caller) => caller,
             Err(failure) => return waiter(Err(failure)),
         };
         let bytes = size::message_bytes(body);
-        shift(Level::ProposalsPending, 1);
+        shift(Gauge::ProposalsPending, 1);
         let waiter: Waiter = Box::new(move |reply| {
-            shift(Level::ProposalsPending, -1);
+            shift(Gauge::ProposalsPending, -1);
             let has_failed = !matches!(reply, Ok(_) | Err(Failure::Refused(_)));
             count(Count::ProposalsFailed, u64::from(has_failed));
             waiter(match reply {
                 Ok(Reply::Applied(applied)) => Ok(applied),
-                Ok(_) => unreachable!("a proposal is answered by what was applied"),
+                Ok(_) => unreachable!("a proposal gets an `Applied` reply"),
                 Err(failure) => Err(failure),
             });
         });
@@ -204,7 +204,7 @@ impl Gate {
         }
     }
 
-    /// Checks and proposes a command, and waits for the outcome.
+    /// Validates and proposes a command, and waits for the outcome.
     pub(crate) fn propose(
         &self,
         proposer: Proposer<'_>,
@@ -218,8 +218,8 @@ impl Gate {
         async move { receiver.await.unwrap_or(Err(Failure::Stopped)) }
     }
 
-    /// Asks something about leases.
-    pub(crate) async fn ask_about_leases(&self, query: LeaseQuery) -> Result<Reply, Failure> {
+    /// Sends a lease query to the sequencer and waits for the reply.
+    pub(crate) async fn query_leases(&self, query: LeaseQuery) -> Result<Reply, Failure> {
         self.published.check_serving()?;
         let (sender, receiver) = super::oneshot::oneshot();
         let waiter: Waiter = Box::new(move |reply| sender.send(reply));
@@ -238,7 +238,7 @@ impl Gate {
         receiver.await.unwrap_or(Err(Failure::Stopped))
     }
 
-    /// Returns when the space is given back that the compaction at this revision gave up.
+    /// Waits until the compaction at `revision` has freed its space.
     pub(crate) async fn await_compaction(&self, revision: i64) -> Result<(), Failure> {
         while self.published.compaction_finished() < revision {
             self.published.check_serving()?;
@@ -247,8 +247,8 @@ impl Gate {
         Ok(())
     }
 
-    /// What etcd checks before it proposes, in its order. Answers in whose name that is.
-    fn accept(
+    /// Runs the checks that etcd runs before proposing, in the same order. Returns the authenticated caller.
+    fn validate(
         &self,
         proposer: Proposer<'_>,
         body: &Body<'_>,
@@ -271,12 +271,12 @@ impl Gate {
         Ok(caller)
     }
 
-    /// Index of the reactor.
+    /// The index of this reactor.
     pub(super) fn reactor(&self) -> usize {
         self.reactor
     }
 
-    /// Reserves a slot for an answer; the waiter comes back if there is none.
+    /// Reserves a reply slot. Returns the waiter as the error if no slot is free.
     pub(super) fn reserve(
         &self,
         waiter: Waiter,
@@ -286,7 +286,7 @@ impl Gate {
         self.slots.borrow_mut().reserve(waiter, bytes, now)
     }
 
-    /// Sends to the sequencer.
+    /// Sends a submission to the sequencer.
     pub(super) fn send(
         &self,
         priority: Priority,
@@ -295,7 +295,7 @@ impl Gate {
         self.sequencer.send(priority, submission)
     }
 
-    /// Fails what waits in a slot.
+    /// Frees a slot and fails its waiter.
     pub(super) fn abandon(&self, ticket: Ticket, failure: Failure) {
         let waiter = self.slots.borrow_mut().take(ticket);
         if let Some(waiter) = waiter {
@@ -303,43 +303,42 @@ impl Gate {
         }
     }
 
-    /// Hands an answer of the sequencer to whom it belongs.
-    pub(crate) fn deliver(&self, answer: Answer) {
-        let waiter = self
-            .slots
-            .borrow_mut()
-            .take(Ticket::unpack(answer.sequence));
+    /// Delivers a reply from the sequencer to its waiter.
+    pub(crate) fn deliver(&self, reply: SlotReply) {
+        let waiter = self.slots.borrow_mut().take(Ticket::unpack(reply.sequence));
         if let Some(waiter) = waiter {
-            self.applying_ms.set(answer.applying_ms);
-            waiter(answer.reply);
+            self.applying_ms.set(reply.applying_ms);
+            waiter(reply.reply);
         }
     }
 
-    /// How long the command was being applied whose answer is being given out, if that took long.
+    /// How long the command whose reply is being delivered took to apply. Only reported for slow commands.
     pub(crate) fn applying(&self) -> Duration {
         Duration::from_millis(self.applying_ms.get().into())
     }
 
-    /// Looks after what nobody asks for, now and then: fails the requests that have waited too long, and all of them when
-    /// nobody will answer any more; and lets go of a store in whose place there is another one.
-    pub(crate) fn look_after(&self, now: Instant) {
+    /// Periodic housekeeping. Fails the requests that have timed out, or all requests if the sequencer has stopped, and releases a
+    /// store that a snapshot has replaced.
+    pub(crate) fn housekeep(&self, now: Instant) {
         drop(self.store());
         let ended = self.published.check_serving().err();
-        let patience = match ended {
+        let timeout = match ended {
             Some(_) => Duration::ZERO,
-            None => self.settings.patience,
+            None => self.settings.timeout,
         };
-        let expired = self.slots.borrow_mut().expire(now, patience);
+        let expired = self.slots.borrow_mut().expire(now, timeout);
         for (waiter, since) in expired {
-            waiter(Err(ended.clone().unwrap_or_else(|| self.why_late(since))));
+            waiter(Err(ended
+                .clone()
+                .unwrap_or_else(|| self.timeout_cause(since))));
         }
         let failure = ended.unwrap_or(Failure::TimedOut);
-        self.reads.borrow_mut().expire(now, patience, &failure);
-        self.auth_reads.borrow_mut().expire(now, patience, &failure);
+        self.reads.borrow_mut().expire(now, timeout, &failure);
+        self.auth_reads.borrow_mut().expire(now, timeout, &failure);
     }
 
-    /// Why a request that waits since then was not answered, as far as one can tell: etcd's rules, in its order.
-    fn why_late(&self, since: Instant) -> Failure {
+    /// The most likely cause of the timeout of a request that has been pending since `since`. Uses etcd's rules, in the same order.
+    fn timeout_cause(&self, since: Instant) -> Failure {
         let published = &self.published;
         if published
             .leaderless_since()
@@ -363,24 +362,25 @@ impl Gate {
                 active.is_some_and(|active| active <= since)
             }
         };
-        match connected {
-            true => Failure::TimedOut,
-            false => Failure::ConnectionLost,
+        if connected {
+            Failure::TimedOut
+        } else {
+            Failure::ConnectionLost
         }
     }
 
-    /// Returns when a read from the published root sees every write acknowledged before this was called.
+    /// Waits until the published root contains every write that was acknowledged before this call.
     pub(crate) async fn linearizable(&self) -> Result<(), Failure> {
         self.published.check_serving()?;
-        // A single voter answers from its published root.
+        // A single voter can serve reads from its published root without ReadIndex.
         if self.published.reads_are_linearizable() {
             return Ok(());
         }
-        let asked = Instant::now();
-        let receiver = self.reads.borrow_mut().join(asked);
-        self.ask_for_reads(&self.reads, 0);
+        let requested = Instant::now();
+        let receiver = self.reads.borrow_mut().join(requested);
+        self.send_read_index(&self.reads, 0);
         let outcome = receiver.await.unwrap_or(Err(Failure::Stopped));
-        let is_slow = asked.elapsed() > SLOW_READ;
+        let is_slow = requested.elapsed() > SLOW_READ;
         count(Count::SlowReadIndexes, u64::from(is_slow));
         count(Count::ReadIndexesFailed, u64::from(outcome.is_err()));
         outcome
@@ -396,14 +396,14 @@ impl Gate {
         }
         let requested = Instant::now();
         let receiver = self.auth_reads.borrow_mut().join(requested);
-        self.ask_for_reads(&self.auth_reads, AUTH_READ);
+        self.send_read_index(&self.auth_reads, AUTH_READ);
         match receiver.await.unwrap_or(Err(Failure::Stopped)) {
             Ok(()) => {
                 let latest = self.auth_confirmed_at.get().max(Some(requested));
                 self.auth_confirmed_at.set(latest);
                 Ok(())
             }
-            Err(Failure::TimedOut) => Err(self.why_late(requested)),
+            Err(Failure::TimedOut) => Err(self.timeout_cause(requested)),
             Err(failure) => Err(failure),
         }
     }
@@ -415,7 +415,7 @@ impl Gate {
     }
 
     /// Sends the next ReadIndex request of `rounds`, if one may be sent. `kind` is 0 or [`AUTH_READ`].
-    fn ask_for_reads(&self, rounds: &RefCell<ReadRounds>, kind: u64) {
+    fn send_read_index(&self, rounds: &RefCell<ReadRounds>, kind: u64) {
         let begun = rounds.borrow_mut().begin();
         let Some(number) = begun else {
             return;
@@ -429,37 +429,38 @@ impl Gate {
         let sent = self.sequencer.send(priority, Submission::Read { id });
         if sent.is_err() {
             let mut rounds = rounds.borrow_mut();
-            rounds.refuse(number, &Failure::TooManyRequests);
+            rounds.fail(number, &Failure::TooManyRequests);
         }
     }
 
-    /// The sequencer has answered these ReadIndex requests.
+    /// Wakes the reads of these completed ReadIndex requests, and sends the next requests.
     pub(crate) fn readable(&self, ids: &[u64]) {
         for id in ids {
-            let (_, number) = read_of_id(*id);
+            let (_, number) = split_read_id(*id);
             let rounds = match number & AUTH_READ {
                 0 => &self.reads,
                 _ => &self.auth_reads,
             };
-            rounds.borrow_mut().answer(number & !AUTH_READ);
+            rounds.borrow_mut().complete(number & !AUTH_READ);
         }
-        self.ask_for_reads(&self.reads, 0);
-        self.ask_for_reads(&self.auth_reads, AUTH_READ);
+        self.send_read_index(&self.reads, 0);
+        self.send_read_index(&self.auth_reads, AUTH_READ);
     }
 
-    /// Returns when no leader was known at three looks in a row, an election timeout apart, as in etcd.
+    /// Returns once three consecutive checks, an election timeout apart, have found no leader. etcd does the same.
     pub(crate) async fn leaderless(&self) {
-        let mut looks = 0;
-        while looks < LEADERLESS_LOOKS {
+        let mut checks = 0;
+        while checks < LEADERLESS_CHECKS {
             reactor::sleep(self.settings.election).await;
-            looks = match self.published.leader() {
-                0 => looks + 1,
+            checks = match self.published.leader() {
+                0 => checks + 1,
                 _ => 0,
             };
         }
     }
 
-    /// Runs an operation on the store until it needs no more pages. `operation` opens its own view each time.
+    /// Runs a read operation, loading the pages that it misses and retrying until it completes. `operation` opens a new view on
+    /// each attempt.
     pub(crate) async fn read<T>(
         &self,
         mut operation: impl FnMut(&Reader) -> PageOutcome<T>,
@@ -473,8 +474,8 @@ impl Gate {
         }
     }
 
-    /// Removes the reason for which an operation has just stopped on the store that [`Gate::store`] gave it. To be
-    /// awaited at once: after another task has run, the last store may be another one.
+    /// Resolves a [`Stop`] from an operation on the store that [`SequencerHandle::store`] just returned. Await this immediately: once another
+    /// task has run, the store may have been replaced.
     pub(crate) async fn resolve(&self, stop: Stop) -> Result<(), Failure> {
         self.store.last().resolve(stop).await
     }
@@ -483,7 +484,7 @@ impl Gate {
 impl From<PagerError> for Failure {
     fn from(error: PagerError) -> Self {
         match error {
-            PagerError::Damage(damage) => Failure::Damaged(damage.to_string().into()),
+            PagerError::Corrupt(damage) => Failure::Corrupt(damage.to_string().into()),
             PagerError::Busy => Failure::TooManyRequests,
             PagerError::Panicked => Failure::TimedOut,
             PagerError::Stopped => Failure::Stopped,

@@ -1,12 +1,12 @@
-//! What a rebuild does to the directories. The new directory `member` is prepared as `member.new`, with a plan in it before the
-//! cluster is changed and with the note of bootstrap afterwards; then the old data is given other names, and the new
+//! The directory changes of a rebuild. The new `member` directory is prepared as `member.new`. It contains a plan before the
+//! cluster is changed, and the bootstrap record afterwards. The old data is then quarantined under a new name, and the new
 //! directory takes its place.
 //!
-//! A directory `--wal-dir` is often a mount point, or lies where only root may make others. So what is in it moves into a
-//! directory inside it.
+//! `--wal-dir` is often a mount point, or its parent is writable only by root, so the WAL files are moved into a subdirectory of
+//! it.
 
 use crate::bootstrap::Bootstrap;
-use crate::storage::{FatalError, Use, make_directory, sync_parent};
+use crate::storage::{FatalError, LockKind, make_directory, sync_parent};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -14,25 +14,25 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The member's directory in the data directory, and what is prepared beside it.
+/// The member's subdirectory of the data directory, and its prepared replacement.
 const MEMBER: &str = "member";
 const NEXT: &str = "member.new";
 
-/// Where a rebuild puts the old data.
+/// Where a rebuild moves the old data.
 #[derive(Debug)]
-pub(super) struct Aside<'a> {
+pub(super) struct Quarantine<'a> {
     data: &'a Path,
-    /// The directory of the log, if it lies elsewhere.
+    /// The WAL directory, if `--wal-dir` is set.
     wal: Option<&'a Path>,
-    /// What the old data is called from now on.
+    /// The name suffix of the quarantined data.
     label: String,
 }
 
-impl<'a> Aside<'a> {
-    /// Finds out whether the data can be put aside, and leaves the plan; it is durable when this returns.
+impl<'a> Quarantine<'a> {
+    /// Checks that the data can be moved, and durably writes the plan.
     ///
     /// # Errors
-    /// Why it cannot, for the operator. The data is as it was.
+    /// Why the data cannot be moved, as a message for the operator. The data is unchanged.
     pub(super) fn prepare(
         data: &'a Path,
         wal: Option<&'a Path>,
@@ -45,25 +45,25 @@ impl<'a> Aside<'a> {
         };
         if member.is_symlink() {
             return Err(format!(
-                "{} is a symbolic link, and its successor would not lie where it leads: keep the whole data directory there, and \
-                 name that with --data-dir",
+                "{} is a symbolic link, and its replacement would not be created at the link's target: move the whole data \
+                 directory there and set --data-dir to it",
                 member.display()
             ));
         }
         let mounted = is_mount_point(data, &member).map_err(failed(&member))?;
         if mounted {
             return Err(format!(
-                "{} is a mount point, which cannot be given another name: mount {} instead",
+                "{} is a mount point and cannot be renamed: mount {} instead",
                 member.display(),
                 data.display()
             ));
         }
-        let aside = Aside {
+        let quarantine = Quarantine {
             data,
             wal,
             label: free_label(data, wal),
         };
-        if let Some(folder) = aside.wal_folder() {
+        if let Some(folder) = quarantine.wal_folder() {
             make_private(&folder)
                 .and_then(|()| std::fs::remove_dir(&folder))
                 .map_err(failed(&folder))?;
@@ -72,17 +72,17 @@ impl<'a> Aside<'a> {
         make_directory(&next).map_err(|error| error.to_string())?;
         plan.plan(&next).map_err(|error| error.to_string())?;
         sync_parent(&next).map_err(failed(&next))?;
-        Ok(aside)
+        Ok(quarantine)
     }
 
-    /// Leaves the note for the start to come, and gives the old data other names. Answers where it is.
+    /// Writes the bootstrap record for the next start and quarantines the old data. Returns the paths of the old data.
     ///
     /// # Errors
-    /// Those of the disk. It can be done again.
-    pub(super) fn carry_out(&self, bootstrap: &Bootstrap) -> io::Result<Vec<PathBuf>> {
+    /// An I/O error. The rebuild can be retried.
+    pub(super) fn commit(&self, bootstrap: &Bootstrap) -> io::Result<Vec<PathBuf>> {
         let (member, next) = (self.data.join(MEMBER), self.data.join(NEXT));
-        let noted = bootstrap.note_instead_of_plan(&next);
-        noted.map_err(io::Error::other)?;
+        let saved = bootstrap.replace_plan(&next);
+        saved.map_err(io::Error::other)?;
         let mut kept = Vec::new();
         if let (Some(wal), Some(folder)) = (self.wal, self.wal_folder())
             && move_files(wal, &folder)?
@@ -91,41 +91,41 @@ impl<'a> Aside<'a> {
         }
         let old = self.data.join(format!("{MEMBER}.{}", self.label));
         std::fs::rename(&member, &old)?;
-        // If this is not reached, the next start, or the next rebuild, does it.
+        // After a crash here, the next start or rebuild performs this rename.
         std::fs::rename(&next, &member)?;
         sync_parent(&member)?;
         kept.push(old);
         Ok(kept)
     }
 
-    /// Where a log goes that lies outside the data directory.
+    /// The quarantine directory for a WAL outside the data directory.
     fn wal_folder(&self) -> Option<PathBuf> {
         self.wal.map(|wal| wal.join(&self.label))
     }
 }
 
-/// What an earlier rebuild has prepared without coming to its end.
+/// The record or plan of an earlier rebuild that did not finish.
 pub(super) fn prepared(data: &Path) -> Option<Bootstrap> {
     Bootstrap::prepared(&data.join(NEXT)).unwrap_or_default()
 }
 
-/// Finishes a rebuild that ended between its last two steps: when the old directory was gone and the new one not yet in its
-/// place.
+/// Finishes a rebuild that was interrupted between its last two steps: after the old directory was moved and before the new one was
+/// renamed.
 ///
 /// # Errors
-/// Why that is not possible, for the operator.
+/// Why the rebuild cannot be finished.
 pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
     let (member, next) = (data.join(MEMBER), data.join(NEXT));
     if member.symlink_metadata().is_ok() || !next.is_dir() {
         return Ok(());
     }
-    let noted = Bootstrap::noted(&next).map_err(|error| {
+    let saved = Bootstrap::load(&next).map_err(|error| {
         let next = next.display();
         FatalError::NeedsRepair(format!(
             "a rebuild was interrupted: {error}. Remove {next}, and run `reeve rebuild` again"
         ))
     })?;
-    if noted.is_none() {
+    if saved.is_none() {
         return Ok(());
     }
     let renamed = std::fs::rename(&next, &member).and_then(|()| sync_parent(&member));
@@ -137,24 +137,24 @@ pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
     })
 }
 
-/// Refuses to let a member begin on an empty directory while a rebuild is under way there: it would take the place that the
-/// rebuild has made, or was about to make, and would not know that it was rebuilt.
+/// Refuses to bootstrap a member on an empty directory that contains an unfinished rebuild. The member would take the ID that the
+/// rebuild has added, or was about to add, without knowing that it was rebuilt.
 ///
 /// # Errors
 /// What the operator should do.
-pub(crate) fn check_unprepared(data: &Path) -> Result<(), FatalError> {
+pub(crate) fn check_no_pending_rebuild(data: &Path) -> Result<(), FatalError> {
     let next = data.join(NEXT);
     match Bootstrap::prepared(&next) {
         Ok(None) => Ok(()),
         Ok(Some(_)) | Err(_) => Err(FatalError::NeedsRepair(format!(
-            "a rebuild was interrupted and left {} behind. Run `reeve rebuild` again, with the flags of this start; or remove that \
-             directory, if this is to be a new member. Nothing was changed",
+            "a rebuild was interrupted and left {} behind. Run `reeve rebuild` again with the same flags, or remove that \
+             directory to start a new member. Nothing was changed",
             next.display()
         ))),
     }
 }
 
-/// Whether something else is mounted on a directory than on the one that it lies in.
+/// Whether `path` is on a different mount than `parent`.
 pub(super) fn is_mount_point(parent: &Path, path: &Path) -> io::Result<bool> {
     let mount = |path: &Path, flags| -> io::Result<u64> {
         Ok(statx(CWD, path, flags, StatxFlags::MNT_ID)?.stx_mnt_id)
@@ -162,7 +162,7 @@ pub(super) fn is_mount_point(parent: &Path, path: &Path) -> io::Result<bool> {
     Ok(mount(parent, AtFlags::empty())? != mount(path, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// A name for the old data that nothing has yet.
+/// An unused name suffix for the old data.
 fn free_label(data: &Path, wal: Option<&Path>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let mut seconds = now.map_or(0, |now| now.as_secs());
@@ -177,13 +177,13 @@ fn free_label(data: &Path, wal: Option<&Path>) -> String {
     }
 }
 
-/// Moves all files of a directory, but not what it has of directories. Whether there was one.
+/// Moves all files of a directory, but not its subdirectories. Returns whether there were any.
 fn move_files(from: &Path, to: &Path) -> io::Result<bool> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        // The lock is this process's, and no part of the log.
-        if !entry.file_type()?.is_dir() && entry.file_name() != Use::Log.file() {
+        // This process holds the lock file, which is not part of the WAL.
+        if !entry.file_type()?.is_dir() && entry.file_name() != LockKind::Log.file() {
             files.push(entry.file_name());
         }
     }
@@ -199,7 +199,7 @@ fn move_files(from: &Path, to: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Makes a directory that is not there yet, for this user alone.
+/// Creates a new directory with mode 0700.
 fn make_private(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }

@@ -1,8 +1,8 @@
-//! The note of how a member came into its cluster, beside its log.
+//! The bootstrap record, a file next to the WAL that says how a member entered its cluster.
 //!
-//! The log tells who a member is from the moment on at which it exists, but with whom it began only once the first entries are
-//! in it. A member that is stopped in between goes on from this note: the flags may not tell again what a search has found.
-//! Afterwards the note tells that there was a log, should it be lost.
+//! The WAL contains the member's identity from the start, but its initial peers only once the first entries are written. A member
+//! that is stopped in between resumes from this record, because discovery may not give the same result again. Later, the record
+//! proves that a WAL existed, in case it is lost.
 
 use super::{Bootstrap, Rebuilt};
 use crate::peer::http::{read_listing, write_listing};
@@ -11,124 +11,123 @@ use serde_json::Value;
 use std::io;
 use std::path::Path;
 
-/// Its name in the directory `member`.
+/// The record's file name in the `member` directory.
 const NAME: &str = "reeve.entrance";
 
-/// The name of what a rebuild notes before it changes anything, in the directory that it prepares.
+/// The file name of the plan that a rebuild writes into its new directory before it changes anything.
 const PLAN_NAME: &str = "reeve.rebuild";
 
-/// The version of its form.
+/// The version of the file format.
 const VERSION: u64 = 1;
 
-/// A note cannot be used.
+/// Why a bootstrap record cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum NoteError {
-    /// The disk refuses.
+pub enum RecordError {
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Disk {
-        /// The note.
+        /// The path of the record.
         path: String,
-        /// What the system answered.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It is damaged.
+    /// The record cannot be parsed.
     #[error("{path}: {why}")]
     Unreadable {
-        /// The note.
+        /// The path of the record.
         path: String,
-        /// What is wrong with it.
+        /// The parse error.
         why: String,
     },
 }
 
 impl Bootstrap {
-    /// Writes the note; it is durable when this returns.
+    /// Durably writes the bootstrap record.
     ///
     /// # Errors
-    /// [`NoteError::Disk`].
-    pub fn note(&self, directory: &Path) -> Result<(), NoteError> {
+    /// [`RecordError::Disk`].
+    pub fn save(&self, directory: &Path) -> Result<(), RecordError> {
         self.write(&directory.join(NAME))
     }
 
-    /// Notes that the member has a log from now on, unless that is noted there already.
+    /// Records that the member now has a WAL, unless the record already says so.
     ///
     /// # Errors
-    /// [`NoteError::Disk`].
-    pub fn note_begun(&self, directory: &Path) -> Result<(), NoteError> {
-        let is_noted = |noted: &Bootstrap| {
-            noted.begun && noted.cluster == self.cluster && noted.member == self.member
+    /// [`RecordError::Disk`].
+    pub fn mark_wal_created(&self, directory: &Path) -> Result<(), RecordError> {
+        let is_noted = |saved: &Bootstrap| {
+            saved.begun && saved.cluster == self.cluster && saved.member == self.member
         };
-        // One that cannot be read is of no use either.
-        if Self::noted(directory).is_ok_and(|noted| noted.as_ref().is_some_and(is_noted)) {
+        // An unreadable record is overwritten.
+        if Self::load(directory).is_ok_and(|saved| saved.as_ref().is_some_and(is_noted)) {
             return Ok(());
         }
         let begun = Bootstrap {
             begun: true,
             ..self.clone()
         };
-        begun.note(directory)
+        begun.save(directory)
     }
 
-    /// Reads the note, if there is one.
+    /// Reads the bootstrap record, if there is one.
     ///
     /// # Errors
-    /// [`NoteError`].
-    pub fn noted(directory: &Path) -> Result<Option<Self>, NoteError> {
+    /// [`RecordError`].
+    pub fn load(directory: &Path) -> Result<Option<Self>, RecordError> {
         Self::read(&directory.join(NAME))
     }
 
-    /// Writes down what a rebuild is about to do; it is durable when this returns. The id is that of the member that is
-    /// replaced.
+    /// Durably writes the plan of a rebuild. The member ID in it is that of the member being replaced.
     ///
     /// # Errors
-    /// [`NoteError::Disk`].
-    pub(super) fn plan(&self, directory: &Path) -> Result<(), NoteError> {
+    /// [`RecordError::Disk`].
+    pub(super) fn plan(&self, directory: &Path) -> Result<(), RecordError> {
         self.write(&directory.join(PLAN_NAME))?;
-        // That of an earlier rebuild, whose place this one does not take.
+        // Remove any record left by an earlier rebuild, whose ID this one must not use.
         remove(&directory.join(NAME))
     }
 
-    /// Writes the note of what a rebuild has done, in the place of its plan; it is durable when this returns.
+    /// Durably replaces the plan of a rebuild with the new member's bootstrap record.
     ///
     /// # Errors
-    /// [`NoteError::Disk`].
-    pub(super) fn note_instead_of_plan(&self, directory: &Path) -> Result<(), NoteError> {
-        self.note(directory)?;
+    /// [`RecordError::Disk`].
+    pub(super) fn replace_plan(&self, directory: &Path) -> Result<(), RecordError> {
+        self.save(directory)?;
         remove(&directory.join(PLAN_NAME))
     }
 
-    /// What a rebuild has prepared in this directory and not brought to its end: its note, or else its plan.
+    /// The state of an unfinished rebuild in this directory: its bootstrap record, or else its plan.
     ///
     /// # Errors
-    /// [`NoteError`].
-    pub(super) fn prepared(directory: &Path) -> Result<Option<Self>, NoteError> {
-        match Self::noted(directory)? {
-            Some(noted) => Ok(Some(noted)),
+    /// [`RecordError`].
+    pub(super) fn prepared(directory: &Path) -> Result<Option<Self>, RecordError> {
+        match Self::load(directory)? {
+            Some(saved) => Ok(Some(saved)),
             None => Self::read(&directory.join(PLAN_NAME)),
         }
     }
 
-    fn write(&self, path: &Path) -> Result<(), NoteError> {
-        write_durably(path, self.to_text().as_bytes()).map_err(|source| NoteError::Disk {
+    fn write(&self, path: &Path) -> Result<(), RecordError> {
+        write_durably(path, self.to_text().as_bytes()).map_err(|source| RecordError::Disk {
             path: path.display().to_string(),
             source,
         })
     }
 
-    fn read(path: &Path) -> Result<Option<Self>, NoteError> {
+    fn read(path: &Path) -> Result<Option<Self>, RecordError> {
         let shown = || path.display().to_string();
         let text = match std::fs::read(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => {
-                return Err(NoteError::Disk {
+                return Err(RecordError::Disk {
                     path: shown(),
                     source,
                 });
             }
         };
         let read = Self::from_text(&text);
-        let read = read.map_err(|why| NoteError::Unreadable { path: shown(), why });
+        let read = read.map_err(|why| RecordError::Unreadable { path: shown(), why });
         read.map(Some)
     }
 
@@ -157,7 +156,7 @@ impl Bootstrap {
         let id = |name: &str| {
             let text = value.get(name).and_then(Value::as_str);
             let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-            id.ok_or_else(|| format!("{name} is no id"))
+            id.ok_or_else(|| format!("{name} is not a valid ID"))
         };
         let list = |name: &str| {
             let list = value.get(name).unwrap_or(&Value::Null).to_string();
@@ -167,14 +166,12 @@ impl Bootstrap {
             Some(Value::Null) => None,
             Some(Value::String(role)) if role == "voter" => Some(Rebuilt::Voter),
             Some(Value::String(role)) if role == "learner" => Some(Rebuilt::Learner),
-            _ => return Err("it does not tell whether the member was rebuilt".to_owned()),
+            _ => return Err("invalid value for rebuilt".to_owned()),
         };
         let begun = match value.get("begun") {
-            // As written by early releases.
+            // Early releases did not write this field.
             None => false,
-            Some(begun) => begun
-                .as_bool()
-                .ok_or("it does not tell whether there was a log")?,
+            Some(begun) => begun.as_bool().ok_or("invalid value for begun")?,
         };
         Ok(Bootstrap {
             cluster: id("cluster")?,
@@ -187,13 +184,13 @@ impl Bootstrap {
     }
 }
 
-/// Removes a file, if it is there, for good.
-fn remove(path: &Path) -> Result<(), NoteError> {
+/// Durably removes a file if it exists.
+fn remove(path: &Path) -> Result<(), RecordError> {
     let removed = match std::fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         removed => removed.and_then(|()| sync_parent(path)),
     };
-    removed.map_err(|source| NoteError::Disk {
+    removed.map_err(|source| RecordError::Disk {
         path: path.display().to_string(),
         source,
     })
@@ -221,73 +218,73 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_is_read() {
+    fn a_record_round_trips() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(Bootstrap::noted(directory.path()).unwrap(), None);
+        assert_eq!(Bootstrap::load(directory.path()).unwrap(), None);
         for rebuilt in [None, Some(Rebuilt::Voter), Some(Rebuilt::Learner)] {
             let bootstrap = Bootstrap {
                 rebuilt,
                 ..bootstrap()
             };
-            bootstrap.note(directory.path()).unwrap();
-            let noted = Bootstrap::noted(directory.path()).unwrap();
-            assert_eq!(noted, Some(bootstrap));
+            bootstrap.save(directory.path()).unwrap();
+            let saved = Bootstrap::load(directory.path()).unwrap();
+            assert_eq!(saved, Some(bootstrap));
         }
     }
 
     #[test]
-    fn a_note_tells_that_there_was_a_log() {
+    fn the_record_shows_that_a_wal_existed() {
         let directory = tempfile::tempdir().unwrap();
-        let noted = || Bootstrap::noted(directory.path()).unwrap().unwrap();
-        bootstrap().note(directory.path()).unwrap();
-        assert!(!noted().begun);
-        noted().note_begun(directory.path()).unwrap();
+        let saved = || Bootstrap::load(directory.path()).unwrap().unwrap();
+        bootstrap().save(directory.path()).unwrap();
+        assert!(!saved().begun);
+        saved().mark_wal_created(directory.path()).unwrap();
         let begun = Bootstrap {
             begun: true,
             ..bootstrap()
         };
-        assert_eq!(noted(), begun);
-        // A note that is missing, damaged or of another member is made good by a member that returns.
+        assert_eq!(saved(), begun);
+        // A restarting member replaces a record that is missing, corrupt or from another member.
         let path = directory.path().join(NAME);
         let other = Bootstrap {
             member: 9,
             ..begun.clone()
         };
         for bad in [None, Some("damaged"), Some(&*other.to_text())] {
-            let spoilt = match bad {
+            let result = match bad {
                 None => std::fs::remove_file(&path),
                 Some(text) => std::fs::write(&path, text),
             };
-            spoilt.unwrap();
-            begun.note_begun(directory.path()).unwrap();
-            assert_eq!(noted(), begun);
+            result.unwrap();
+            begun.mark_wal_created(directory.path()).unwrap();
+            assert_eq!(saved(), begun);
         }
-        // Of an early release.
+        // A record from an early release.
         let old = bootstrap().to_text().replace("\"begun\":false,", "");
         assert_eq!(Bootstrap::from_text(old.as_bytes()), Ok(bootstrap()));
     }
 
     #[test]
-    fn what_a_rebuild_has_done_counts_more_than_what_it_planned() {
+    fn the_record_of_a_rebuild_takes_precedence_over_its_plan() {
         let directory = tempfile::tempdir().unwrap();
         let prepared = || Bootstrap::prepared(directory.path()).unwrap();
-        let noted = || Bootstrap::noted(directory.path()).unwrap();
+        let saved = || Bootstrap::load(directory.path()).unwrap();
         assert_eq!(prepared(), None);
         bootstrap().plan(directory.path()).unwrap();
-        assert_eq!((prepared(), noted()), (Some(bootstrap()), None));
+        assert_eq!((prepared(), saved()), (Some(bootstrap()), None));
         let done = Bootstrap {
             member: 9,
             ..bootstrap()
         };
-        done.note_instead_of_plan(directory.path()).unwrap();
+        done.replace_plan(directory.path()).unwrap();
         assert_eq!(prepared(), Some(done));
-        // Once more, for another one.
+        // A second rebuild starts with a new plan.
         bootstrap().plan(directory.path()).unwrap();
-        assert_eq!((prepared(), noted()), (Some(bootstrap()), None));
+        assert_eq!((prepared(), saved()), (Some(bootstrap()), None));
     }
 
     #[test]
-    fn a_damaged_note_is_refused_by_name() {
+    fn a_corrupt_record_is_rejected_with_its_file_name() {
         let directory = tempfile::tempdir().unwrap();
         let whole = bootstrap().to_text();
         for bad in [
@@ -300,7 +297,7 @@ mod tests {
             &whole.replace("\"cluster\":\"f", "\"cluster\":\"z"),
         ] {
             std::fs::write(directory.path().join(NAME), bad).unwrap();
-            let refused = Bootstrap::noted(directory.path()).unwrap_err().to_string();
+            let refused = Bootstrap::load(directory.path()).unwrap_err().to_string();
             assert!(refused.contains(NAME), "{refused}");
         }
     }

@@ -1,4 +1,4 @@
-//! What a member that has a log asks the others before it serves.
+//! The checks that a restarting member runs against its peers before it serves.
 
 use super::Member;
 use crate::bootstrap::{force_new_cluster, initial_check};
@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Member {
-    /// Whether `--force-new-cluster` is carried out. Blocks while the others are asked.
-    pub(super) fn decide_to_stand_alone(&self, storage: &mut Storage) -> Result<(), String> {
+    /// Decides whether `--force-new-cluster` takes effect. Blocks while it queries the peers.
+    pub(super) fn decide_force_new_cluster(&self, storage: &mut Storage) -> Result<(), String> {
         let Storage { disk, log, store } = storage;
         let own = self.identity.member;
         let client = PeerClient {
-            // Without a leader they answer when this is over.
-            timeout: self.settings.patience + Duration::from_secs(1),
+            // Peers without a leader respond only after their request timeout.
+            timeout: self.settings.timeout + Duration::from_secs(1),
             credentials: Arc::clone(&self.credentials),
         };
         let others = || {
@@ -33,12 +33,12 @@ impl Member {
         let is_wanted = self.config.force_new_cluster && !log.created;
         let cluster = self.identity.cluster;
         let is_due =
-            force_new_cluster::is_due(is_wanted, self.directory(), cluster, &client, others)?;
-        self.stands_alone.store(is_due, Ordering::Release);
+            force_new_cluster::should_apply(is_wanted, self.directory(), cluster, &client, others)?;
+        self.forces_new_cluster.store(is_due, Ordering::Release);
         Ok(())
     }
 
-    /// The hash of what is stored, if it is to be compared with that of the peers: not on a member that has nothing yet.
+    /// The hash of the stored data, if the initial corruption check is enabled and this member has data.
     pub(super) fn hash_stored(&self, opened: &OpenedStore) -> Result<Option<KvHash>, String> {
         let is_wanted = self.config.feature_gates.initial_corrupt_check();
         if !is_wanted || opened.checkpoint.applied_index == 0 {
@@ -47,12 +47,12 @@ impl Member {
         crate::info!(
             "starting initial corruption check",
             "local-member-id" => format!("{:x}", self.identity.member),
-            "timeout" => self.settings.patience,
+            "timeout" => self.settings.timeout,
         );
         initial_check::hash(&opened.store.reader(), opened.store.space()).map(Some)
     }
 
-    /// Compares it. Blocks.
+    /// Compares the stored hash with those of the peers. Blocks.
     pub(super) fn check_with_peers(
         &self,
         node: &Node<TimedDisk>,
@@ -60,9 +60,9 @@ impl Member {
     ) -> Result<(), String> {
         let own = self.identity.member;
         let members = node.member_records().members.values();
-        let peers: Vec<MemberRecord> = members.filter(|it| it.id != own).cloned().collect();
+        let peers: Vec<MemberRecord> = members.filter(|member| member.id != own).cloned().collect();
         let client = PeerClient {
-            timeout: self.settings.patience,
+            timeout: self.settings.timeout,
             credentials: Arc::clone(&self.credentials),
         };
         let compared = initial_check::compare(self.identity.cluster, own, stored, &peers, &client);

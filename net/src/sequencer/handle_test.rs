@@ -1,4 +1,4 @@
-//! What a gate does without being asked.
+//! Tests of the handle's periodic housekeeping.
 
 use super::*;
 use crate::auth::{Authentication, Proposer};
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(7);
+const TIMEOUT: Duration = Duration::from_secs(7);
 
 fn store(path: &Path) -> Store {
     let mut disk = FileDisk::for_this_host().unwrap();
@@ -23,11 +23,14 @@ fn store(path: &Path) -> Store {
     opened.unwrap().store
 }
 
-fn side(store: &Store) -> StoreSide {
-    StoreSide::new(store.reader(), Pager::start(store.space(), 1).unwrap())
+fn store_reader(store: &Store) -> StoreReader {
+    StoreReader::new(store.reader(), Pager::start(store.space(), 1).unwrap())
 }
 
-fn gate(store: &Store, replacements: &Arc<Replacements>) -> (Gate, MailboxReceiver<Submission>) {
+fn handle(
+    store: &Store,
+    replacements: &Arc<Replacements>,
+) -> (SequencerHandle, MailboxReceiver<Submission>) {
     let identity = ServerIdentity {
         cluster: 1,
         member: 2,
@@ -37,7 +40,7 @@ fn gate(store: &Store, replacements: &Arc<Replacements>) -> (Gate, MailboxReceiv
         txn_operations: 128,
         request_bytes: 1 << 20,
         compress_values: true,
-        patience: PATIENCE,
+        timeout: TIMEOUT,
         election: Duration::from_secs(1),
         minimum_lease_ttl: 2,
         slow_request: Duration::from_secs(1),
@@ -48,71 +51,71 @@ fn gate(store: &Store, replacements: &Arc<Replacements>) -> (Gate, MailboxReceiv
         client: 10,
     };
     let (sender, receiver) = mailbox(capacity);
-    let gate = Gate::new(
+    let handle = SequencerHandle::new(
         0,
         identity,
         settings,
         Arc::new(Published::new(0)),
         Arc::new(EventRing::default()),
-        side(store),
+        store_reader(store),
         Arc::clone(replacements),
         sender,
         Authentication::for_tests(),
     );
-    (gate, receiver)
+    (handle, receiver)
 }
 
-/// Proposes a put; what is told of it.
-fn propose(gate: &Gate) -> Rc<RefCell<Option<Outcome>>> {
-    let told = Rc::new(RefCell::new(None));
+/// Proposes a put and returns the cell that receives its outcome.
+fn propose(handle: &SequencerHandle) -> Rc<RefCell<Option<Outcome>>> {
+    let result = Rc::new(RefCell::new(None));
     let put = Body::Put(Put {
         key: b"key",
         ..Put::default()
     });
-    let place = Rc::clone(&told);
-    gate.propose_with(Proposer::Member, &put, Priority::Client, move |outcome| {
-        *place.borrow_mut() = Some(outcome);
+    let target = Rc::clone(&result);
+    handle.propose_with(Proposer::Member, &put, Priority::Client, move |outcome| {
+        *target.borrow_mut() = Some(outcome);
     });
-    told
+    result
 }
 
 #[test]
-fn whoever_waits_is_told_when_nobody_will_answer() {
+fn pending_requests_fail_on_timeout_and_when_the_sequencer_stops() {
     let folder = tempfile::tempdir().unwrap();
     let store = store(&folder.path().join("pages"));
-    let (gate, _submissions) = gate(&store, &Arc::default());
+    let (handle, _submissions) = handle(&store, &Arc::default());
     let begin = Instant::now();
-    let late = propose(&gate);
-    gate.look_after(begin);
+    let late = propose(&handle);
+    handle.housekeep(begin);
     assert!(late.borrow().is_none());
-    gate.look_after(Instant::now() + PATIENCE);
+    handle.housekeep(Instant::now() + TIMEOUT);
     let failure = late.borrow_mut().take();
     assert!(
         matches!(failure, Some(Err(Failure::Blocked))),
         "{failure:?}"
     );
-    let waiting = propose(&gate);
-    gate.published.fail("the disk is gone".to_owned());
-    gate.look_after(Instant::now());
+    let waiting = propose(&handle);
+    handle.published.fail("the disk is gone".to_owned());
+    handle.housekeep(Instant::now());
     assert_eq!(waiting.borrow_mut().take(), Some(Err(Failure::Stopped)));
     assert_eq!(
-        propose(&gate).borrow_mut().take(),
+        propose(&handle).borrow_mut().take(),
         Some(Err(Failure::Stopped))
     );
 }
 
 #[test]
-fn a_store_that_was_replaced_is_let_go_of_without_a_request() {
+fn a_replaced_store_is_released_without_a_request() {
     let folder = tempfile::tempdir().unwrap();
     let old = store(&folder.path().join("old"));
     let new = store(&folder.path().join("new"));
     let replacements = Arc::default();
-    let (gate, _submissions) = gate(&old, &replacements);
+    let (handle, _submissions) = handle(&old, &replacements);
     let pages = Arc::downgrade(old.space());
     drop(old);
-    gate.look_after(Instant::now());
+    handle.housekeep(Instant::now());
     assert!(pages.upgrade().is_some(), "it is in use");
-    replacements.replace(vec![side(&new)]);
-    gate.look_after(Instant::now());
+    replacements.replace(vec![store_reader(&new)]);
+    handle.housekeep(Instant::now());
     assert!(pages.upgrade().is_none());
 }

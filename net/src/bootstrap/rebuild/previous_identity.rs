@@ -1,0 +1,129 @@
+//! What a member's directories still reveal: its previous identity, and the state of an unfinished rebuild.
+
+use super::quarantine::prepared;
+use crate::bootstrap::{Bootstrap, Rebuilt, wal_identity};
+use crate::storage::DataDirectory;
+use reeve_engine::wal::Identity;
+use reeve_node::MemberRecord;
+use std::path::Path;
+
+#[derive(Debug)]
+pub(super) struct PreviousIdentity {
+    pub(super) log: Log,
+    /// The bootstrap record.
+    pub(super) saved: Option<Bootstrap>,
+    /// The plan or record of an unfinished rebuild.
+    pub(super) pending: Option<Bootstrap>,
+}
+
+/// The state of the member's WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Log {
+    /// There is no WAL.
+    Missing,
+    /// The WAL has this identity.
+    Of(Identity),
+    /// There is a WAL, but its identity cannot be read.
+    Unreadable,
+}
+
+impl PreviousIdentity {
+    /// Reads whatever is readable.
+    pub(super) fn read(data: &Path, directory: &DataDirectory) -> Self {
+        let log = match wal_identity(directory.write_ahead_log()) {
+            Ok(None) => Log::Missing,
+            Ok(Some(identity)) => Log::Of(identity),
+            Err(_) => Log::Unreadable,
+        };
+        PreviousIdentity {
+            log,
+            saved: Bootstrap::load(directory.member()).unwrap_or_default(),
+            pending: prepared(data),
+        }
+    }
+
+    /// The peers in the bootstrap record and in the rebuild plan.
+    pub(super) fn peers(&self) -> impl Iterator<Item = &MemberRecord> {
+        let records = self.saved.iter().chain(&self.pending);
+        records.flat_map(|record| &record.peers)
+    }
+
+    /// This member's previous ID, if known.
+    ///
+    /// # Errors
+    /// The data belongs to a different cluster.
+    pub(super) fn known(&self, cluster: u64) -> Result<Option<u64>, String> {
+        let log = match self.log {
+            Log::Of(identity) => Some((identity.cluster_id, identity.member_id)),
+            Log::Missing | Log::Unreadable => None,
+        };
+        let records = self.saved.iter().chain(&self.pending);
+        let known = log
+            .into_iter()
+            .chain(records.map(|record| (record.cluster, record.member)))
+            .next();
+        match known {
+            Some((other, _)) if other != cluster => Err(format!(
+                "the data directory belongs to cluster {other:x}, but the other members belong to cluster {cluster:x}"
+            )),
+            known => Ok(known.map(|(_, member)| member)),
+        }
+    }
+
+    /// Whether this member has certainly never run under `id`, and may therefore take it.
+    pub(super) fn never_ran_as(&self, id: u64) -> bool {
+        match self.log {
+            Log::Of(identity) => identity.member_id != id,
+            // The WAL might belong to `id`.
+            Log::Unreadable => false,
+            Log::Missing => !self.has_run(id) && (self.pending.is_some() || self.waits_as(id)),
+        }
+    }
+
+    /// Whether an earlier run has completed the rebuild for `id`.
+    pub(super) fn is_rebuilt_as(&self, id: u64) -> bool {
+        self.log == Log::Missing && self.pending.is_none() && self.waits_as(id)
+    }
+
+    /// Whether a record says that this member has, or may have, run under `id`.
+    fn has_run(&self, id: u64) -> bool {
+        let mut records = self.saved.iter().chain(&self.pending);
+        records.any(|record| record.member == id && record.begun)
+    }
+
+    fn waits_as(&self, id: u64) -> bool {
+        self.saved
+            .as_ref()
+            .is_some_and(|saved| saved.member == id && !saved.begun)
+    }
+
+    /// The role that the rebuilt member should get. `own` is the cluster's record with this member's peer URLs. Only a member that
+    /// was a voter, or was being rebuilt as one, becomes a voter.
+    pub(super) fn role(&self, own: Option<&MemberRecord>) -> Rebuilt {
+        let pending = self.pending.iter();
+        let role = match own {
+            Some(own) if !own.learner => Some(Rebuilt::Voter),
+            Some(own) => {
+                // A started learner stays a learner, unless it was itself rebuilt and is waiting for promotion.
+                let pending = pending.filter(|record| !own.is_started() || record.member == own.id);
+                let saved = self.saved.iter().filter(|record| record.member == own.id);
+                pending.chain(saved).find_map(|record| record.rebuilt)
+            }
+            None => {
+                let saved = self.saved.iter();
+                let began = saved.clone().filter(|record| started_as_voter(record));
+                pending
+                    .chain(saved)
+                    .find_map(|record| record.rebuilt)
+                    .or(began.map(|_| Rebuilt::Voter).next())
+            }
+        };
+        role.unwrap_or(Rebuilt::Learner)
+    }
+}
+
+/// Whether the member entered its cluster as a voter. Voters are never demoted.
+fn started_as_voter(saved: &Bootstrap) -> bool {
+    let mut members = saved.founders.iter().chain(&saved.peers);
+    members.any(|member| member.id == saved.member && !member.learner)
+}

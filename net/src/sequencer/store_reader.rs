@@ -1,0 +1,129 @@
+//! The reactors' read access to the store, which a snapshot from the leader can replace while requests are running.
+//!
+//! A read that started on the old store finishes on it: a task keeps its [`StoreReader`] for as long as it holds a pin or waits for
+//! pages. New reads see the new store as soon as the sequencer has published it, which is before any response based on it is sent.
+
+use super::pager::PagerError;
+use super::{Failure, Pager};
+use crate::reactor::yield_if_needed;
+use reeve_engine::btree::{Pinned, ReadView, Reader};
+use reeve_engine::pages::Stop;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Read access to one store: its published roots and its page loader.
+#[derive(Debug)]
+pub(crate) struct StoreReader {
+    reader: Reader,
+    pager: Pager,
+}
+
+impl StoreReader {
+    pub(crate) fn new(reader: Reader, pager: Pager) -> Self {
+        StoreReader { reader, pager }
+    }
+
+    /// The published roots.
+    pub(crate) fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// As [`Reader::view`].
+    pub(crate) fn view(&self) -> ReadView<'_> {
+        self.reader.view()
+    }
+
+    /// As [`Reader::pin`].
+    pub(crate) fn pin(&self) -> Pinned {
+        self.reader.pin()
+    }
+
+    /// As [`Reader::view_pinned`], for a pin of this same store.
+    pub(crate) fn view_pinned<'a>(&'a self, pin: &'a Pinned) -> Option<ReadView<'a>> {
+        self.reader.view_pinned(pin)
+    }
+
+    /// Loads the pages that an operation needs, or returns the error that stopped it.
+    pub(crate) async fn resolve(&self, stop: Stop) -> Result<(), Failure> {
+        match stop {
+            Stop::NeedPages(faults) => match self.pager.load(faults).await {
+                Err(PagerError::Corrupt(damage)) => Err(self.corrupt(&*damage)),
+                outcome => {
+                    outcome?;
+                    // Pages in the kernel's page cache load without waiting. Yield here, or a scan of a large store would
+                    // monopolize the reactor.
+                    yield_if_needed().await;
+                    Ok(())
+                }
+            },
+            Stop::Damage(damage) => Err(self.corrupt(&*damage)),
+            Stop::BadRecord(record) => Err(self.corrupt(&*record)),
+            Stop::NoSpace(_) => Err(Failure::NoSpace),
+        }
+    }
+
+    /// Reports corruption, which stops the member. Its disk cannot be trusted, and the other members have the same data.
+    fn corrupt(&self, what: &dyn std::fmt::Display) -> Failure {
+        let what = what.to_string();
+        self.pager.report_corruption(&what);
+        Failure::Corrupt(what.into())
+    }
+}
+
+/// Passes a new store from the sequencer to the reactors.
+#[derive(Debug, Default)]
+pub(crate) struct Replacements {
+    /// How many times the store has been replaced.
+    number: AtomicU64,
+    /// For each reactor, the new reader that it has not picked up yet.
+    waiting: Mutex<Vec<Option<StoreReader>>>,
+}
+
+impl Replacements {
+    /// Publishes a new store, with one reader per reactor.
+    pub(crate) fn replace(&self, readers: Vec<StoreReader>) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        *waiting = readers.into_iter().map(Some).collect();
+        self.number.fetch_add(1, Ordering::Release);
+    }
+
+    fn take(&self, reactor: usize) -> Option<StoreReader> {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.get_mut(reactor)?.take()
+    }
+}
+
+/// One reactor's current store.
+#[derive(Debug)]
+pub(crate) struct CurrentStore {
+    reader: RefCell<Rc<StoreReader>>,
+    /// The value of `Replacements::number` that this reactor saw last.
+    seen: Cell<u64>,
+}
+
+impl CurrentStore {
+    pub(crate) fn new(reader: StoreReader) -> Self {
+        CurrentStore {
+            reader: RefCell::new(Rc::new(reader)),
+            seen: Cell::new(0),
+        }
+    }
+
+    /// The current store.
+    pub(crate) fn get(&self, reactor: usize, replacements: &Replacements) -> Rc<StoreReader> {
+        let number = replacements.number.load(Ordering::Acquire);
+        if number != self.seen.replace(number)
+            && let Some(reader) = replacements.take(reactor)
+        {
+            *self.reader.borrow_mut() = Rc::new(reader);
+        }
+        Rc::clone(&self.reader.borrow())
+    }
+
+    /// The store that [`CurrentStore::get`] returned last.
+    pub(crate) fn last(&self) -> Rc<StoreReader> {
+        Rc::clone(&self.reader.borrow())
+    }
+}
