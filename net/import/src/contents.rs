@@ -59,7 +59,7 @@ pub fn take_over(
     let mut compacted = compactions.asked_for;
     if bump > 0 {
         let raised = taken.revision.checked_add(bump);
-        let raised = raised.filter(|it| *it <= schema::HIGHEST_REVISION);
+        let raised = raised.filter(|revision| *revision <= schema::HIGHEST_REVISION);
         taken.revision = raised.ok_or_else(|| {
             Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())
         })?;
@@ -87,7 +87,7 @@ fn take_over_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(),
     })
 }
 
-/// Users, roles and whether rights are asked for. The store has none.
+/// Imports the users, the roles and whether authentication is enabled. The store must have no users or roles yet.
 pub fn take_over_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
     let enabled = file.value(schema::AUTH, schema::AUTH_ENABLED)?;
     let revision = file.value(schema::AUTH, schema::AUTH_REVISION)?;

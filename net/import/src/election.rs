@@ -28,7 +28,7 @@ pub struct Position {
     pub index: u64,
 }
 
-/// How far a member has come.
+/// A member's stage in the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// It has changed none of etcd's files.

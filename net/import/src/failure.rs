@@ -1,4 +1,4 @@
-//! What goes wrong, with etcdutl's exit codes.
+//! The errors of imports and exports, with etcdutl's exit codes.
 
 use reeve_bbolt::FileError;
 use std::fmt::Display;
@@ -7,27 +7,27 @@ use std::path::{Path, PathBuf};
 /// Why a command has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The arguments make no sense together.
+    /// The arguments are inconsistent.
     #[error("{0}")]
     Arguments(String),
-    /// The members of the new cluster make no sense.
+    /// The member list of the new cluster is invalid.
     #[error("{0}")]
     Members(String),
-    /// The cluster that is taken over does not answer, or refuses.
+    /// The source cluster is unreachable, or its data or responses cannot be used.
     #[error("{0}")]
     Source(String),
-    /// There is no such form of output.
+    /// The output format is not supported.
     #[error("{0} not supported as output format")]
     Format(&'static str),
-    /// A file is no snapshot, or damaged.
+    /// A file is not a snapshot, or is corrupt.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         source: FileError,
     },
-    /// Anything else, with the file or directory that it is about.
+    /// Any other error, with the file or directory that it concerns.
     #[error("{}: {what}", path.display())]
     At {
         /// The file or directory.

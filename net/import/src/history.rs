@@ -1,16 +1,16 @@
-//! The history in a file of etcd: the records of its bucket `key`, and what its compaction has done.
+//! Reads the history from an etcd database: the records of the `key` bucket, and the compaction revisions.
 
 use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
 use reeve_bbolt::schema::{self, RevisionKey};
 use reeve_engine::mvcc::{KeyValue, NEVER_COMPACTED};
 
-/// How far compactions have come; [`NEVER_COMPACTED`] if there was none.
+/// The compaction revisions; [`NEVER_COMPACTED`] if there was no compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compactions {
-    /// Nothing is left of what this one has given up.
+    /// The last compaction that has finished deleting its revisions.
     pub finished: i64,
-    /// The last one that was asked for. Nothing before it can be read.
+    /// The last compaction that was scheduled. Earlier revisions cannot be read.
     pub asked_for: i64,
 }
 
@@ -35,7 +35,7 @@ impl Compactions {
     }
 }
 
-/// Hands out each change. One that `etcdutl snapshot restore --bump-revision` has left has no key.
+/// Calls `change` for each revision. The one that `etcdutl snapshot restore --bump-revision` adds has no key.
 pub fn each_change(
     file: &SnapshotFile,
     mut change: impl FnMut(RevisionKey, &[u8], KeyValue<'_>) -> Result<(), Failure>,
@@ -43,7 +43,7 @@ pub fn each_change(
     file.bucket(schema::KEY)?;
     file.each(schema::KEY, |key, value| {
         let revision = RevisionKey::decode(key).ok_or_else(|| file.unreadable("a revision"))?;
-        let pair = KeyValue::decode(value).ok_or_else(|| file.unreadable("a pair"))?;
-        change(revision, value, pair)
+        let kv = KeyValue::decode(value).ok_or_else(|| file.unreadable("a key-value"))?;
+        change(revision, value, kv)
     })
 }

@@ -1,4 +1,4 @@
-//! A page file that is filled, with nobody else at it.
+//! Fills a page file offline, with exclusive access.
 
 use crate::failure::Failure;
 use crate::member_files::{sizes, source};
@@ -14,35 +14,36 @@ use reeve_engine::wal::Identity;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Changed pages are written out when they take so many bytes.
+/// Dirty pages are written out when they reach this size.
 const DIRTY_BYTES: u64 = 128 << 20;
 
-/// Bytes written between two flushes.
+/// The bytes written between two fsyncs.
 const SYNC_BYTES: u64 = 64 << 20;
 
-/// Rows that a compaction looks at between two looks at memory.
-const COMPACTED_AT_ONCE: u32 = 100_000;
+/// The rows that a compaction scans between two checks of the dirty-page limit.
+const COMPACTION_BATCH: u32 = 100_000;
 
-/// Checkpoints of a store that is not complete: no server begins with it, as its log would have to begin there.
+/// The applied index and term in the checkpoints of an incomplete store. No server starts from them, because its WAL would have to
+/// begin at that index.
 const INCOMPLETE: (u64, u64) = (0, 0);
 
-/// What happens when the changed pages take too much memory.
+/// What to do when the dirty pages reach their limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Relief {
-    /// A checkpoint: whoever finds the file later begins anew.
+enum OnDirtyLimit {
+    /// Write a checkpoint. If the import is interrupted, the next one starts over.
     Checkpoint,
-    /// They are written out, but the file goes on with its last checkpoint, until the caller makes one.
+    /// Write the pages out, but keep the last checkpoint until the caller makes a new one.
     Spill,
 }
 
-/// A store with nobody else at its file.
+/// A store whose page file no other process uses.
 #[derive(Debug)]
 pub struct NewStore<'a> {
     disk: &'a mut FileDisk,
     path: PathBuf,
     store: Store,
     file: FileHandle,
-    relief: Relief,
+    on_dirty_limit: OnDirtyLimit,
 }
 
 impl<'a> NewStore<'a> {
@@ -73,16 +74,16 @@ impl<'a> NewStore<'a> {
             path: path.to_path_buf(),
             store: opened.store,
             file: opened.file,
-            relief: Relief::Checkpoint,
+            on_dirty_limit: OnDirtyLimit::Checkpoint,
         }
     }
 
-    /// From now on, there are only the checkpoints that the caller makes.
+    /// Disables automatic checkpoints, so that only the caller makes them.
     pub fn keep_checkpoints(&mut self) {
-        self.relief = Relief::Spill;
+        self.on_dirty_limit = OnDirtyLimit::Spill;
     }
 
-    /// Reads until no page is missing.
+    /// Runs a read, loading missing pages and retrying until it completes.
     pub fn read<T>(&mut self, mut read: impl FnMut(&Store) -> Outcome<T>) -> Result<T, Failure> {
         loop {
             match read(&self.store) {
@@ -92,7 +93,7 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// Repeats a change until nothing stands in its way.
+    /// Runs a change, loading pages or growing the file and retrying until it completes.
     pub fn change<T>(
         &mut self,
         mut change: impl FnMut(&mut Store) -> Outcome<T>,
@@ -104,9 +105,9 @@ impl<'a> NewStore<'a> {
             }
         };
         if self.store.dirty_bytes() >= DIRTY_BYTES {
-            match self.relief {
-                Relief::Checkpoint => self.write_out(Some(INCOMPLETE))?,
-                Relief::Spill => self.write_out(None)?,
+            match self.on_dirty_limit {
+                OnDirtyLimit::Checkpoint => self.write_out(Some(INCOMPLETE))?,
+                OnDirtyLimit::Spill => self.write_out(None)?,
             }
         }
         Ok(done)
@@ -146,12 +147,12 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// Gives back the space of what was compacted, as far as it is worth it.
+    /// Frees the space of compacted revisions, where that is worth the work.
     pub fn compact(&mut self, compacted: i64) -> Result<(), Failure> {
         let mut task = CompactTask::new();
         loop {
             let step = self.change(|store| {
-                let budget = &mut Budget::new(COMPACTED_AT_ONCE);
+                let budget = &mut Budget::new(COMPACTION_BATCH);
                 task.step(store, compacted, Thoroughness::Worthwhile, budget)
             });
             match step? {
@@ -162,7 +163,7 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// The number that etcd answers for the same history.
+    /// The `HashKV` result, which equals etcd's for the same history.
     pub fn hash(&mut self, revision: i64) -> Result<KvHash, Failure> {
         let mut task = HashKvTask::new(revision);
         match self.read(|store| task.step(store, &mut Budget::unlimited()))? {
@@ -172,12 +173,12 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// Ends a turn: pages that the changes since the last one have left behind are free again.
+    /// Publishes the root, which frees the pages that were replaced since the last call.
     pub fn publish(&mut self) {
         self.store.publish();
     }
 
-    /// What is there now will be found again, whatever happens.
+    /// Makes the current state durable.
     pub fn checkpoint(&mut self) -> Result<(), Failure> {
         self.write_out(Some(INCOMPLETE))
     }
@@ -190,12 +191,12 @@ impl<'a> NewStore<'a> {
                 let brought = space.bring_in(&faults);
                 brought.map_err(|damage| self.failed(&damage))
             }
-            Stop::NoSpace(_) if self.store.space_wanted().is_some() => self.make_room(),
+            Stop::NoSpace(_) if self.store.space_wanted().is_some() => self.grow_file(),
             stop => Err(self.failed(&stop)),
         }
     }
 
-    fn make_room(&mut self) -> Result<(), Failure> {
+    fn grow_file(&mut self) -> Result<(), Failure> {
         while let Some(request) = self.store.space_wanted() {
             let operation = Operation::Allocate {
                 file: self.file,
@@ -209,9 +210,9 @@ impl<'a> NewStore<'a> {
         Ok(())
     }
 
-    /// Writes all changed pages: as a checkpoint at an entry, or only to have them out of memory.
+    /// Writes all dirty pages: as a checkpoint at the entry `applied`, or else only to free memory.
     fn write_out(&mut self, applied: Option<(u64, u64)>) -> Result<(), Failure> {
-        self.make_room()?;
+        self.grow_file()?;
         self.store.publish();
         let plan = WritePlan {
             file: self.file,
@@ -223,7 +224,7 @@ impl<'a> NewStore<'a> {
             None => self.store.begin_spill(plan),
         };
         let Some(mut job) = job else {
-            return Err(self.failed(&"the page file takes no more"));
+            return Err(self.failed(&"the page file cannot accept more writes"));
         };
         drive::run_job(self.disk, &mut job);
         let finished = self.store.finish_write_out(job);
@@ -231,7 +232,7 @@ impl<'a> NewStore<'a> {
         Ok(())
     }
 
-    /// Makes all of it durable: both checkpoints of the file hold everything then.
+    /// Makes the store durable and closes it. Both meta pages then hold the complete state.
     pub fn finish(mut self, applied: (u64, u64)) -> Result<(), Failure> {
         for _ in 0..2 {
             self.write_out(Some(applied))?;
@@ -239,7 +240,7 @@ impl<'a> NewStore<'a> {
         self.close()
     }
 
-    /// Lets go of the file, which is as the last checkpoint has left it.
+    /// Closes the file, which stays at its last checkpoint.
     pub fn close(self) -> Result<(), Failure> {
         let (path, file) = (self.path, self.file);
         drop(self.store);
@@ -248,7 +249,7 @@ impl<'a> NewStore<'a> {
         Ok(())
     }
 
-    /// An error that is about this file.
+    /// An error about this page file.
     pub fn failed(&self, error: &dyn std::fmt::Display) -> Failure {
         Failure::at(&self.path, error)
     }

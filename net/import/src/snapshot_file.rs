@@ -1,4 +1,4 @@
-//! A snapshot, or etcd's own file, on the disk.
+//! Reads a snapshot file or an etcd database file.
 
 use crate::failure::Failure;
 use crate::version::Version;
@@ -9,10 +9,10 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// Bytes that are read at once to be summed up.
+/// The read size for hashing.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The bytes of a file.
+/// A file as the source of a bbolt database.
 #[derive(Debug)]
 pub struct FileSource {
     file: File,
@@ -29,7 +29,7 @@ impl Source for FileSource {
     }
 }
 
-/// An open file with its name.
+/// An open database file and its path.
 #[derive(Debug)]
 pub struct SnapshotFile {
     /// The path, for error messages.
@@ -57,7 +57,7 @@ impl SnapshotFile {
         })
     }
 
-    /// Names the file in an error.
+    /// Adds the file's path to an error.
     pub fn named(&self, source: FileError) -> Failure {
         Failure::File {
             path: self.path.clone(),
@@ -65,14 +65,14 @@ impl SnapshotFile {
         }
     }
 
-    /// A bucket that each file of etcd has.
+    /// A bucket that every etcd database must have.
     pub fn bucket(&self, name: &'static str) -> Result<Bucket, Failure> {
         let found = self.database.bucket(name.as_bytes());
         let found = found.map_err(|error| self.named(error))?;
         found.ok_or_else(|| self.named(FileError::NoBucket(name)))
     }
 
-    /// Hands out the records of a bucket; of none if the file is older than the bucket.
+    /// Calls `record` for each record of a bucket. A missing bucket, as in files from older versions, counts as empty.
     pub fn each(
         &self,
         name: &str,
@@ -89,7 +89,7 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// A single value.
+    /// The value of a key in a bucket.
     pub fn value(&self, bucket: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         let mut value = None;
         self.each(bucket, |found, bytes| {
@@ -128,7 +128,7 @@ impl SnapshotFile {
         Ok(Some(version))
     }
 
-    /// Something in a record that no etcd writes.
+    /// The error for a record that etcd would not have written.
     pub fn unreadable(&self, what: &str) -> Failure {
         Failure::at(
             &self.path,
@@ -136,10 +136,10 @@ impl SnapshotFile {
         )
     }
 
-    /// Compares the checksum at the end with the bytes before it.
+    /// Verifies the SHA-256 hash at the end of the file.
     pub fn check_hash(&self) -> Result<(), Failure> {
         if !self.database.has_hash() {
-            let what = "snapshot missing hash but --skip-hash-check=false: is it etcd's own file, or cut short?";
+            let what = "snapshot missing hash but --skip-hash-check=false: the file may be a copy of member/snap/db, or truncated";
             return Err(Failure::at(&self.path, what));
         }
         let source = self.database.source();
@@ -161,7 +161,7 @@ impl SnapshotFile {
         if digest.finish().as_ref() == expected {
             return Ok(());
         }
-        let what = "the snapshot is damaged: its SHA-256 is not the one at its end";
+        let what = "the snapshot is corrupt: its SHA-256 hash does not match";
         Err(Failure::at(&self.path, what))
     }
 }

@@ -324,7 +324,7 @@ impl Switch {
             if is_seed {
                 return members.begin_log(wal);
             }
-            // A member whose WAL was never written to would found a cluster from its flags.
+            // A member with an empty WAL would bootstrap a new cluster from its flags.
             let state = HardState {
                 term: 1,
                 vote: 0,
@@ -340,7 +340,7 @@ fn is_etcd_wal_file(name: &str) -> bool {
     etcd_segment_number(segment).is_some() || ["0.tmp", "1.tmp"].contains(&name)
 }
 
-/// Unlike those of io_uring, the writes of threads cannot land after the process has died and released its lock.
+/// Unlike io_uring writes, writes from threads cannot complete after the process has died and released its lock.
 fn threaded_disk(path: &Path) -> Result<FileDisk, Failure> {
     FileDisk::new(Access::Threads).map_err(|error| Failure::at(path, error))
 }

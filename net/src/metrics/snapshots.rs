@@ -79,7 +79,7 @@ pub(super) fn write(to: &mut Exposition) {
             (
                 Kind::Gauge,
                 "inflights_total",
-                "that are just being",
+                "currently being",
                 |counts| u64::from(counts.begun.is_some()),
             ),
         ];
@@ -91,7 +91,7 @@ pub(super) fn write(to: &mut Exposition) {
             }
         }
         let name = format!("etcd_network_snapshot_{verb}_total_duration_seconds");
-        let help = format!("How long it took until a snapshot was {what}.");
+        let help = format!("Time until a snapshot was {what}.");
         to.family(Kind::Histogram, &name, &help);
         for (peer, counts) in &known {
             let labels = [(label, peer.as_str())];

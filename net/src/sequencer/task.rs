@@ -327,7 +327,7 @@ impl Sequencer {
         count(Count::LeasesRevoked, std::mem::take(revoked));
         count(Count::LeasesExpired, std::mem::take(expired));
         count_measured(&mut self.turn.measured);
-        self.compactions.look(&self.node, now);
+        self.compactions.update(&self.node, now);
         for report in self.turn.reports.drain(..) {
             crate::info!(report);
         }

@@ -1,7 +1,7 @@
 //! The fence marker, which keeps a member that has diverged from its peers from serving again.
 
 use super::durable::write_durably;
-use super::remedy::FatalError;
+use super::fatal_error::FatalError;
 use std::io;
 use std::path::Path;
 

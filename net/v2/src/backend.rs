@@ -80,6 +80,18 @@ pub enum RpcError {
     /// The quota is exhausted.
     #[error("{0}")]
     NoSpace(String),
+    /// No member has this ID.
+    #[error("{0}")]
+    MemberNotFound(String),
+    /// Another member has this ID.
+    #[error("{0}")]
+    MemberExists(String),
+    /// Another member has one of these peer URLs.
+    #[error("{0}")]
+    PeerUrlExists(String),
+    /// A member URL is invalid.
+    #[error("{0}")]
+    InvalidMemberUrls(String),
     /// Any other error.
     #[error("{0}")]
     Other(String),
@@ -98,6 +110,10 @@ impl RpcError {
             "mvcc: required revision is a future revision" => RpcError::FutureRevision,
             "request is too large" => RpcError::TooLarge,
             "mvcc: database space exceeded" => RpcError::NoSpace,
+            "member not found" => RpcError::MemberNotFound,
+            "member ID already exist" => RpcError::MemberExists,
+            "Peer URLs already exists" => RpcError::PeerUrlExists,
+            "given member URLs are invalid" => RpcError::InvalidMemberUrls,
             _ => RpcError::Other,
         };
         variant(message.to_owned())

@@ -15,15 +15,14 @@ pub(crate) fn http_error(status: u16, message: &str) -> Response {
 }
 
 pub(crate) fn rpc_error(error: &RpcError) -> Response {
-    if matches!(error, RpcError::Denied(_) | RpcError::InvalidToken(_)) {
-        return http_error(401, "Insufficient credentials");
-    }
-    let message = error.to_string();
-    match message.strip_prefix("etcdserver: ").unwrap_or_default() {
-        "Peer URLs already exists" => http_error(409, "membership: peerURL exists"),
-        "member ID already exist" => http_error(409, "membership: ID exists"),
-        "given member URLs are invalid" => http_error(400, &message),
-        _ => http_error(500, &message),
+    match error {
+        RpcError::Denied(_) | RpcError::InvalidToken(_) => {
+            http_error(401, "Insufficient credentials")
+        }
+        RpcError::PeerUrlExists(_) => http_error(409, "membership: peerURL exists"),
+        RpcError::MemberExists(_) => http_error(409, "membership: ID exists"),
+        RpcError::InvalidMemberUrls(message) => http_error(400, message),
+        _ => http_error(500, &error.to_string()),
     }
 }
 
@@ -112,7 +111,7 @@ async fn update_or_remove(
     };
     match result {
         Ok(()) => Ok(Response::new(204, None, Body::Full(Vec::new()))),
-        Err(RpcError::Other(message)) if message.ends_with("member not found") => not_found(),
+        Err(RpcError::MemberNotFound(_)) => not_found(),
         Err(error) => Err(error),
     }
 }

@@ -11,7 +11,7 @@ use crate::request::KeysRequest;
 use crate::{clock, members, stats, store};
 use std::rc::Rc;
 
-/// Room in a form for everything but the value.
+/// The allowance in a form for all fields other than the value.
 const FORM_OVERHEAD_BYTES: usize = 64 * 1024;
 
 /// The v2 API of one member, shared by all its threads.

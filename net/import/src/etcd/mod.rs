@@ -106,7 +106,7 @@ impl EtcdMember {
         })
     }
 
-    /// Whether the log ends with requests whose fate only the other voters know.
+    /// Whether the log ends with requests that only the other voters can confirm as committed.
     #[must_use]
     pub fn has_undecided_requests(&self) -> bool {
         let alone = [self.identity.member_id];

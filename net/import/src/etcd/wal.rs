@@ -43,11 +43,11 @@ pub(super) struct WalContents {
     pub(super) entries: Vec<Entry>,
 }
 
-/// How a segment ends.
+/// The state of a segment's tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Whole,
-    /// With a record that was being written.
+    /// The last record is torn.
     Torn,
     Corrupt,
 }
@@ -196,7 +196,7 @@ fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bo
     while let Some((frame, behind)) = rest.split_first_chunk::<8>() {
         let frame = u64::from_le_bytes(*frame);
         let length = usize::try_from(frame & 0x00ff_ffff_ffff_ffff).unwrap_or(usize::MAX);
-        // The highest bit says that the three lowest ones of that byte are a length.
+        // If the top bit is set, the low three bits of that byte are the padding length.
         let padding = (frame >> 56) as usize;
         let padding = if padding & 0x80 != 0 { padding & 7 } else { 0 };
         if length == 0 {

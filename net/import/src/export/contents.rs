@@ -1,4 +1,4 @@
-//! Everything that a root holds, in the order of etcd's buckets and their keys.
+//! Iterates over the contents of a root, in the order of etcd's buckets and their keys.
 
 use super::tables::{self, Rows};
 use crate::version::Version;
@@ -10,7 +10,7 @@ use reeve_engine::lease::load_lease;
 use reeve_engine::mvcc::{Budget, EtcdRecordsTask, Step, load_bump};
 use reeve_engine::pages::{Outcome, Stop};
 
-/// The buckets, in the order of their names.
+/// The buckets, sorted by name.
 const BUCKETS: [&str; 10] = [
     schema::ALARM,
     schema::AUTH,
@@ -24,12 +24,12 @@ const BUCKETS: [&str; 10] = [
     schema::META,
 ];
 
-/// Why a walk stands still.
+/// Why the export cannot continue.
 #[derive(Debug)]
 pub enum Halt {
-    /// Pages are missing, or damaged.
+    /// Pages are not loaded, or are corrupt.
     Read(Stop),
-    /// The file cannot be what it is to be.
+    /// The bbolt file cannot be written.
     Write(WriteError),
 }
 
@@ -45,18 +45,18 @@ impl From<WriteError> for Halt {
     }
 }
 
-/// A walk over one root. Every step must be given a view of the same.
+/// The progress of an export. Every step must get a view of the same root.
 #[derive(Debug)]
 pub struct Contents {
-    /// Place of the present bucket in [`BUCKETS`].
+    /// The index of the current bucket in [`BUCKETS`].
     bucket: usize,
-    /// The present bucket is begun.
+    /// Whether the current bucket has been started.
     has_begun: bool,
     history: EtcdRecordsTask,
-    /// Names of the users or roles that are not written yet, the last one first; `None` if they are still to be read.
+    /// The names of the users or roles that remain to be written, in reverse order; `None` until they have been read.
     names: Option<Vec<Vec<u8>>>,
     names_read: Vec<Vec<u8>>,
-    /// The lease from which on the next one is looked for.
+    /// The key at which the lease scan resumes.
     next_lease: Vec<u8>,
     /// The etcd version that the file is written for.
     version: Version,
@@ -64,7 +64,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// A walk that has not begun. Without values it serves to measure.
+    /// Starts an export. With `reads_values` false, it only measures the size of the file.
     #[must_use]
     pub fn new(reads_values: bool, version: Version) -> Self {
         Contents {
@@ -79,7 +79,7 @@ impl Contents {
         }
     }
 
-    /// Writes on until the budget is spent or `enough` bytes are ready; true at the end.
+    /// Writes until the budget is spent or `enough` bytes are ready. Returns true when the export is complete.
     pub fn step(
         &mut self,
         view: &impl View,
@@ -127,7 +127,7 @@ impl Contents {
         Ok(())
     }
 
-    /// A bucket that is small enough to be written at once.
+    /// Writes a bucket that is small enough for one step.
     fn table(&mut self, writer: &mut FileWriter, mut rows: Rows) -> Result<bool, Halt> {
         self.begin(writer)?;
         rows.sort();
@@ -137,7 +137,7 @@ impl Contents {
         Ok(true)
     }
 
-    /// Users or roles.
+    /// Writes the bucket of users or of roles.
     fn named(
         &mut self,
         writer: &mut FileWriter,

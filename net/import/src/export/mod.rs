@@ -15,7 +15,7 @@ use reeve_engine::mvcc::{Budget, State};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Bytes that are written at once.
+/// The size of one write.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Writes the last checkpoint of a page file as an etcd database, and returns its revision.

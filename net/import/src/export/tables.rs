@@ -1,4 +1,4 @@
-//! The buckets with few rows, and the records of those with more, in etcd's encodings.
+//! Encodes the small buckets, and single records of the large ones, in etcd's formats.
 
 use crate::version::Version;
 use prost::Message;
@@ -18,13 +18,13 @@ use serde_json::json;
 /// Keys and values.
 pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Alarms that a comparison of the members has raised about one of them stay here: they would stop a whole cluster of etcd.
+/// Alarms that Reeve's corruption check raised for one member are not exported, because they would stop a whole etcd cluster.
 pub(super) fn alarms(view: &impl View) -> Outcome<Rows> {
     let table = AlarmTable::load(view)?;
-    let travelling = table
+    let exported = table
         .iter()
         .filter(|(alarm, cause)| alarm.member == 0 || *cause == AlarmCause::Request);
-    let row = travelling.map(|(alarm, _)| {
+    let row = exported.map(|(alarm, _)| {
         let alarm = AlarmMember {
             member_id: alarm.member,
             alarm: i32::try_from(alarm.kind).unwrap_or_default(),
@@ -44,7 +44,7 @@ pub(super) fn auth(view: &impl View) -> Outcome<Rows> {
     ])
 }
 
-/// A downgrade is complete in the file, whose version is the target.
+/// The file has no downgrade in progress: its version is already the target version.
 pub(super) fn cluster(version: Version) -> Rows {
     let downgrade = json!({"target-version": "", "enabled": false}).to_string();
     vec![
@@ -86,8 +86,10 @@ pub(super) fn meta(view: &impl View, version: Version) -> Outcome<Rows> {
     let state = State::load(view)?;
     let members = MemberTable::load(view)?.members;
     let ids = |learner| {
-        let those = members.values().filter(move |it| it.learner == learner);
-        those.map(|it| it.id).collect::<Vec<_>>()
+        let selected = members
+            .values()
+            .filter(move |member| member.learner == learner);
+        selected.map(|member| member.id).collect::<Vec<_>>()
     };
     let configuration =
         json!({"voters": ids(false), "learners": ids(true), "auto_leave": false}).to_string();

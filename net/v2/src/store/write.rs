@@ -53,7 +53,7 @@ pub(crate) async fn write(
             });
         }
         if index == lookup.state.index {
-            // Nothing has changed, so the one key that was not read is in the way: the next in-order key.
+            // Nothing that was read has changed, so the conflict is with the one key that was not read: the next in-order key.
             return Err(Code::KeyExists.error_at(change.path.as_str(), index));
         }
         // Retrying with the failure branch's state saves a round trip, which keeps followers from starving behind the leader.
