@@ -73,31 +73,31 @@ impl fmt::Debug for ErrorCode {
 /// closes the socket. All streams are gone; sending functions answer that the stream is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {reason}")]
-pub struct Goodbye {
+pub struct ConnectionError {
     /// The code that the peer is told.
     pub code: ErrorCode,
     /// What happened; sent to the peer as debug data.
     pub reason: &'static str,
 }
 
-impl Goodbye {
+impl ConnectionError {
     pub(crate) fn new(code: ErrorCode, reason: &'static str) -> Self {
-        Goodbye { code, reason }
+        ConnectionError { code, reason }
     }
 
     pub(crate) fn protocol(reason: &'static str) -> Self {
-        Goodbye::new(ErrorCode::PROTOCOL_ERROR, reason)
+        ConnectionError::new(ErrorCode::PROTOCOL_ERROR, reason)
     }
 
     pub(crate) fn flow_control(reason: &'static str) -> Self {
-        Goodbye::new(ErrorCode::FLOW_CONTROL_ERROR, reason)
+        ConnectionError::new(ErrorCode::FLOW_CONTROL_ERROR, reason)
     }
 
     pub(crate) fn frame_size(reason: &'static str) -> Self {
-        Goodbye::new(ErrorCode::FRAME_SIZE_ERROR, reason)
+        ConnectionError::new(ErrorCode::FRAME_SIZE_ERROR, reason)
     }
 
-    pub(crate) fn calm(reason: &'static str) -> Self {
-        Goodbye::new(ErrorCode::ENHANCE_YOUR_CALM, reason)
+    pub(crate) fn enhance_your_calm(reason: &'static str) -> Self {
+        ConnectionError::new(ErrorCode::ENHANCE_YOUR_CALM, reason)
     }
 }

@@ -8,25 +8,25 @@ fn framed(messages: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn messages_come_out_whole_however_they_are_cut() {
+fn messages_are_reassembled_from_any_split() {
     let large = vec![7; 200_000];
     let messages: [&[u8]; 5] = [b"one", b"", b"three", &large, b"five"];
     let bytes = framed(&messages);
     for size in [1, 2, 4, 5, 6, 7, 13, 1_000, 65_536, bytes.len()] {
-        let mut cutter = Messages::default();
+        let mut splitter = Messages::default();
         let mut found = Vec::new();
         let mut received = 0;
         for mut piece in bytes.chunks(size) {
             received += piece.len();
-            while let Some(message) = cutter.next(&mut piece, 1 << 20).unwrap() {
+            while let Some(message) = splitter.next(&mut piece, 1 << 20).unwrap() {
                 found.push(message.into_bytes());
             }
             assert!(piece.is_empty());
-            assert!(cutter.held_bytes() <= 2 * received + GROWTH_BYTES);
+            assert!(splitter.held_bytes() <= 2 * received + GROWTH_BYTES);
         }
         assert_eq!(found, messages);
-        assert!(cutter.at_boundary());
-        assert_eq!((cutter.held_bytes(), cutter.missing_bytes()), (0, 0));
+        assert!(splitter.at_boundary());
+        assert_eq!((splitter.held_bytes(), splitter.missing_bytes()), (0, 0));
     }
 }
 
@@ -34,9 +34,9 @@ fn messages_come_out_whole_however_they_are_cut() {
 fn a_message_within_the_input_is_not_copied() {
     let bytes = framed(&[b"first", b"second"]);
     let mut input = &bytes[..];
-    let mut cutter = Messages::default();
+    let mut splitter = Messages::default();
     for expected in [&b"first"[..], b"second"] {
-        match cutter.next(&mut input, 100).unwrap() {
+        match splitter.next(&mut input, 100).unwrap() {
             Some(Message::Whole(slice)) => {
                 assert_eq!(slice, expected);
                 assert!(bytes.as_ptr_range().contains(&slice.as_ptr()));
@@ -44,20 +44,23 @@ fn a_message_within_the_input_is_not_copied() {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(cutter.next(&mut input, 100), Ok(None));
+    assert_eq!(splitter.next(&mut input, 100), Ok(None));
 }
 
 #[test]
-fn what_is_missing_is_known() {
-    let mut cutter = Messages::default();
+fn missing_bytes_are_reported() {
+    let mut splitter = Messages::default();
     let bytes = framed(&[&[1; 100_000]]);
-    assert_eq!(cutter.next(&mut &bytes[..3], 1 << 20), Ok(None));
-    assert_eq!((cutter.missing_bytes(), cutter.at_boundary()), (0, false));
-    assert_eq!(cutter.next(&mut &bytes[3..1_005], 1 << 20), Ok(None));
-    assert_eq!(cutter.missing_bytes(), 99_000);
+    assert_eq!(splitter.next(&mut &bytes[..3], 1 << 20), Ok(None));
+    assert_eq!(
+        (splitter.missing_bytes(), splitter.at_boundary()),
+        (0, false)
+    );
+    assert_eq!(splitter.next(&mut &bytes[3..1_005], 1 << 20), Ok(None));
+    assert_eq!(splitter.missing_bytes(), 99_000);
     assert!(
-        cutter.held_bytes() <= GROWTH_BYTES,
-        "an announcement costs nothing"
+        splitter.held_bytes() <= GROWTH_BYTES,
+        "a length prefix alone must not allocate"
     );
 }
 
@@ -75,9 +78,9 @@ fn bad_messages_are_refused() {
     );
     assert_eq!(error(&[2, 0, 0, 0, 5]), MessageError::BadFlag(2));
     // The same when the prefix comes in two pieces.
-    let mut cutter = Messages::default();
-    assert_eq!(cutter.next(&mut &[0, 0][..], 100), Ok(None));
-    assert_eq!(cutter.next(&mut &[0, 0, 101][..], 100), Err(too_large));
+    let mut splitter = Messages::default();
+    assert_eq!(splitter.next(&mut &[0, 0][..], 100), Ok(None));
+    assert_eq!(splitter.next(&mut &[0, 0, 101][..], 100), Err(too_large));
 }
 
 #[test]
@@ -91,10 +94,10 @@ fn status_texts_are_percent_encoded() {
 fn compressed_messages_are_marked() {
     let bytes = [&compressed_prefix(3)[..], b"abc", &prefix(2), b"de"].concat();
     for size in [1, 4, 8, 15] {
-        let (mut cutter, mut marks) = (Messages::default(), Vec::new());
+        let (mut splitter, mut marks) = (Messages::default(), Vec::new());
         for mut piece in bytes.chunks(size) {
-            while cutter.next(&mut piece, 100).unwrap().is_some() {
-                marks.push(cutter.is_compressed());
+            while splitter.next(&mut piece, 100).unwrap().is_some() {
+                marks.push(splitter.is_compressed());
             }
         }
         assert_eq!(marks, [true, false], "{size}");

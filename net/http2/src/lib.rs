@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod connection;
+mod deprecated;
 mod error;
 mod field;
 mod frame;
@@ -33,7 +34,9 @@ mod settings;
 mod streams;
 
 pub use connection::{Config, Connection, Event, Piece, StreamClosed};
-pub use error::{ErrorCode, Goodbye};
+#[allow(deprecated, reason = "keeps the former name available")]
+pub use deprecated::Goodbye;
+pub use error::{ConnectionError, ErrorCode};
 pub use field::{Field, FieldKind};
 pub use frame::PREFACE;
 pub use head::{ContentKind, Method, RequestHead};

@@ -149,16 +149,16 @@ impl Bucket {
 
 /// All buckets of one connection.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub(crate) struct RateLimits {
     pub(crate) control: Bucket,
     pub(crate) settings: Bucket,
     pub(crate) peer_resets: Bucket,
     pub(crate) provoked_resets: Bucket,
 }
 
-impl Guard {
+impl RateLimits {
     pub(crate) fn new(now: Duration) -> Self {
-        Guard {
+        RateLimits {
             control: Bucket::new(CONTROL_FRAMES, now),
             settings: Bucket::new(SETTINGS_FRAMES, now),
             peer_resets: Bucket::new(PEER_RESETS, now),

@@ -41,7 +41,7 @@ fn pieces_come_out_in_order_however_they_are_written() {
 }
 
 #[test]
-fn memory_is_given_back() {
+fn large_buffers_are_freed() {
     let mut output = Output::default();
     output.buffer().extend(vec![0; 100_000]);
     output.written(100_000);
@@ -52,7 +52,7 @@ fn memory_is_given_back() {
 }
 
 #[test]
-fn what_is_written_is_cut_off_under_a_steady_backlog() {
+fn written_bytes_are_freed_under_a_steady_backlog() {
     let mut output = Output::default();
     for _ in 0..1_000 {
         output.buffer().extend([7; 1_000]);

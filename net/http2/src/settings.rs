@@ -1,7 +1,7 @@
 //! SETTINGS of both sides (RFC 9113, section 6.5).
 
 use crate::{
-    error::Goodbye,
+    error::ConnectionError,
     frame::{MAX_WINDOW, flag, header, kind},
     limits::MAX_HEADER_LIST_BYTES,
 };
@@ -45,19 +45,21 @@ pub(crate) enum Change {
 }
 
 /// Reads one entry of six bytes and checks its value.
-pub(crate) fn parse_entry(entry: [u8; 6]) -> Result<Change, Goodbye> {
+pub(crate) fn parse_entry(entry: [u8; 6]) -> Result<Change, ConnectionError> {
     let [a, b, value @ ..] = entry;
     let value = u32::from_be_bytes(value);
     match u16::from_be_bytes([a, b]) {
         HEADER_TABLE_SIZE => Ok(Change::HeaderTable(value)),
-        ENABLE_PUSH if value > 1 => Err(Goodbye::protocol("SETTINGS_ENABLE_PUSH is not 0 or 1")),
-        INITIAL_WINDOW_SIZE if i64::from(value) > MAX_WINDOW => Err(Goodbye::flow_control(
+        ENABLE_PUSH if value > 1 => Err(ConnectionError::protocol(
+            "SETTINGS_ENABLE_PUSH is not 0 or 1",
+        )),
+        INITIAL_WINDOW_SIZE if i64::from(value) > MAX_WINDOW => Err(ConnectionError::flow_control(
             "SETTINGS_INITIAL_WINDOW_SIZE is over 2^31-1",
         )),
         INITIAL_WINDOW_SIZE => Ok(Change::InitialWindow(i64::from(value))),
-        MAX_FRAME_SIZE if !(16_384..=16_777_215).contains(&value) => {
-            Err(Goodbye::protocol("SETTINGS_MAX_FRAME_SIZE is out of range"))
-        }
+        MAX_FRAME_SIZE if !(16_384..=16_777_215).contains(&value) => Err(
+            ConnectionError::protocol("SETTINGS_MAX_FRAME_SIZE is out of range"),
+        ),
         MAX_FRAME_SIZE => Ok(Change::MaxFrame(value as usize)),
         _ => Ok(Change::Nothing),
     }

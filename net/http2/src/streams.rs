@@ -73,14 +73,14 @@ const VACANT: Stream = Stream {
     head_bytes: 0,
 };
 
-/// Where a stream lies; `slot` is [`GONE`] once it is removed.
+/// Where a stream lies; `slot` is [`REMOVED`] once it is removed.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct IndexEntry {
     id: u32,
     slot: u32,
 }
 
-const GONE: u32 = u32::MAX;
+const REMOVED: u32 = u32::MAX;
 
 /// All open streams. Clients number streams in ascending order, so the index is a sorted list: new ones are appended,
 /// ended ones are marked and swept when they are the majority.
@@ -88,13 +88,13 @@ const GONE: u32 = u32::MAX;
 pub(crate) struct Streams {
     slots: Vec<Stream>,
     vacant: Vec<u32>,
-    places: Vec<Place>,
-    gone: usize,
+    index: Vec<IndexEntry>,
+    removed: usize,
 }
 
 impl Streams {
     pub(crate) fn len(&self) -> usize {
-        self.places.len() - self.gone
+        self.index.len() - self.removed
     }
 
     #[inline]
@@ -114,25 +114,25 @@ impl Streams {
     /// The open stream with this number.
     #[inline]
     pub(crate) fn find(&self, id: u32) -> Option<StreamHandle> {
-        let place = match self.places.last() {
+        let entry = match self.index.last() {
             Some(last) if last.id == id => last,
-            _ => self.places.get(self.position(id)?)?,
+            _ => self.index.get(self.position(id)?)?,
         };
-        (place.slot != GONE).then_some(StreamHandle {
-            slot: place.slot,
+        (entry.slot != REMOVED).then_some(StreamHandle {
+            slot: entry.slot,
             id,
         })
     }
 
     fn position(&self, id: u32) -> Option<usize> {
-        self.places.binary_search_by_key(&id, |place| place.id).ok()
+        self.index.binary_search_by_key(&id, |entry| entry.id).ok()
     }
 
     /// Adds a stream; its id must be larger than all before.
     pub(crate) fn open(&mut self, stream: Stream) -> StreamHandle {
         let id = stream.id;
         assert!(
-            self.places.last().is_none_or(|last| last.id < id),
+            self.index.last().is_none_or(|last| last.id < id),
             "stream ids ascend"
         );
         let slot = match self.vacant.pop() {
@@ -145,7 +145,7 @@ impl Streams {
                 (self.slots.len() - 1) as u32
             }
         };
-        self.places.push(Place { id, slot });
+        self.index.push(IndexEntry { id, slot });
         StreamHandle { slot, id }
     }
 
@@ -157,26 +157,26 @@ impl Streams {
             .filter(|stream| stream.id == handle.id)?;
         let stream = std::mem::replace(stream, VACANT);
         self.vacant.push(handle.slot);
-        let position = match self.places.last() {
-            Some(last) if last.id == handle.id => self.places.len() - 1,
+        let position = match self.index.last() {
+            Some(last) if last.id == handle.id => self.index.len() - 1,
             _ => self.position(handle.id)?,
         };
-        self.places[position].slot = GONE;
-        self.gone += 1;
-        while self.places.last().is_some_and(|place| place.slot == GONE) {
-            self.places.pop();
-            self.gone -= 1;
+        self.index[position].slot = REMOVED;
+        self.removed += 1;
+        while self.index.last().is_some_and(|entry| entry.slot == REMOVED) {
+            self.index.pop();
+            self.removed -= 1;
         }
         self.sweep();
         Some(stream)
     }
 
     fn sweep(&mut self) {
-        if self.gone > 32 && self.gone > self.len() {
-            self.places.retain(|place| place.slot != GONE);
-            self.gone = 0;
+        if self.removed > 32 && self.removed > self.len() {
+            self.index.retain(|entry| entry.slot != REMOVED);
+            self.removed = 0;
         }
-        if self.places.is_empty() && self.slots.len() > 1_024 {
+        if self.index.is_empty() && self.slots.len() > 1_024 {
             *self = Streams::default();
         }
     }

@@ -40,8 +40,8 @@ fn agrees_with_a_map() {
                 .all(|(id, handle)| streams.find(*id) == Some(*handle))
         );
         assert!(
-            streams.places.len() <= 2 * model.len() + 34,
-            "marks are swept"
+            streams.index.len() <= 2 * model.len() + 34,
+            "tombstones must be removed"
         );
     }
     for handle in ended {
@@ -60,11 +60,11 @@ fn a_long_lived_stream_costs_nothing_for_those_after_it() {
         assert_eq!(handle.slot(), 1);
         streams.remove(handle);
     }
-    assert_eq!((streams.places.len(), streams.find(1)), (1, Some(watch)));
+    assert_eq!((streams.index.len(), streams.find(1)), (1, Some(watch)));
 }
 
 #[test]
-fn endings_are_remembered_for_a_while() {
+fn recently_ended_streams_are_remembered() {
     let mut ended = Ended::default();
     for id in 0..1_000 {
         ended.push(

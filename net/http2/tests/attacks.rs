@@ -3,31 +3,31 @@
 
 use crate::support::*;
 use bytes::Bytes;
-use reeve_http2::{Config, ErrorCode, Event, Goodbye, limits};
+use reeve_http2::{Config, ConnectionError, ErrorCode, Event, limits};
 use std::time::Duration;
 
 /// Repeats `attack` until the connection ends; answers after how many times, and why. Output is read all the time.
-fn until_cut(
+fn until_closed(
     client: &mut Client,
     most: u32,
     mut attack: impl FnMut(u32) -> Vec<u8>,
-) -> (u32, Goodbye) {
+) -> (u32, ConnectionError) {
     for round in 0..most {
         let bytes = attack(round);
-        if let Err(goodbye) = client.send(&bytes) {
-            assert_eq!(goodbye.code, ErrorCode::ENHANCE_YOUR_CALM);
+        if let Err(error) = client.send(&bytes) {
+            assert_eq!(error.code, ErrorCode::ENHANCE_YOUR_CALM);
             let frames = client.output();
             let last = frames.last().unwrap();
             assert_eq!(
                 (last.kind, &last.payload[8..]),
-                (GOAWAY, goodbye.reason.as_bytes())
+                (GOAWAY, error.reason.as_bytes())
             );
-            return (round, goodbye);
+            return (round, error);
         }
         client.events.clear();
         client.output();
     }
-    panic!("not cut after {most} rounds");
+    panic!("not closed after {most} rounds");
 }
 
 /// The same `attack` at a rate that is allowed, for an hour.
@@ -49,9 +49,9 @@ fn rapid_reset() {
         let open = frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(&CALL));
         [open, frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())].concat()
     };
-    let (rounds, goodbye) = until_cut(&mut Client::new(), 20_000, attack);
+    let (rounds, error) = until_closed(&mut Client::new(), 20_000, attack);
     assert_eq!(
-        (rounds, goodbye.reason),
+        (rounds, error.reason),
         (limits::PEER_RESETS.burst, "too_many_resets")
     );
     is_tolerated(50, attack);
@@ -71,7 +71,7 @@ fn clients_may_cancel_as_many_calls_as_they_complete() {
 }
 
 #[test]
-fn leaving_many_answered_calls_at_once_is_no_attack() {
+fn resetting_many_answered_calls_at_once_is_allowed() {
     // Every watch a stream of its own, and all of them given up together.
     let config = Config {
         max_concurrent_streams: 20_000,
@@ -127,9 +127,9 @@ fn made_you_reset() {
             let open = frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(&CALL));
             [open, fault(stream)].concat()
         };
-        let (rounds, goodbye) = until_cut(&mut Client::new(), 10_000, attack);
+        let (rounds, error) = until_closed(&mut Client::new(), 10_000, attack);
         assert_eq!(rounds, limits::PROVOKED_RESETS.burst, "{name}");
-        assert_eq!(goodbye.reason, "too_many_stream_errors", "{name}");
+        assert_eq!(error.reason, "too_many_stream_errors", "{name}");
     }
     let malformed = |round| {
         frame(
@@ -139,7 +139,7 @@ fn made_you_reset() {
             &block(&[("a", "b")]),
         )
     };
-    let (rounds, _) = until_cut(&mut Client::new(), 10_000, malformed);
+    let (rounds, _) = until_closed(&mut Client::new(), 10_000, malformed);
     assert_eq!(rounds, limits::PROVOKED_RESETS.burst);
 }
 
@@ -148,10 +148,10 @@ fn continuation_flood() {
     for piece in [&[][..], &[0; 1_000], &[0; 16_384]] {
         let mut client = Client::new();
         client.ok(&frame(HEADERS, 0, 1, &block(&CALL)));
-        let (rounds, goodbye) =
-            until_cut(&mut client, 10_000, |_| frame(CONTINUATION, 0, 1, piece));
+        let (rounds, error) =
+            until_closed(&mut client, 10_000, |_| frame(CONTINUATION, 0, 1, piece));
         assert!(rounds <= limits::MAX_CONTINUATION_FRAMES);
-        assert_eq!(goodbye.reason, "too_much_header_data");
+        assert_eq!(error.reason, "too_much_header_data");
     }
 }
 
@@ -165,16 +165,16 @@ fn slow_header_block() {
         client.ok(&frame(CONTINUATION, 0, 1, &[]));
     }
     client.now += Duration::from_secs(1);
-    let goodbye = client.connection.tick(client.now).unwrap_err();
-    assert_eq!(goodbye.code, ErrorCode::ENHANCE_YOUR_CALM);
+    let error = client.connection.tick(client.now).unwrap_err();
+    assert_eq!(error.code, ErrorCode::ENHANCE_YOUR_CALM);
 }
 
 #[test]
 fn settings_flood() {
     let attack = |_| frame(SETTINGS, 0, 0, &setting(4, 65_535));
-    let (rounds, goodbye) = until_cut(&mut Client::new(), 10_000, attack);
+    let (rounds, error) = until_closed(&mut Client::new(), 10_000, attack);
     assert!(rounds <= limits::SETTINGS_FRAMES.burst);
-    assert_eq!(goodbye.reason, "too_many_settings");
+    assert_eq!(error.reason, "too_many_settings");
     is_tolerated(1, attack);
 }
 
@@ -213,14 +213,14 @@ fn control_frame_floods() {
         let ended = client.call(3, true);
         client.connection.respond_unary(ended, &[]).unwrap();
         client.output();
-        let (rounds, goodbye) = until_cut(&mut client, 10_000, flood);
+        let (rounds, error) = until_closed(&mut client, 10_000, flood);
         assert!(rounds <= limits::CONTROL_FRAMES.burst, "{name}: {rounds}");
-        assert_eq!(goodbye.reason, "too_many_control_frames", "{name}");
+        assert_eq!(error.reason, "too_many_control_frames", "{name}");
     }
 }
 
 #[test]
-fn window_updates_for_what_was_sent_are_no_flood() {
+fn window_updates_for_sent_data_are_not_a_flood() {
     let mut client = Client::with(Config::default(), &[(4, 1 << 30)]);
     let handle = client.call(1, true);
     for _ in 0..20_000 {
@@ -235,7 +235,7 @@ fn window_updates_for_what_was_sent_are_no_flood() {
 }
 
 #[test]
-fn small_messages_are_no_flood() {
+fn small_messages_are_not_a_flood() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     for _ in 0..100_000 {
@@ -284,7 +284,7 @@ fn hpack_bomb() {
         ErrorCode::FRAME_SIZE_ERROR
     );
     let attack = |round| frame(HEADERS, flags, 2 * round + 7, &bomb);
-    let (rounds, _) = until_cut(&mut client, 10_000, attack);
+    let (rounds, _) = until_closed(&mut client, 10_000, attack);
     assert!(rounds < limits::PROVOKED_RESETS.burst);
 }
 
@@ -353,7 +353,7 @@ fn too_many_streams_are_refused() {
     assert_eq!(client.connection.respond_unary(first, &[]), Ok(true));
     client.call(9, true);
     let attack = |round| frame(HEADERS, END_HEADERS, 2 * round + 11, &block(&CALL));
-    let (rounds, _) = until_cut(&mut client, 10_000, attack);
+    let (rounds, _) = until_closed(&mut client, 10_000, attack);
     assert!(rounds <= limits::CONTROL_FRAMES.burst);
 }
 
@@ -400,8 +400,8 @@ fn pings_that_are_not_read_end_the_connection() {
     let mut cut = None;
     for _ in 0..1_000 {
         client.now += Duration::from_secs(1);
-        if let Err(goodbye) = client.send(&pings) {
-            cut = Some(goodbye.reason);
+        if let Err(error) = client.send(&pings) {
+            cut = Some(error.reason);
             break;
         }
     }

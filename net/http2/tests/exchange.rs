@@ -64,7 +64,7 @@ fn a_unary_call_is_two_events_and_one_write() {
 }
 
 #[test]
-fn input_may_be_cut_anywhere() {
+fn input_may_be_split_anywhere() {
     let whole = [
         PREFACE.to_vec(),
         frame(SETTINGS, 0, 0, &[]),
@@ -152,7 +152,7 @@ fn a_failure_without_headers_is_one_block() {
 }
 
 #[test]
-fn a_long_status_text_is_cut_to_what_clients_take() {
+fn a_long_status_message_is_truncated() {
     let mut client = Client::new();
     let handle = client.call(1, true);
     client
@@ -236,7 +236,7 @@ fn plain_requests_are_delivered_as_well() {
 }
 
 #[test]
-fn an_early_answer_tells_the_client_to_stop() {
+fn an_early_response_resets_the_request() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     client.connection.send_trailers(handle, 3, "no").unwrap();
@@ -308,7 +308,7 @@ fn padding_is_invisible_and_costs_no_window() {
 }
 
 #[test]
-fn a_graceful_end_serves_what_was_on_its_way() {
+fn graceful_shutdown_serves_requests_in_flight() {
     let mut client = Client::new();
     let first = client.call(1, true);
     client.connection.shut_down();
@@ -337,11 +337,11 @@ fn a_graceful_end_serves_what_was_on_its_way() {
         client.connection.respond_unary(stream, &[]).unwrap();
     }
     assert!(client.connection.is_drained());
-    assert!(client.connection.goodbye().is_none());
+    assert!(client.connection.error().is_none());
 }
 
 #[test]
-fn pings_are_answered_and_answers_delivered() {
+fn pings_are_acknowledged_and_pongs_reported() {
     let mut client = Client::new();
     assert!(client.ok(&frame(PING, 0, 0, b"12345678")).is_empty());
     let frames = client.output();
@@ -356,7 +356,7 @@ fn pings_are_answered_and_answers_delivered() {
 }
 
 #[test]
-fn a_reset_is_delivered_and_voids_the_handle() {
+fn a_reset_is_reported_and_invalidates_the_handle() {
     let mut client = Client::new();
     let handle = client.call(1, true);
     let events = client.ok(&frame(RST_STREAM, 0, 1, &8_u32.to_be_bytes()));
@@ -386,7 +386,7 @@ fn a_reset_is_delivered_and_voids_the_handle() {
 }
 
 #[test]
-fn the_client_may_go_away() {
+fn a_client_goaway_is_reported() {
     let mut client = Client::new();
     let handle = client.call(1, true);
     let events = client.ok(&frame(GOAWAY, 0, 0, &[0, 0, 0, 0, 0, 0, 0, 2, b'x']));

@@ -22,7 +22,7 @@ static ALLOCATOR: PeakAlloc = PeakAlloc;
 const HELD_BYTES: usize = 4 * limits::MAX_HEADER_LIST_BYTES;
 
 /// A block as a client makes it, with fields that it repeats and fields that it does not.
-fn whole_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
+fn valid_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
     let mut block = Vec::new();
     let mut put = |name: &str, value: &[u8], flags: u8| {
         let field = (name.as_bytes().to_vec(), value.to_vec(), flags);
@@ -45,7 +45,7 @@ fn whole_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
     block
 }
 
-fn damage(random: &mut Random, block: &mut Vec<u8>) {
+fn corrupt(random: &mut Random, block: &mut Vec<u8>) {
     let at = random.below(block.len());
     let length = 1 + random.below((block.len() - at).min(20));
     match random.below(7) {
@@ -64,7 +64,7 @@ fn damage(random: &mut Random, block: &mut Vec<u8>) {
 }
 
 /// What the other decoder reads. It is not made for damage, so it gets only what was taken for a whole block.
-fn read_by_another(decoder: &mut Decoder<'_>, block: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn decode_with_reference(decoder: &mut Decoder<'_>, block: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut fields = Vec::new();
     decoder.decode(&mut block.to_vec(), &mut fields).unwrap();
     let plain = fields.into_iter().map(|(name, value, _)| (name, value));
@@ -101,9 +101,9 @@ fn drive(seed: u64) -> u64 {
     let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
     let mut accepted = 0;
     for call in 0..1 + random.below(30) {
-        let mut block = whole_block(&mut encoder, &mut random);
+        let mut block = valid_block(&mut encoder, &mut random);
         for _ in 0..random.below(3) * random.below(2) {
-            damage(&mut random, &mut block);
+            corrupt(&mut random, &mut block);
         }
         let stream = 2 * call as u32 + 1;
         client.now += Duration::from_secs(1);
@@ -111,7 +111,7 @@ fn drive(seed: u64) -> u64 {
         if client.send(&frame(HEADERS, flags, stream, &block)).is_err() {
             break;
         }
-        let known = read_by_another(&mut decoder, &block);
+        let known = decode_with_reference(&mut decoder, &block);
         for event in std::mem::take(&mut client.events) {
             let Event::Request {
                 stream,
@@ -141,7 +141,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn damaged_header_blocks() {
+fn corrupt_header_blocks() {
     let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));
     let first = number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut accepted) = (0, 0);
@@ -155,5 +155,5 @@ fn damaged_header_blocks() {
         accepted += requests;
     }
     println!("{runs} runs from REEVE_FUZZ_SEED={first}, {accepted} requests accepted");
-    assert!(accepted * 2 > runs, "too few blocks are taken");
+    assert!(accepted * 2 > runs, "too few blocks were accepted");
 }

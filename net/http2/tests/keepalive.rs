@@ -10,9 +10,9 @@ fn ping(client: &mut Client, after: Duration) -> bool {
     client.now += after;
     let alive = match client.send(&frame(PING, 0, 0, &[0; 8])) {
         Ok(()) => true,
-        Err(goodbye) => {
-            assert_eq!(goodbye.code, ErrorCode::ENHANCE_YOUR_CALM);
-            assert_eq!(goodbye.reason, "too_many_pings");
+        Err(error) => {
+            assert_eq!(error.code, ErrorCode::ENHANCE_YOUR_CALM);
+            assert_eq!(error.reason, "too_many_pings");
             false
         }
     };
@@ -71,7 +71,7 @@ fn responses_clear_the_strikes() {
 }
 
 #[test]
-fn a_mute_client_is_dropped() {
+fn a_client_without_a_preface_is_dropped() {
     for sent in [
         &b""[..],
         &PREFACE[..10],
@@ -83,14 +83,14 @@ fn a_mute_client_is_dropped() {
         client.now += SECOND * 4;
         assert_eq!(client.connection.tick(client.now), Ok(()));
         client.now += SECOND;
-        let goodbye = client.connection.tick(client.now).unwrap_err();
-        assert_eq!(goodbye.code, ErrorCode::SETTINGS_TIMEOUT);
-        assert_eq!(client.connection.goodbye(), Some(&goodbye));
+        let error = client.connection.tick(client.now).unwrap_err();
+        assert_eq!(error.code, ErrorCode::SETTINGS_TIMEOUT);
+        assert_eq!(client.connection.error(), Some(&error));
     }
 }
 
 #[test]
-fn a_silent_client_is_pinged_and_given_up() {
+fn a_silent_client_is_pinged_and_disconnected() {
     let mut client = Client::new();
     client.call(1, false);
     for answers in [true, true, false] {
@@ -116,12 +116,12 @@ fn a_silent_client_is_pinged_and_given_up() {
         }
     }
     client.now += SECOND;
-    let goodbye = client.connection.tick(client.now).unwrap_err();
-    assert_eq!(goodbye.reason, "keepalive ping not answered");
+    let error = client.connection.tick(client.now).unwrap_err();
+    assert_eq!(error.reason, "keepalive ping not answered");
 }
 
 #[test]
-fn a_silent_client_may_be_left_alone() {
+fn keepalive_pings_can_be_disabled() {
     let config = Config {
         keepalive_time: Duration::MAX,
         ..Config::default()
@@ -136,19 +136,16 @@ fn a_silent_client_may_be_left_alone() {
 fn the_host_may_close_at_once() {
     let mut client = Client::new();
     let handle = client.call(7, false);
-    let goodbye = client
+    let error = client
         .connection
         .close(ErrorCode::INTERNAL_ERROR, "the member stops");
-    assert_eq!(
-        client.connection.close(ErrorCode::NO_ERROR, "again"),
-        goodbye
-    );
+    assert_eq!(client.connection.close(ErrorCode::NO_ERROR, "again"), error);
     let frames = client.output();
     assert_eq!(frames.len(), 1);
     assert_eq!(frames[0].payload, b"\0\0\0\x07\0\0\0\x02the member stops");
     assert!(client.connection.send_headers_grpc(handle).is_err());
-    assert_eq!(client.send(b"more"), Err(goodbye.clone()));
-    assert_eq!(client.connection.tick(client.now), Err(goodbye));
+    assert_eq!(client.send(b"more"), Err(error.clone()));
+    assert_eq!(client.connection.tick(client.now), Err(error));
     client.connection.ping([0; 8]);
     client.connection.shut_down();
     client.connection.finish_shutdown();

@@ -41,8 +41,8 @@ fn settings_come_first() {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "a row for each fault")]
-fn faults_of_the_connection_end_it() {
+#[allow(clippy::too_many_lines, reason = "a row for each error")]
+fn connection_errors_close_the_connection() {
     let cases: Vec<(&str, Vec<u8>, ErrorCode)> = vec![
         ("frame too large", frame(DATA, 0, 1, &vec![0; 16_385]), SIZE),
         (
@@ -100,7 +100,7 @@ fn faults_of_the_connection_end_it() {
         ),
         ("SETTINGS on a stream", frame(SETTINGS, 0, 1, &[]), PROTOCOL),
         (
-            "SETTINGS of a broken length",
+            "SETTINGS has an invalid length",
             frame(SETTINGS, 0, 0, &[0; 7]),
             SIZE,
         ),
@@ -218,7 +218,7 @@ fn stream_numbers_only_grow() {
 }
 
 #[test]
-fn faults_of_a_stream_reset_it_alone() {
+fn stream_errors_reset_only_their_stream() {
     let cases: Vec<(&str, Vec<u8>, ErrorCode)> = vec![
         (
             "WINDOW_UPDATE of 0",
@@ -236,7 +236,7 @@ fn faults_of_a_stream_reset_it_alone() {
             PROTOCOL,
         ),
         (
-            "PRIORITY of a wrong length",
+            "PRIORITY has an invalid length",
             frame(PRIORITY, 0, 1, &[0; 6]),
             SIZE,
         ),
@@ -286,7 +286,7 @@ fn faults_of_a_stream_reset_it_alone() {
 }
 
 #[test]
-fn frames_after_the_end_of_the_request_are_a_fault() {
+fn frames_after_end_stream_are_an_error() {
     for bytes in [
         frame(DATA, 0, 1, &[0; 9]),
         frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&[("x", "y")])),
@@ -304,7 +304,7 @@ fn frames_after_the_end_of_the_request_are_a_fault() {
 }
 
 #[test]
-fn frames_after_the_clients_own_reset_are_a_fault() {
+fn frames_after_a_client_reset_are_an_error() {
     let mut client = Client::new();
     client.call(1, false);
     client.ok(&frame(RST_STREAM, 0, 1, &[0; 4]));
@@ -389,7 +389,7 @@ fn request(fields: &[(&str, &str)]) -> Vec<u8> {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "a row for each fault")]
+#[allow(clippy::too_many_lines, reason = "a row for each error")]
 fn malformed_requests_are_reset() {
     let without = |name: &str| -> Vec<(&str, &str)> {
         CALL.iter()
@@ -501,7 +501,7 @@ fn unusual_but_valid_requests_pass() {
 }
 
 #[test]
-fn content_length_is_held_against_the_body() {
+fn content_length_is_checked_against_the_body() {
     for (bodies, ok) in [
         (&[5][..], true),
         (&[2, 3], true),
@@ -552,7 +552,7 @@ fn settings_are_acknowledged_and_unknown_ones_ignored() {
 }
 
 #[test]
-fn the_server_announces_itself_first() {
+fn the_server_sends_settings_first() {
     let config = Config {
         max_concurrent_streams: 7,
         ..Config::default()

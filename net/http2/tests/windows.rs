@@ -22,7 +22,7 @@ fn continue_sending(
             .find(|(handle, _)| *handle == stream)
             .unwrap();
         let accepted = client.connection.send_data(stream, data, true).unwrap();
-        assert!(accepted > 0, "a turn is worth something");
+        assert!(accepted > 0, "a turn must allow some data");
         sent += accepted;
     }
     sent
@@ -243,7 +243,10 @@ fn streams_that_end_leave_the_queue() {
         .iter()
         .filter(|event| matches!(event, Event::WindowOpened { .. }))
         .count();
-    assert!(turns >= 16, "stale places take no room: {turns}");
+    assert!(
+        turns >= 16,
+        "stale queue entries must not reduce the shares: {turns}"
+    );
     assert!(events.iter().all(|event| match event {
         Event::WindowOpened { stream } => client.connection.is_open(*stream),
         _ => false,
@@ -273,7 +276,7 @@ fn output_is_bounded_and_resumes() {
 }
 
 #[test]
-fn large_payloads_are_written_from_where_they_lie() {
+fn large_payloads_are_not_copied() {
     let mut client = Client::with(Config::default(), &[(4, 1 << 20)]);
     client.ok(&window_update(0, 1 << 20));
     let handle = client.call(1, true);
@@ -308,7 +311,7 @@ fn large_payloads_are_written_from_where_they_lie() {
 }
 
 #[test]
-fn frames_go_over_the_ends_of_pieces() {
+fn frames_span_piece_boundaries() {
     let mut client = Client::with(Config::default(), &[(4, 40_000)]);
     let handle = client.call(1, true);
     client.connection.send_headers_grpc(handle).unwrap();
@@ -379,7 +382,7 @@ fn receive_windows_are_enforced() {
 }
 
 #[test]
-fn the_connection_window_is_given_back_in_batches() {
+fn the_connection_window_is_replenished_in_batches() {
     let config = Config {
         connection_window: 100_000,
         ..Config::default()
@@ -407,7 +410,7 @@ fn the_connection_window_is_given_back_in_batches() {
 }
 
 #[test]
-fn held_receiving_gives_nothing_back_until_released() {
+fn holding_withholds_the_connection_window_until_released() {
     let mut client = Client::new();
     client.connection.hold_receiving(true);
     for stream in 0..12 {

@@ -16,12 +16,12 @@ use reeve_api::schema::{Field, Kind, Message};
 const MAX_DEPTH: usize = 100;
 
 /// Translates a whole JSON value that [`Scanner`](super::Scanner) has found to be well formed.
-pub fn to_protobuf(text: &[u8], shape: &'static Message) -> Result<Vec<u8>, String> {
+pub fn to_protobuf(text: &[u8], descriptor: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader = Reader {
         tokens: Tokens::new(text),
         output: Output::default(),
     };
-    reader.message(shape, MAX_DEPTH)?;
+    reader.message(descriptor, MAX_DEPTH)?;
     Ok(reader.output.finish())
 }
 
@@ -31,7 +31,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn message(&mut self, shape: &'static Message, depth: usize) -> Result<(), String> {
+    fn message(&mut self, descriptor: &'static Message, depth: usize) -> Result<(), String> {
         let Some(depth) = depth.checked_sub(1) else {
             return Err("proto: exceeded max recursion depth".to_owned());
         };
@@ -47,13 +47,13 @@ impl Reader<'_> {
                 Token::Name(name) => name,
                 _ => return Err(self.tokens.unexpected()),
             };
-            let Some(field) = shape.field_named(&name) else {
+            let Some(field) = descriptor.field_named(&name) else {
                 self.tokens.skip_value()?;
                 continue;
             };
             if seen.contains(&field.number) {
                 let raw = self.tokens.raw();
-                return Err(self.tokens.wrong(&format!("duplicate field {raw}")));
+                return Err(self.tokens.error_at(&format!("duplicate field {raw}")));
             }
             seen.push(field.number);
             let at_name = self.tokens.clone();
@@ -69,7 +69,7 @@ impl Reader<'_> {
                 if chosen.contains(&oneof) {
                     let raw = at_name.raw();
                     let text = format!("error parsing {raw}, oneof {oneof} is already set");
-                    return Err(at_name.wrong(&text));
+                    return Err(at_name.error_at(&text));
                 }
                 chosen.push(oneof);
             }
@@ -92,9 +92,9 @@ impl Reader<'_> {
     }
 
     fn single(&mut self, field: &'static Field, depth: usize) -> Result<(), String> {
-        if let Kind::Message(shape) = field.kind {
+        if let Kind::Message(descriptor) = field.kind {
             self.output.begin_message(field.number);
-            self.message(shape, depth)?;
+            self.message(descriptor, depth)?;
             self.output.end_message();
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl Reader<'_> {
             None => {
                 let (kind, name, raw) = (kind_name(field.kind), field.json_name, self.tokens.raw());
                 let text = format!("invalid value for {kind} field {name}: {raw}");
-                Err(self.tokens.wrong(&text))
+                Err(self.tokens.error_at(&text))
             }
         }
     }
@@ -112,7 +112,7 @@ impl Reader<'_> {
     /// Writes a value; `None` if the token is none for this field.
     fn scalar(&mut self, field: &'static Field, token: &Token) -> Option<()> {
         // What is absent reads as zero, except where it matters that something stands there.
-        let stays = field.is_list || field.oneof.is_some();
+        let keeps_default = field.is_list || field.oneof.is_some();
         let number = match (field.kind, token) {
             (Kind::Bool, Token::Bool(value)) => u64::from(*value),
             (Kind::Int32, token) => i64::from(number::integer::<i32>(token)?) as u64,
@@ -129,21 +129,21 @@ impl Reader<'_> {
             }
             (Kind::Enum(_), Token::Number(_)) => i64::from(number::integer::<i32>(token)?) as u64,
             (Kind::Text, Token::Text(text)) => {
-                if stays || !text.is_empty() {
+                if keeps_default || !text.is_empty() {
                     self.output.bytes(field.number, text.as_bytes());
                 }
                 return Some(());
             }
             (Kind::Bytes, Token::Text(text)) => {
                 let bytes = decode_base64(text)?;
-                if stays || !bytes.is_empty() {
+                if keeps_default || !bytes.is_empty() {
                     self.output.bytes(field.number, &bytes);
                 }
                 return Some(());
             }
             _ => return None,
         };
-        if stays || number != 0 {
+        if keeps_default || number != 0 {
             self.output.number(field.number, number);
         }
         Some(())
@@ -166,13 +166,15 @@ fn kind_name(kind: Kind) -> &'static str {
 
 /// Either alphabet, with padding or without; Go passes over line ends as well.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let alphabet = match text.contains(['-', '_']) {
-        true => &URL_SAFE,
-        false => &STANDARD,
+    let alphabet = if text.contains(['-', '_']) {
+        &URL_SAFE
+    } else {
+        &STANDARD
     };
-    let padding = match text.len().is_multiple_of(4) {
-        true => DecodePaddingMode::RequireCanonical,
-        false => DecodePaddingMode::RequireNone,
+    let padding = if text.len().is_multiple_of(4) {
+        DecodePaddingMode::RequireCanonical
+    } else {
+        DecodePaddingMode::RequireNone
     };
     let config = GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)

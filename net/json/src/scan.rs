@@ -19,7 +19,7 @@ pub enum Progress {
 
 /// What a position is within.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Context {
     Key,
     Member,
     Element,
@@ -53,7 +53,7 @@ enum State {
 #[derive(Debug)]
 pub struct Scanner {
     state: State,
-    places: Vec<Place>,
+    stack: Vec<Context>,
     begun: bool,
 }
 
@@ -69,7 +69,7 @@ impl Scanner {
     pub fn new() -> Self {
         Scanner {
             state: State::Value(false),
-            places: Vec::new(),
+            stack: Vec::new(),
             begun: false,
         }
     }
@@ -95,7 +95,7 @@ impl Scanner {
 
     /// The value that has begun is at its end if it is a number at the top.
     pub fn is_complete_number(&self) -> bool {
-        self.places.is_empty() && self.begun && self.state.is_whole_number()
+        self.stack.is_empty() && self.begun && self.state.is_whole_number()
     }
 
     fn advance(&mut self, byte: u8) -> Result<Progress, String> {
@@ -105,21 +105,29 @@ impl Scanner {
                 byte if is_space(byte) => self.state,
                 b'"' => State::Text,
                 b'}' if may_end => return self.close(),
-                _ => return Err(wrong(byte, "looking for beginning of object key string")),
+                _ => {
+                    return Err(invalid_character(
+                        byte,
+                        "looking for beginning of object key string",
+                    ));
+                }
             },
             State::Text => match byte {
                 b'"' => return self.ended(),
                 b'\\' => State::Escape,
-                0..0x20 => return Err(wrong(byte, "in string literal")),
+                0..0x20 => return Err(invalid_character(byte, "in string literal")),
                 _ => State::Text,
             },
             State::Escape => match byte {
                 b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => State::Text,
                 b'u' => State::Hex(4),
-                _ => return Err(wrong(byte, "in string escape code")),
+                _ => return Err(invalid_character(byte, "in string escape code")),
             },
             State::Hex(_) if !byte.is_ascii_hexdigit() => {
-                return Err(wrong(byte, "in \\u hexadecimal character escape"));
+                return Err(invalid_character(
+                    byte,
+                    "in \\u hexadecimal character escape",
+                ));
             }
             State::Hex(1) => State::Text,
             State::Hex(left) => State::Hex(left - 1),
@@ -127,8 +135,8 @@ impl Scanner {
                 let expected = word.as_bytes().get(usize::from(seen)).copied();
                 if expected != Some(byte) {
                     let expected = char::from(expected.unwrap_or(b' '));
-                    let place = format!("in literal {word} (expecting '{expected}')");
-                    return Err(wrong(byte, &place));
+                    let context = format!("in literal {word} (expecting '{expected}')");
+                    return Err(invalid_character(byte, &context));
                 }
                 if usize::from(seen) + 1 == word.len() {
                     return self.ended();
@@ -138,7 +146,7 @@ impl Scanner {
             State::Ended => return self.after_value(byte),
             number => match number.in_number(byte)? {
                 Some(next) => next,
-                None if self.places.is_empty() => return Ok(Progress::Before),
+                None if self.stack.is_empty() => return Ok(Progress::Before),
                 None => return self.after_value(byte),
             },
         };
@@ -150,11 +158,11 @@ impl Scanner {
         self.state = match byte {
             byte if is_space(byte) => return Ok(Progress::Within),
             b'{' => {
-                self.open(Place::Key)?;
+                self.open(Context::Key)?;
                 State::Key(true)
             }
             b'[' => {
-                self.open(Place::Element)?;
+                self.open(Context::Element)?;
                 State::Value(true)
             }
             b']' if may_end => return self.close(),
@@ -165,30 +173,31 @@ impl Scanner {
             b't' => State::Word("true", 1),
             b'f' => State::Word("false", 1),
             b'n' => State::Word("null", 1),
-            _ => return Err(wrong(byte, "looking for beginning of value")),
+            _ => return Err(invalid_character(byte, "looking for beginning of value")),
         };
         Ok(Progress::Within)
     }
 
-    fn open(&mut self, place: Place) -> Result<(), String> {
-        if self.places.len() >= MAX_DEPTH {
+    fn open(&mut self, context: Context) -> Result<(), String> {
+        if self.stack.len() >= MAX_DEPTH {
             return Err("exceeded max depth".to_owned());
         }
-        self.places.push(place);
+        self.stack.push(context);
         Ok(())
     }
 
     fn close(&mut self) -> Result<Progress, String> {
-        self.places.pop();
+        self.stack.pop();
         self.ended()
     }
 
     /// This byte is the last of a value.
     fn ended(&mut self) -> Result<Progress, String> {
         self.state = State::Ended;
-        match self.places.is_empty() {
-            true => Ok(Progress::Last),
-            false => Ok(Progress::Within),
+        if self.stack.is_empty() {
+            Ok(Progress::Last)
+        } else {
+            Ok(Progress::Within)
         }
     }
 
@@ -198,23 +207,25 @@ impl Scanner {
         if is_space(byte) {
             return Ok(Progress::Within);
         }
-        let Some(place) = self.places.last_mut() else {
+        let Some(context) = self.stack.last_mut() else {
             return Ok(Progress::Before);
         };
-        self.state = match (*place, byte) {
-            (Place::Key, b':') => {
-                *place = Place::Member;
+        self.state = match (*context, byte) {
+            (Context::Key, b':') => {
+                *context = Context::Member;
                 State::Value(false)
             }
-            (Place::Member, b',') => {
-                *place = Place::Key;
+            (Context::Member, b',') => {
+                *context = Context::Key;
                 State::Key(false)
             }
-            (Place::Element, b',') => State::Value(false),
-            (Place::Member, b'}') | (Place::Element, b']') => return self.close(),
-            (Place::Key, _) => return Err(wrong(byte, "after object key")),
-            (Place::Member, _) => return Err(wrong(byte, "after object key:value pair")),
-            (Place::Element, _) => return Err(wrong(byte, "after array element")),
+            (Context::Element, b',') => State::Value(false),
+            (Context::Member, b'}') | (Context::Element, b']') => return self.close(),
+            (Context::Key, _) => return Err(invalid_character(byte, "after object key")),
+            (Context::Member, _) => {
+                return Err(invalid_character(byte, "after object key:value pair"));
+            }
+            (Context::Element, _) => return Err(invalid_character(byte, "after array element")),
         };
         Ok(Progress::Within)
     }
@@ -233,12 +244,15 @@ impl State {
         let next = match (self, byte) {
             (State::Negative, b'0') => State::Zero,
             (State::Negative, b'1'..=b'9') => State::Digits,
-            (State::Negative, _) => return Err(wrong(byte, "in numeric literal")),
+            (State::Negative, _) => return Err(invalid_character(byte, "in numeric literal")),
             (State::Digits, b'0'..=b'9') => State::Digits,
             (State::Zero | State::Digits, b'.') => State::Point,
             (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
             (State::Point, _) => {
-                return Err(wrong(byte, "after decimal point in numeric literal"));
+                return Err(invalid_character(
+                    byte,
+                    "after decimal point in numeric literal",
+                ));
             }
             (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
             (State::Exponent, b'+' | b'-') => State::SignedExponent,
@@ -246,7 +260,7 @@ impl State {
                 State::ExponentDigits
             }
             (State::Exponent | State::SignedExponent, _) => {
-                return Err(wrong(byte, "in exponent of numeric literal"));
+                return Err(invalid_character(byte, "in exponent of numeric literal"));
             }
             _ => return Ok(None),
         };
@@ -258,13 +272,13 @@ pub(super) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }
 
-fn wrong(byte: u8, place: &str) -> String {
+fn invalid_character(byte: u8, context: &str) -> String {
     let shown = match byte {
         b'\'' => "\\'".to_owned(),
         b'"' => "\"".to_owned(),
         _ => quoted(char::from(byte)),
     };
-    format!("invalid character '{shown}' {place}")
+    format!("invalid character '{shown}' {context}")
 }
 
 /// A character as Go quotes it.

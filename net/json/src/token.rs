@@ -47,7 +47,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// An error at the last token.
-    pub(super) fn wrong(&self, text: &str) -> String {
+    pub(super) fn error_at(&self, text: &str) -> String {
         let (line, column) = self.position();
         format!("proto: (line {line}:{column}): {text}")
     }
@@ -143,9 +143,10 @@ impl<'a> Tokens<'a> {
         self.end = self.at;
         let inner =
             std::str::from_utf8(inner).map_err(|_| self.syntax_error("invalid UTF-8 in string"))?;
-        let text = match escapes {
-            true => Cow::Owned(self.unescape(inner)?),
-            false => Cow::Borrowed(inner),
+        let text = if escapes {
+            Cow::Owned(self.unescape(inner)?)
+        } else {
+            Cow::Borrowed(inner)
         };
         self.skip_space();
         if self.peek() != Some(b':') {
@@ -169,8 +170,8 @@ impl<'a> Tokens<'a> {
                 b'r' => '\r',
                 b't' => '\t',
                 b'u' => {
-                    let (character, behind) = self.code_point(rest)?;
-                    rest = behind;
+                    let (character, after) = self.code_point(rest)?;
+                    rest = after;
                     character
                 }
                 other => char::from(other),
@@ -195,11 +196,11 @@ impl<'a> Tokens<'a> {
             return Ok((character, rest.get(6..).unwrap_or_default()));
         }
         // Go shows six bytes from here on, also beyond the end of the text.
-        let behind = self
+        let after = self
             .text
             .get(self.end - 1 - rest.len()..)
             .unwrap_or_default();
-        match behind.get(..6) {
+        match after.get(..6) {
             Some(shown) => {
                 let shown = String::from_utf8_lossy(shown);
                 Err(self.syntax_error(&format!("invalid escape code {shown:?} in string")))

@@ -10,7 +10,7 @@ use reeve_api::schema::{Field, Kind, Message};
 
 /// The bytes are no message of this shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer is no message of the kind that it should be")]
+#[error("the response is not a valid message of the expected type")]
 pub struct BadMessage;
 
 /// Writes one message.
@@ -24,7 +24,7 @@ pub struct JsonWriter {
 /// An object that is being written.
 #[derive(Debug)]
 struct Object {
-    shape: &'static Message,
+    descriptor: &'static Message,
     is_empty: bool,
     /// The list that is open.
     list: Option<u32>,
@@ -33,9 +33,9 @@ struct Object {
 impl JsonWriter {
     /// A writer for one message of this type.
     #[must_use]
-    pub fn new(shape: &'static Message) -> Self {
+    pub fn new(descriptor: &'static Message) -> Self {
         JsonWriter {
-            object: Object::new(shape),
+            object: Object::new(descriptor),
             partial: Vec::new(),
         }
     }
@@ -64,33 +64,38 @@ impl JsonWriter {
 }
 
 /// A whole message.
-pub fn to_json(message: &[u8], shape: &'static Message) -> Result<Vec<u8>, BadMessage> {
+pub fn to_json(message: &[u8], descriptor: &'static Message) -> Result<Vec<u8>, BadMessage> {
     let mut text = Vec::with_capacity(message.len() * 2 + 64);
-    write_message(message, shape, &mut text)?;
+    write_message(message, descriptor, &mut text)?;
     Ok(text)
 }
 
 fn write_message(
     message: &[u8],
-    shape: &'static Message,
+    descriptor: &'static Message,
     into: &mut Vec<u8>,
 ) -> Result<(), BadMessage> {
-    let mut object = Object::new(shape);
+    let mut object = Object::new(descriptor);
     if is_in_order(message)? {
         object.fields(message, into)?;
     } else {
-        let place = |number| shape.fields.iter().position(|field| field.number == number);
+        let position = |number| {
+            descriptor
+                .fields
+                .iter()
+                .position(|field| field.number == number)
+        };
         let mut fields = Vec::new();
         let mut rest = message;
-        while let Some((number, _, behind)) = split_field(rest)? {
-            let length = rest.len() - behind.len();
-            fields.push((place(number), rest.get(..length).unwrap_or_default()));
-            rest = behind;
+        while let Some((number, _, after)) = split_field(rest)? {
+            let length = rest.len() - after.len();
+            fields.push((position(number), rest.get(..length).unwrap_or_default()));
+            rest = after;
         }
         if !rest.is_empty() {
             return Err(BadMessage);
         }
-        fields.sort_by_key(|(place, _)| *place);
+        fields.sort_by_key(|(position, _)| *position);
         for (_, field) in fields {
             object.fields(field, into)?;
         }
@@ -102,15 +107,16 @@ fn write_message(
 /// Whether the fields of a whole message stand in the order of their numbers.
 fn is_in_order(message: &[u8]) -> Result<bool, BadMessage> {
     let (mut rest, mut last) = (message, 0);
-    while let Some((number, _, behind)) = split_field(rest)? {
+    while let Some((number, _, after)) = split_field(rest)? {
         if number < last {
             return Ok(false);
         }
-        (last, rest) = (number, behind);
+        (last, rest) = (number, after);
     }
-    match rest.is_empty() {
-        true => Ok(true),
-        false => Err(BadMessage),
+    if rest.is_empty() {
+        Ok(true)
+    } else {
+        Err(BadMessage)
     }
 }
 
@@ -121,10 +127,10 @@ enum Wire<'a> {
 }
 
 /// A field: its number, its value, and what stands behind it.
-type CutOff<'a> = (u32, Wire<'a>, &'a [u8]);
+type SplitField<'a> = (u32, Wire<'a>, &'a [u8]);
 
 /// Cuts the first field off; `None` if it is not whole.
-fn split_field(bytes: &[u8]) -> Result<Option<CutOff<'_>>, BadMessage> {
+fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
     let mut rest = bytes;
     let Some(key) = varint(&mut rest)? else {
         return Ok(None);
@@ -157,9 +163,9 @@ fn varint(rest: &mut &[u8]) -> Result<Option<u64>, BadMessage> {
 }
 
 impl Object {
-    fn new(shape: &'static Message) -> Self {
+    fn new(descriptor: &'static Message) -> Self {
         Object {
-            shape,
+            descriptor,
             is_empty: true,
             list: None,
         }
@@ -168,12 +174,12 @@ impl Object {
     /// Writes all whole fields and answers what is left.
     fn fields<'a>(&mut self, bytes: &'a [u8], into: &mut Vec<u8>) -> Result<&'a [u8], BadMessage> {
         let mut rest = bytes;
-        while let Some((number, value, behind)) = split_field(rest)? {
+        while let Some((number, value, after)) = split_field(rest)? {
             // A field that is not in the text is not for clients.
-            if let Some(field) = self.shape.field(number) {
+            if let Some(field) = self.descriptor.field(number) {
                 self.field(field, &value, into)?;
             }
-            rest = behind;
+            rest = after;
         }
         Ok(rest)
     }
@@ -240,14 +246,18 @@ impl Object {
 
 fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), BadMessage> {
     match (kind, value) {
-        (Kind::Message(shape), Wire::Bytes(message)) => write_message(message, shape, into)?,
+        (Kind::Message(descriptor), Wire::Bytes(message)) => {
+            write_message(message, descriptor, into)?
+        }
         (Kind::Text, Wire::Bytes(text)) => write_text(&String::from_utf8_lossy(text), into),
         (Kind::Bytes, Wire::Bytes(bytes)) => {
             into.push(b'"');
             let start = into.len();
             into.resize(start + bytes.len().div_ceil(3) * 4, 0);
-            let room = into.get_mut(start..).unwrap_or_default();
-            STANDARD.encode_slice(bytes, room).map_err(|_| BadMessage)?;
+            let encoded = into.get_mut(start..).unwrap_or_default();
+            STANDARD
+                .encode_slice(bytes, encoded)
+                .map_err(|_| BadMessage)?;
             into.push(b'"');
         }
         (Kind::Bool, Wire::Number(number)) => {
@@ -282,9 +292,9 @@ pub fn write_text(text: &str, into: &mut Vec<u8>) {
     into.push(b'"');
     let mut rest = text;
     while let Some(at) = rest.find(|c: char| c < ' ' || c == '"' || c == '\\') {
-        let (plain, behind) = rest.split_at(at);
+        let (plain, after) = rest.split_at(at);
         into.extend_from_slice(plain.as_bytes());
-        let special = behind.as_bytes().first().copied().unwrap_or_default();
+        let special = after.as_bytes().first().copied().unwrap_or_default();
         match special {
             b'"' | b'\\' => into.extend_from_slice(&[b'\\', special]),
             0x08 => into.extend_from_slice(b"\\b"),
@@ -294,7 +304,7 @@ pub fn write_text(text: &str, into: &mut Vec<u8>) {
             b'\t' => into.extend_from_slice(b"\\t"),
             other => into.extend_from_slice(format!("\\u{other:04x}").as_bytes()),
         }
-        rest = behind.get(1..).unwrap_or_default();
+        rest = after.get(1..).unwrap_or_default();
     }
     into.extend_from_slice(rest.as_bytes());
     into.push(b'"');

@@ -96,12 +96,12 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> Running {
         ListenAddress::Tcp(at) => at,
         ListenAddress::Unix(_) => SocketAddr::from(([127, 0, 0, 1], 1)),
     };
-    let reception = Arc::new(Reception::new(vec![plain(listener)], COUNT, descriptors));
+    let listener_set = Arc::new(ListenerSet::new(vec![plain(listener)], COUNT, descriptors));
     let stop = StopSignal::new(COUNT);
     let (cancelled, unsent) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
     let parts = (Arc::clone(&cancelled), Arc::clone(&unsent), stop.clone());
     let reactors = Reactors::start(COUNT, move |index| {
-        let (reception, limits) = (Arc::clone(&reception), limits.clone());
+        let (listener_set, limits) = (Arc::clone(&listener_set), limits.clone());
         let (cancelled, unsent, stop) = parts.clone();
         async move {
             let router = router(&cancelled, &unsent);
@@ -114,7 +114,7 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> Running {
                 credentials: None,
             };
             let server: Rc<Server> = Server::new(options);
-            let receiving = reception.take(index).unwrap().start(&server);
+            let receiving = listener_set.take(index).unwrap().start(&server);
             stop.raised(index).await;
             receiving.close().await;
             server.stop(Duration::from_secs(2)).await;
@@ -176,21 +176,21 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 fn both_protocols_share_a_port() {
     let server = start(Limits::default());
     let mut client = server.client();
-    let answer = client.call(1, "/t.T/Echo", b"hello");
+    let response = client.call(1, "/t.T/Echo", b"hello");
     assert_eq!(
-        (&*answer.status, message_of(&answer.body)),
+        (&*response.status, message_of(&response.body)),
         ("0", &b"hello"[..])
     );
-    let answer = client.call(3, "/t.T/Slow", b"later");
-    assert_eq!(message_of(&answer.body), b"later");
-    let answer = client.call(5, "/t.T/Fail", b"");
+    let response = client.call(3, "/t.T/Slow", b"later");
+    assert_eq!(message_of(&response.body), b"later");
+    let response = client.call(5, "/t.T/Fail", b"");
     assert_eq!(
-        (&*answer.status, &*answer.message),
+        (&*response.status, &*response.message),
         ("5", "etcdserver: requested lease not found")
     );
-    let answer = client.call(7, "/t.T/Nothing", b"");
+    let response = client.call(7, "/t.T/Nothing", b"");
     assert_eq!(
-        (&*answer.status, &*answer.message),
+        (&*response.status, &*response.message),
         ("12", "unknown method Nothing for service t.T")
     );
     let mut plain = TcpStream::connect(server.at).unwrap();
@@ -247,17 +247,17 @@ fn messages_over_the_limit_are_refused_and_large_ones_pass() {
     });
     let mut client = server.client();
     let message: Vec<u8> = (0..LARGE).map(|index| index as u8).collect();
-    let answer = client.call(1, "/t.T/Echo", &message);
-    assert_eq!(message_of(&answer.body), message);
+    let response = client.call(1, "/t.T/Echo", &message);
+    assert_eq!(message_of(&response.body), message);
     client.headers(3, "/t.T/Echo", &[]);
     client.frame(0, 0, 3, &reeve_http2::grpc::prefix(LARGE as u32 + 1));
-    let answer = client.answer(3);
-    assert_eq!(answer.status, "8");
+    let response = client.response(3);
+    assert_eq!(response.status, "8");
     let text = format!(
         "grpc: received message larger than max ({} vs. {LARGE})",
         LARGE + 1
     );
-    assert_eq!(answer.message, text);
+    assert_eq!(response.message, text);
     assert_eq!(client.call(5, "/t.T/Echo", b"on").status, "0");
 }
 
@@ -267,9 +267,9 @@ fn deadlines_and_resets_drop_the_handler() {
     let mut client = server.client();
     client.headers(1, "/t.T/Never", &[("grpc-timeout", "100m")]);
     client.message(1, b"", true);
-    let answer = client.answer(1);
+    let response = client.response(1);
     assert_eq!(
-        (&*answer.status, &*answer.message),
+        (&*response.status, &*response.message),
         ("4", "context deadline exceeded")
     );
     eventually("dropped at the deadline", || {
@@ -293,7 +293,7 @@ fn deadlines_and_resets_drop_the_handler() {
 }
 
 #[test]
-fn a_client_that_stops_reading_holds_back_only_itself() {
+fn a_client_that_stops_reading_blocks_only_itself() {
     let server = start(Limits::default());
     let mut slow = server.client();
     // 64 MiB of answers, none of which is read for now.
@@ -325,16 +325,16 @@ fn a_client_that_stops_reading_holds_back_only_itself() {
 }
 
 #[test]
-fn streams_go_both_ways() {
+fn bidirectional_streaming_works() {
     let server = start(Limits::default());
     let mut client = server.client();
     client.headers(1, "/t.T/Chat", &[]);
     for round in 0..100_u8 {
         client.message(1, &[round; 3], round == 99);
     }
-    let answer = client.answer(1);
-    assert_eq!((answer.body.len(), &*answer.status), (800, "0"));
-    assert_eq!(answer.body[5 * 8..][..8], [0, 0, 0, 0, 3, 5, 5, 5]);
+    let response = client.response(1);
+    assert_eq!((response.body.len(), &*response.status), (800, "0"));
+    assert_eq!(response.body[5 * 8..][..8], [0, 0, 0, 0, 3, 5, 5, 5]);
 }
 
 #[test]
@@ -455,7 +455,7 @@ fn a_dead_client_is_found_by_ping() {
 }
 
 #[test]
-fn garbage_is_met_with_a_clean_close() {
+fn garbage_input_causes_a_clean_close() {
     let server = start(Limits::default());
     for garbage in [
         &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],

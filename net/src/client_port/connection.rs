@@ -23,17 +23,18 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     let socket = Rc::new(Socket::new(stream));
     if !server.limits.ping_after_idle.is_zero() {
         // Refused only for a connection that has ended already, which shows at the first read.
-        let _ = socket.give_up_after(server.limits.ping_timeout);
+        let _ = socket.set_user_timeout(server.limits.ping_timeout);
     }
     if detects_tls {
         is_secure = starts_with_tls(&server, &socket).await;
     }
-    let stream = match is_secure {
-        false => TransportStream::plain(socket),
-        true => match encrypt(&server, socket, &remote).await {
+    let stream = if is_secure {
+        match encrypt(&server, socket, &remote).await {
             Some(stream) => stream,
             None => return,
-        },
+        }
+    } else {
+        TransportStream::plain(socket)
     };
     let stream = Rc::new(stream);
     let info = Rc::new(ConnectionInfo {
@@ -42,33 +43,30 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         certificate_name: server
             .encryption
             .as_ref()
-            .filter(|it| it.names_clients())
+            .filter(|acceptor| acceptor.authenticates_clients())
             .and_then(|_| stream.certificate_name()),
     });
-    let beginning = http::Connection::new(&stream, server.limits.handshake_timeout);
+    let connection = http::Connection::new(&stream, server.limits.handshake_timeout);
     let connections = &server.connections;
-    connections.supervise(http::Connection::supervised(&beginning));
+    connections.supervise(http::Connection::supervised(&connection));
     match sniff(&stream).await {
         Ok((Protocol::Http2, first)) if traffic != Traffic::Http || is_secure => {
-            drop(beginning);
+            drop(connection);
             // Without TLS, HTTP/2 is for gRPC alone, as with etcd.
-            let traffic = match is_secure {
-                true => traffic,
-                false => Traffic::Grpc,
-            };
+            let traffic = if is_secure { traffic } else { Traffic::Grpc };
             let service = http2::Service {
                 limits: Rc::clone(&server.limits),
                 router: Rc::clone(&server.router),
                 connections: Rc::clone(connections),
                 traffic,
-                others: Requests::new(&server, &info, is_secure),
+                http_handler: Requests::new(&server, &info, is_secure),
             };
             http2::serve(service, stream, info, first).await;
         }
         Ok((Protocol::Http1, first)) if traffic != Traffic::Grpc => {
             let requests = Requests::new(&server, &info, is_secure);
-            let patience = server.limits.header_timeout;
-            http::serve(connections, &beginning, first, &*requests, patience).await;
+            let timeout = server.limits.header_timeout;
+            http::serve(connections, &connection, first, &*requests, timeout).await;
         }
         // It has gone, has been cut off, or speaks what another port is for.
         Ok(_) | Err(_) => {}

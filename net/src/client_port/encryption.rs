@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 const HANDSHAKE_SHARES: usize = 200;
 
 /// Files of certificates are looked at again after so long.
-const FRESH: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client that was refused hears so, or is dropped after this time.
-const FAREWELL: Duration = Duration::from_millis(500);
+const LINGER: Duration = Duration::from_millis(500);
 
 /// What one reactor encrypts its clients' connections with.
 #[derive(Debug)]
-pub(super) struct Encryption {
+pub(super) struct TlsAcceptor {
     credentials: Arc<Credentials>,
     /// What the files said when they were last looked at.
     current: RefCell<Option<Current>>,
@@ -33,13 +33,13 @@ pub(super) struct Encryption {
 #[derive(Clone, Debug)]
 struct Current {
     settings: ServerSettings,
-    looked: Instant,
+    checked: Instant,
 }
 
-impl Encryption {
+impl TlsAcceptor {
     /// On the executor of this thread.
     pub(super) fn new(credentials: Arc<Credentials>) -> Rc<Self> {
-        Rc::new(Encryption {
+        Rc::new(TlsAcceptor {
             credentials,
             current: RefCell::default(),
             handshakes: Background::new(HANDSHAKE_SHARES),
@@ -48,8 +48,8 @@ impl Encryption {
     }
 
     /// Whether the name in a client's certificate tells who it is.
-    pub(super) fn names_clients(&self) -> bool {
-        self.credentials.names_clients()
+    pub(super) fn authenticates_clients(&self) -> bool {
+        self.credentials.authenticates_clients()
     }
 
     /// Makes a connection one of TLS; `None` if the two do not come together, which the log and the client are told.
@@ -60,11 +60,11 @@ impl Encryption {
         handshake: &Rc<Handshake>,
     ) -> Option<TransportStream> {
         let (this, remote, handshake) = (Rc::clone(self), remote.clone(), Rc::clone(handshake));
-        let shaking = async move { this.shake_hands(socket, &remote, &handshake).await };
-        self.handshakes.spawn(shaking).await
+        let accepting = async move { this.accept(socket, &remote, &handshake).await };
+        self.handshakes.spawn(accepting).await
     }
 
-    async fn shake_hands(
+    async fn accept(
         &self,
         socket: Rc<Socket>,
         remote: &RemoteAddress,
@@ -95,7 +95,7 @@ impl Encryption {
                     self.rejections.report("client", remote, &name, &error);
                 }
                 futures_lite::future::or(stream.linger(), async {
-                    reactor::sleep(FAREWELL).await;
+                    reactor::sleep(LINGER).await;
                 })
                 .await;
                 None
@@ -109,7 +109,7 @@ impl Encryption {
         let now = Instant::now();
         let known = self.current.borrow().clone();
         if let Some(known) = &known
-            && now.duration_since(known.looked) < FRESH
+            && now.duration_since(known.checked) < RELOAD_INTERVAL
         {
             return Ok(known.settings.clone());
         }
@@ -131,7 +131,7 @@ impl Encryption {
         };
         *self.current.borrow_mut() = Some(Current {
             settings: settings.clone(),
-            looked: now,
+            checked: now,
         });
         Ok(settings)
     }
@@ -140,18 +140,18 @@ impl Encryption {
 /// A connection that has not ended its handshake.
 pub(super) struct Handshake {
     socket: Rc<Socket>,
-    patience: Duration,
+    timeout: Duration,
     deadline: Cell<Instant>,
 }
 
 impl Handshake {
-    /// One that is cut off after `patience`, or when the server stops.
-    pub(super) fn new(socket: &Rc<Socket>, patience: Duration) -> Rc<Self> {
+    /// One that is cut off after `timeout`, or when the server stops.
+    pub(super) fn new(socket: &Rc<Socket>, timeout: Duration) -> Rc<Self> {
         let now = Instant::now();
         Rc::new(Handshake {
             socket: Rc::clone(socket),
-            patience,
-            deadline: Cell::new(now.checked_add(patience).unwrap_or(now)),
+            timeout,
+            deadline: Cell::new(now.checked_add(timeout).unwrap_or(now)),
         })
     }
 
@@ -162,7 +162,7 @@ impl Handshake {
         let is_open = now < self.deadline.get();
         if is_open {
             self.deadline
-                .set(now.checked_add(self.patience).unwrap_or(now));
+                .set(now.checked_add(self.timeout).unwrap_or(now));
         }
         is_open
     }

@@ -4,7 +4,7 @@ use super::server::Server;
 use crate::endpoints::{Asker, takes_long};
 use crate::gateway::{Gateway, wants_websocket};
 use crate::grpc::ConnectionInfo;
-use crate::http::{Answering, BodyStream, Handler, Request, Response};
+use crate::http::{BodyStream, Handler, HandlerFuture, Request, Response};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -34,7 +34,7 @@ impl Requests {
     }
 
     /// What the endpoints answer; `None` if the request is for the gateway.
-    async fn ask_endpoints(&self, request: &Request) -> Option<Response> {
+    async fn try_endpoints(&self, request: &Request) -> Option<Response> {
         let asker = Asker {
             is_encrypted: self.is_encrypted,
             certificate_name: self.info.certificate_name.as_deref(),
@@ -48,24 +48,29 @@ impl Handler for Requests {
         request.is_for_gateway() && wants_websocket(request)
     }
 
-    fn answer_header<'a>(&'a self, request: &'a Request) -> Answering<'a, Option<Response>> {
+    fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
         Box::pin(async move {
-            match takes_long(request) {
-                true => None,
-                false => self.ask_endpoints(request).await,
+            if takes_long(request) {
+                None
+            } else {
+                self.try_endpoints(request).await
             }
         })
     }
 
-    fn answer<'a>(&'a self, request: &'a Request, body: BodyStream) -> Answering<'a, Response> {
+    fn respond<'a>(
+        &'a self,
+        request: &'a Request,
+        body: BodyStream,
+    ) -> HandlerFuture<'a, Response> {
         Box::pin(async move {
             if takes_long(request)
-                && let Some(response) = self.ask_endpoints(request).await
+                && let Some(response) = self.try_endpoints(request).await
             {
                 return response;
             }
             if let Some(console) = self.server.endpoints.console_for(request) {
-                return self.gateway.answer_console(console, request, body).await;
+                return self.gateway.respond_console(console, request, body).await;
             }
             let response = match &self.server.endpoints.v2 {
                 Some(v2) if request.is_for_v2() => {
@@ -73,7 +78,7 @@ impl Handler for Requests {
                     v2.respond(router, &self.info, buffered, request, body)
                         .await
                 }
-                _ => self.gateway.answer(request, body).await,
+                _ => self.gateway.respond(request, body).await,
             };
             let access = &self.server.endpoints.options.access;
             access.mark(request, response)

@@ -1,7 +1,7 @@
 //! What one reactor serves to clients.
 
 use super::connection;
-use super::encryption::Encryption;
+use super::encryption::TlsAcceptor;
 use crate::endpoints::Endpoints;
 use crate::grpc::Router;
 use crate::http2::Limits;
@@ -37,7 +37,7 @@ pub struct Server {
     pub(super) limits: Rc<Limits>,
     pub(super) router: Rc<Router>,
     pub(super) endpoints: Endpoints,
-    pub(super) encryption: Option<Rc<Encryption>>,
+    pub(super) encryption: Option<Rc<TlsAcceptor>>,
     pub(super) connections: Rc<Connections>,
 }
 
@@ -49,7 +49,7 @@ impl Server {
             limits: Rc::new(options.limits),
             router: Rc::new(options.router),
             endpoints: options.endpoints,
-            encryption: options.credentials.map(Encryption::new),
+            encryption: options.credentials.map(TlsAcceptor::new),
             connections: Connections::new(),
         })
     }

@@ -16,7 +16,7 @@ pub(super) struct Frame {
 
 /// The whole answer to a call.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: String,
     pub(super) message: String,
     pub(super) body: Vec<u8>,
@@ -92,10 +92,10 @@ impl Client {
     }
 
     /// A unary call from beginning to end.
-    pub(super) fn call(&mut self, stream: u32, path: &str, message: &[u8]) -> Answer {
+    pub(super) fn call(&mut self, stream: u32, path: &str, message: &[u8]) -> Response {
         self.headers(stream, path, &[]);
         self.message(stream, message, true);
-        self.answer(stream)
+        self.response(stream)
     }
 
     /// The next frame; None at the end of the connection.
@@ -124,25 +124,25 @@ impl Client {
     }
 
     /// Reads the answer of one stream to its end; frames of others are dropped, but their headers decoded.
-    pub(super) fn answer(&mut self, stream: u32) -> Answer {
-        let mut answer = Answer::default();
+    pub(super) fn response(&mut self, stream: u32) -> Response {
+        let mut response = Response::default();
         loop {
             let frame = self.next().expect("the connection ended");
             let own = frame.stream == stream;
             match frame.kind {
-                0 if own => answer.body.extend(&frame.payload),
-                1 => self.decode(&frame.payload, own.then_some(&mut answer)),
+                0 if own => response.body.extend(&frame.payload),
+                1 => self.decode(&frame.payload, own.then_some(&mut response)),
                 3 if own => panic!("the call was reset: {:?}", frame.payload),
                 7 => panic!("GOAWAY: {}", String::from_utf8_lossy(&frame.payload[8..])),
                 _ => {}
             }
             if own && frame.kind <= 1 && frame.flags & 1 != 0 {
-                return answer;
+                return response;
             }
         }
     }
 
-    pub(super) fn decode(&mut self, block: &[u8], mut into: Option<&mut Answer>) {
+    pub(super) fn decode(&mut self, block: &[u8], mut into: Option<&mut Response>) {
         let mut fields = Vec::new();
         self.headers
             .decode(&mut block.to_vec(), &mut fields)
@@ -150,8 +150,8 @@ impl Client {
         for (name, value, _) in fields {
             let text = String::from_utf8_lossy(&value).into_owned();
             match (&*name, &mut into) {
-                (b"grpc-status", Some(answer)) => answer.status = text,
-                (b"grpc-message", Some(answer)) => answer.message = text,
+                (b"grpc-status", Some(response)) => response.status = text,
+                (b"grpc-message", Some(response)) => response.message = text,
                 _ => {}
             }
         }

@@ -22,7 +22,7 @@ const WHOLE_BYTES: usize = 512 * 1024;
 
 /// What the method has to say next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum ResponseEvent {
     /// A message of so many bytes begins.
     Begin(usize),
     /// More of the message that began last.
@@ -39,23 +39,23 @@ pub(super) struct GatewayCall {
 
 #[derive(Default)]
 struct State {
-    answers: VecDeque<Answer>,
+    events: VecDeque<ResponseEvent>,
     /// Bytes of the answers that nobody has taken.
     unsent: usize,
     /// The method has ended.
     has_ended: bool,
     /// The client has gone, or its time is over.
     is_closed: bool,
-    taker: Option<Waker>,
+    receiver: Option<Waker>,
     space_waker: Option<(usize, Waker)>,
     closed_waker: Option<Waker>,
 }
 
 /// The side that takes the answers. Dropping it tells the method that the client has gone.
-pub(super) struct AnswerReceiver(Rc<GatewayCall>);
+pub(super) struct ResponseReceiver(Rc<GatewayCall>);
 
 impl GatewayCall {
-    pub(super) fn begin(requests: Requests) -> (Rc<dyn Carrier>, CallId, AnswerReceiver) {
+    pub(super) fn begin(requests: Requests) -> (Rc<dyn Carrier>, CallId, ResponseReceiver) {
         let call = Rc::new(GatewayCall {
             state: RefCell::default(),
             requests: RefCell::new(requests),
@@ -63,7 +63,7 @@ impl GatewayCall {
         (
             Rc::clone(&call) as Rc<dyn Carrier>,
             ONLY,
-            AnswerReceiver(call),
+            ResponseReceiver(call),
         )
     }
 
@@ -78,15 +78,15 @@ impl GatewayCall {
 }
 
 impl State {
-    fn push(&mut self, answer: Answer) {
-        self.unsent += answer.bytes();
-        self.answers.push_back(answer);
-        wake(&mut self.taker);
+    fn push(&mut self, event: ResponseEvent) {
+        self.unsent += event.bytes();
+        self.events.push_back(event);
+        wake(&mut self.receiver);
     }
 
     fn end(&mut self, outcome: Result<(), Status>) {
         self.has_ended = true;
-        self.push(Answer::End(outcome));
+        self.push(ResponseEvent::End(outcome));
     }
 
     fn close(&mut self) {
@@ -104,32 +104,32 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-impl Answer {
+impl ResponseEvent {
     fn bytes(&self) -> usize {
         match self {
-            Answer::Begin(_) => PREFIX_BYTES,
-            Answer::More(bytes) => bytes.len(),
-            Answer::End(_) => 0,
+            ResponseEvent::Begin(_) => PREFIX_BYTES,
+            ResponseEvent::More(bytes) => bytes.len(),
+            ResponseEvent::End(_) => 0,
         }
     }
 }
 
-impl AnswerReceiver {
+impl ResponseReceiver {
     /// The next thing that the method has to say.
-    pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Answer> {
+    pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
-        let answer = match state.answers.front_mut() {
+        let event = match state.events.front_mut() {
             // A method may give much at once; what is made of it is held beside it.
-            Some(Answer::More(bytes)) if bytes.len() > PIECE_BYTES => {
-                Some(Answer::More(bytes.split_to(PIECE_BYTES)))
+            Some(ResponseEvent::More(bytes)) if bytes.len() > PIECE_BYTES => {
+                Some(ResponseEvent::More(bytes.split_to(PIECE_BYTES)))
             }
-            _ => state.answers.pop_front(),
+            _ => state.events.pop_front(),
         };
-        let Some(answer) = answer else {
-            state.taker = Some(cx.waker().clone());
+        let Some(event) = event else {
+            state.receiver = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        state.unsent -= answer.bytes();
+        state.unsent -= event.bytes();
         let unsent = state.unsent;
         let enough = state
             .space_waker
@@ -137,7 +137,7 @@ impl AnswerReceiver {
         if let Some((_, waker)) = enough {
             waker.wake();
         }
-        Poll::Ready(answer)
+        Poll::Ready(event)
     }
 
     /// The rest of a message that is there as a whole, and the last one, unless it is large.
@@ -146,14 +146,16 @@ impl AnswerReceiver {
             return None;
         }
         let mut state = self.0.state.borrow_mut();
-        let whole = match (state.answers.front(), state.answers.get(1)) {
-            (Some(Answer::More(bytes)), Some(Answer::End(Ok(())))) if bytes.len() == length => {
+        let whole = match (state.events.front(), state.events.get(1)) {
+            (Some(ResponseEvent::More(bytes)), Some(ResponseEvent::End(Ok(()))))
+                if bytes.len() == length =>
+            {
                 bytes.clone()
             }
-            (Some(Answer::End(Ok(()))), None) if length == 0 => Bytes::new(),
+            (Some(ResponseEvent::End(Ok(()))), None) if length == 0 => Bytes::new(),
             _ => return None,
         };
-        state.answers.clear();
+        state.events.clear();
         state.unsent = 0;
         Some(whole)
     }
@@ -173,10 +175,10 @@ impl AnswerReceiver {
     }
 }
 
-impl Drop for AnswerReceiver {
+impl Drop for ResponseReceiver {
     fn drop(&mut self) {
         self.0.abort(Status::canceled());
-        self.0.state.borrow_mut().answers.clear();
+        self.0.state.borrow_mut().events.clear();
     }
 }
 
@@ -187,9 +189,9 @@ impl Carrier for GatewayCall {
             return;
         }
         if let Ok(Some(message)) = &outcome {
-            state.push(Answer::Begin(message.len()));
+            state.push(ResponseEvent::Begin(message.len()));
             if !message.is_empty() {
-                state.push(Answer::More(message.clone()));
+                state.push(ResponseEvent::More(message.clone()));
             }
         }
         state.end(outcome.map(|_| ()));
@@ -206,10 +208,10 @@ impl Carrier for GatewayCall {
             return Err(Disconnected);
         }
         if let Some([_, length @ ..]) = prefix {
-            state.push(Answer::Begin(u32::from_be_bytes(length) as usize));
+            state.push(ResponseEvent::Begin(u32::from_be_bytes(length) as usize));
         }
         if !piece.is_empty() {
-            state.push(Answer::More(piece));
+            state.push(ResponseEvent::More(piece));
         }
         Ok(())
     }
@@ -259,12 +261,12 @@ impl Carrier for GatewayCall {
         state.is_closed || state.has_ended
     }
 
-    fn poll_room(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
+    fn poll_response_slot(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
         // One answer at a time over HTTP/1, and few over HTTP/2.
         Poll::Ready(())
     }
 
-    fn leave_room(&self) {}
+    fn release_response_slot(&self) {}
 }
 
 #[cfg(test)]
@@ -272,13 +274,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_small_answers_are_taken_whole() {
+    fn only_small_responses_are_taken_whole() {
         for (length, is_whole) in [(WHOLE_BYTES, true), (WHOLE_BYTES + 1, false)] {
-            let (carrier, id, taker) = GatewayCall::begin(Requests::Known(None));
+            let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
             carrier.finish(id, Ok(Some(vec![0; length].into())));
             let mut cx = Context::from_waker(Waker::noop());
-            assert_eq!(taker.poll_next(&mut cx), Poll::Ready(Answer::Begin(length)));
-            assert_eq!(taker.take_last(length).is_some(), is_whole);
+            assert_eq!(
+                receiver.poll_next(&mut cx),
+                Poll::Ready(ResponseEvent::Begin(length))
+            );
+            assert_eq!(receiver.take_last(length).is_some(), is_whole);
         }
     }
 }

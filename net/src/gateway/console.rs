@@ -1,8 +1,8 @@
 //! The console's API calls. Unlike calls to `/v3/`, they are authenticated by the client certificate if they carry no token.
 
-use super::call::{Answer, AnswerReceiver};
+use super::call::{ResponseEvent, ResponseReceiver};
 use super::requests::{JsonRequests, Requests};
-use super::{Gateway, answer};
+use super::{Gateway, response};
 use crate::console::Console;
 use crate::grpc::{Metadata, Status};
 use crate::http::{BodyStream, Request, Response};
@@ -23,7 +23,7 @@ struct Caller<'a> {
 
 impl Gateway {
     /// Responds to a request that has passed the checks of [`Console`].
-    pub(crate) async fn answer_console(
+    pub(crate) async fn respond_console(
         &self,
         console: &Console,
         request: &Request,
@@ -34,13 +34,13 @@ impl Gateway {
             console,
             request,
         };
-        let response = caller.answer(body).await;
+        let response = caller.respond(body).await;
         Console::secured(response.unwrap_or_else(|error| Console::failure(&error)))
     }
 }
 
 impl Caller<'_> {
-    async fn answer(&self, body: BodyStream) -> Result<Response, ApiError> {
+    async fn respond(&self, body: BodyStream) -> Result<Response, ApiError> {
         let route = Route::find(&self.request.path, self.console.mode)?;
         let (limit, held) = (
             self.gateway.max_message_bytes,
@@ -51,19 +51,19 @@ impl Caller<'_> {
             && method.streams_requests
         {
             let responses = self.start(method.path, Requests::Read(requests))?;
-            return Ok(answer::stream(responses, method.response).await);
+            return Ok(response::stream(responses, method.response).await);
         }
         let message = poll_fn(|cx| requests.poll_next(cx)).await?;
         let message = message.unwrap_or_default();
         if let Route::Rpc(method) = route {
             let responses = self.start(method.path, Requests::Known(Some(message)))?;
-            return Ok(answer::single(responses, method.response).await);
+            return Ok(response::single(responses, method.response).await);
         }
         let json = route.answer(self, message).await?;
         Ok(Response::new(200, "application/json", json))
     }
 
-    fn start(&self, path: &str, requests: Requests) -> Result<AnswerReceiver, Status> {
+    fn start(&self, path: &str, requests: Requests) -> Result<ResponseReceiver, Status> {
         let token = self.request.header("authorization");
         let token = token.map(|token| ("authorization".to_owned(), token.into()));
         let metadata = Metadata::of_fields(token.into_iter().collect());
@@ -81,12 +81,12 @@ impl Backend for Caller<'_> {
         let mut message = BytesMut::new();
         loop {
             match poll_fn(|cx| responses.poll_next(cx)).await {
-                Answer::Begin(length) if length > MAX_PAGE_BYTES => {
+                ResponseEvent::Begin(length) if length > MAX_PAGE_BYTES => {
                     return Err(ApiError::ResponseTooLarge);
                 }
-                Answer::Begin(length) => message.reserve(length),
-                Answer::More(piece) => message.extend_from_slice(&piece),
-                Answer::End(outcome) => return Ok(outcome.map(|()| message.freeze())?),
+                ResponseEvent::Begin(length) => message.reserve(length),
+                ResponseEvent::More(piece) => message.extend_from_slice(&piece),
+                ResponseEvent::End(outcome) => return Ok(outcome.map(|()| message.freeze())?),
             }
         }
     }

@@ -51,18 +51,21 @@ pub(super) fn metadata(request: &Request, remote: &RemoteAddress) -> Metadata {
         fields.push(("x-forwarded-host".to_owned(), host.into()));
     }
     if let RemoteAddress::Ip(address) = remote {
-        let mut way = address.ip().to_string();
+        let mut forwarded_for = address.ip().to_string();
         if let Some(before) = request.header("x-forwarded-for") {
-            way = format!("{before}, {way}");
+            forwarded_for = format!("{before}, {forwarded_for}");
         }
-        fields.push(("x-forwarded-for".to_owned(), way.into_bytes()));
+        fields.push(("x-forwarded-for".to_owned(), forwarded_for.into_bytes()));
     }
     Metadata::of_fields(fields)
 }
 
 /// How long the client waits, by `Grpc-Timeout`; unlike gRPC's own header it may have any number of digits.
 pub(super) fn timeout(request: &Request) -> Result<Option<Duration>, Status> {
-    let Some(text) = request.header("grpc-timeout").filter(|it| !it.is_empty()) else {
+    let Some(text) = request
+        .header("grpc-timeout")
+        .filter(|value| !value.is_empty())
+    else {
         return Ok(None);
     };
     let parsed = || {

@@ -1,6 +1,6 @@
 //! Calls a method of the gRPC router from inside the server, with encoded messages.
 
-use super::call::{Answer, AnswerReceiver, GatewayCall};
+use super::call::{GatewayCall, ResponseEvent, ResponseReceiver};
 use super::requests::Requests;
 use crate::grpc::{
     ConnectionInfo, Metadata, Method, RequestContext, Responder, Router, Status, start_streaming,
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 
 /// The response messages of a call. Dropping it cancels the call.
 pub(crate) struct LocalCall {
-    answers: AnswerReceiver,
+    responses: ResponseReceiver,
     message: BytesMut,
     /// The bytes that `message` still lacks.
     missing: usize,
@@ -38,18 +38,18 @@ impl LocalCall {
             connection,
             counts: router.counts(index),
         };
-        let answers = if let Method::Unary(handler) = handler {
-            let (carrier, id, answers) = GatewayCall::begin(Requests::Known(None));
+        let responses = if let Method::Unary(handler) = handler {
+            let (carrier, id, responses) = GatewayCall::begin(Requests::Known(None));
             let responder = Responder::new(carrier, id, context.counts, request.len());
             handler(context, request, responder);
-            answers
+            responses
         } else {
-            let (carrier, id, answers) = GatewayCall::begin(Requests::Known(Some(request)));
+            let (carrier, id, responses) = GatewayCall::begin(Requests::Known(Some(request)));
             start_streaming(handler, context, carrier, id);
-            answers
+            responses
         };
         Ok(LocalCall {
-            answers,
+            responses,
             message: BytesMut::new(),
             missing: 0,
             has_ended: false,
@@ -62,16 +62,16 @@ impl Stream for LocalCall {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while !self.has_ended {
-            match ready!(self.answers.poll_next(cx)) {
-                Answer::Begin(length) => {
+            match ready!(self.responses.poll_next(cx)) {
+                ResponseEvent::Begin(length) => {
                     self.message = BytesMut::with_capacity(length);
                     self.missing = length;
                 }
-                Answer::More(piece) => {
+                ResponseEvent::More(piece) => {
                     self.missing = self.missing.saturating_sub(piece.len());
                     self.message.extend_from_slice(&piece);
                 }
-                Answer::End(outcome) => {
+                ResponseEvent::End(outcome) => {
                     self.has_ended = true;
                     return Poll::Ready(outcome.err().map(Err));
                 }

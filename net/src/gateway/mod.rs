@@ -4,13 +4,13 @@
 //! that is registered there is served here as soon as `routes` has a path for it. It knows nothing of connections; a
 //! request comes with a body that can be read, and what it answers is written by whoever has the connection.
 
-mod answer;
 mod call;
 mod console;
 mod headers;
 mod json;
 mod local_call;
 mod requests;
+mod response;
 mod routes;
 mod websocket;
 
@@ -21,7 +21,7 @@ use crate::grpc::{
     start_streaming,
 };
 use crate::http::{BodyStream, Request, Response};
-use call::{AnswerReceiver, GatewayCall};
+use call::{GatewayCall, ResponseReceiver};
 use reeve_api::schema;
 use requests::{HeldText, JsonRequests, Requests};
 use std::future::poll_fn;
@@ -62,17 +62,18 @@ impl Gateway {
     }
 
     /// Answers one request.
-    pub(crate) async fn answer(&self, request: &Request, body: BodyStream) -> Response {
-        match websocket::is_wanted(request) {
-            true => websocket::answer(self.clone(), request, body),
-            false => self.answer_plain(request, body).await,
+    pub(crate) async fn respond(&self, request: &Request, body: BodyStream) -> Response {
+        if websocket::is_wanted(request) {
+            websocket::respond(self.clone(), request, body)
+        } else {
+            self.respond_plain(request, body).await
         }
     }
 
-    async fn answer_plain(&self, request: &Request, body: BodyStream) -> Response {
+    async fn respond_plain(&self, request: &Request, body: BodyStream) -> Response {
         match self.call(request, body).await {
             Ok(response) => response,
-            Err(status) => answer::failure(&status),
+            Err(status) => response::failure(&status),
         }
     }
 
@@ -100,11 +101,11 @@ impl Gateway {
             certificate_name: None,
         });
         let metadata = headers::metadata(request, &self.connection.remote);
-        let taker = self.start(method.path, metadata, connection, deadline, requests)?;
+        let receiver = self.start(method.path, metadata, connection, deadline, requests)?;
         Ok(if method.streams_responses {
-            answer::stream(taker, method.response).await
+            response::stream(receiver, method.response).await
         } else {
-            answer::single(taker, method.response).await
+            response::single(receiver, method.response).await
         })
     }
 
@@ -116,7 +117,7 @@ impl Gateway {
         connection: Rc<ConnectionInfo>,
         deadline: Option<Instant>,
         requests: Requests,
-    ) -> Result<AnswerReceiver, Status> {
+    ) -> Result<ResponseReceiver, Status> {
         let router = &self.router;
         let index = router.find(path.as_bytes())?;
         let (path, handler) = router.method(index);
@@ -127,23 +128,23 @@ impl Gateway {
             connection,
             counts: router.counts(index),
         };
-        let taker = match (handler, requests) {
+        let receiver = match (handler, requests) {
             (Method::Unary(handler), Requests::Known(message)) => {
-                let (carrier, id, taker) = GatewayCall::begin(Requests::Known(None));
+                let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
                 let message = message.unwrap_or_default();
                 let responder = Responder::new(carrier, id, context.counts, message.len());
                 handler(context, message, responder);
-                taker
+                receiver
             }
             (_, requests) => {
-                let (carrier, id, taker) = GatewayCall::begin(requests);
+                let (carrier, id, receiver) = GatewayCall::begin(requests);
                 start_streaming(handler, context, carrier, id);
-                taker
+                receiver
             }
         };
         if let Some(deadline) = deadline {
-            taker.limit(deadline);
+            receiver.limit(deadline);
         }
-        Ok(taker)
+        Ok(receiver)
     }
 }

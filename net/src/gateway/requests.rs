@@ -41,7 +41,7 @@ impl Requests {
 /// Reads one JSON value after the other out of a body.
 pub(super) struct JsonRequests {
     body: BodyStream,
-    shape: &'static Message,
+    descriptor: &'static Message,
     limit: usize,
     scanner: Scanner,
     /// What has come and belongs to no value that was taken.
@@ -63,13 +63,13 @@ impl JsonRequests {
     /// Requests of this shape, each of up to `limit` bytes.
     pub(super) fn new(
         body: BodyStream,
-        shape: &'static Message,
+        descriptor: &'static Message,
         limit: usize,
         held: HeldText,
     ) -> Self {
         JsonRequests {
             body,
-            shape,
+            descriptor,
             limit,
             scanner: Scanner::new(),
             text: BytesMut::new(),
@@ -144,7 +144,7 @@ impl JsonRequests {
         self.count();
         self.seen = 0;
         self.scanner = Scanner::new();
-        let message = to_protobuf(value.trim_ascii_start(), self.shape).map_err(invalid)?;
+        let message = to_protobuf(value.trim_ascii_start(), self.descriptor).map_err(invalid)?;
         if message.len() > self.limit {
             return Err(too_large(message.len(), self.limit));
         }
@@ -172,11 +172,11 @@ mod tests {
     #[test]
     fn unfinished_requests_of_a_connection_are_bounded() {
         let held = HeldText::default();
-        let shape = schema::method(kv_methods::PUT).unwrap().request;
+        let descriptor = schema::method(kv_methods::PUT).unwrap().request;
         let begin = || {
             let text = Bytes::from_static(b"{\"key\":\"aaaaaaaaaaaaaaaaaaaaaaaaaaa");
             let body = stream::iter([Ok(text)]).chain(stream::pending());
-            let mut requests = JsonRequests::new(Box::pin(body), shape, 10, Rc::clone(&held));
+            let mut requests = JsonRequests::new(Box::pin(body), descriptor, 10, Rc::clone(&held));
             let outcome = requests.poll_next(&mut Context::from_waker(Waker::noop()));
             (requests, outcome)
         };

@@ -4,7 +4,7 @@
 //! To the rest of the gateway it is a request with a long body: what the messages say, a line each.
 
 use super::Gateway;
-use crate::http::{BodyStream, BrokenOff, Request, Response};
+use crate::http::{BodyAborted, BodyStream, Request, Response};
 use bytes::{Bytes, BytesMut};
 use futures_lite::Stream;
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message, WebSocket};
 
 /// Bytes that may wait for the method to take them.
-const ROOM: usize = 256 * 1024;
+const BUFFER_LIMIT: usize = 256 * 1024;
 
 /// What a message takes besides its text, about.
 const MESSAGE_BYTES: usize = 64;
@@ -38,7 +38,7 @@ pub(super) fn is_wanted(request: &Request) -> bool {
 }
 
 /// Agrees to go on as a WebSocket, and makes the call over it.
-pub(super) fn answer(gateway: Gateway, request: &Request, body: BodyStream) -> Response {
+pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> Response {
     let key = request.header("sec-websocket-key");
     let is_known = request.header("sec-websocket-version") == Some("13");
     let (Some(key), true, "GET") = (key, is_known, request.method.as_str()) else {
@@ -50,25 +50,26 @@ pub(super) fn answer(gateway: Gateway, request: &Request, body: BodyStream) -> R
         .read_buffer_size(BUFFER_BYTES)
         .max_message_size(Some(limit))
         .max_frame_size(Some(limit));
-    let heard = Rc::new(RefCell::new(Heard::default()));
+    let inbound = Rc::new(RefCell::new(Inbound::default()));
     let inner = inner_request(request);
-    let said = Box::pin(Said(Rc::clone(&heard)));
+    let inbound_body = Box::pin(InboundBody(Rc::clone(&inbound)));
     let session = Session {
         socket: WebSocket::from_raw_socket(Pipe::default(), Role::Server, Some(config)),
         body,
-        heard,
-        stage: Stage::Asking(Box::pin(
-            async move { gateway.answer_plain(&inner, said).await },
-        )),
+        inbound,
+        stage: Stage::Waiting(Box::pin(async move {
+            gateway.respond_plain(&inner, inbound_body).await
+        })),
         line: BytesMut::new(),
         searched: 0,
     };
     let response = Response::upgrade("websocket", Box::pin(session));
     let response = response.with("Sec-WebSocket-Accept", accepted);
     let protocol = request.header("sec-websocket-protocol").unwrap_or_default();
-    match protocol.starts_with("Bearer") {
-        true => response.with("Sec-WebSocket-Protocol", "Bearer"),
-        false => response,
+    if protocol.starts_with("Bearer") {
+        response.with("Sec-WebSocket-Protocol", "Bearer")
+    } else {
+        response
     }
 }
 
@@ -88,12 +89,12 @@ fn inner_request(request: &Request) -> Request {
     let authorization = ("authorization", token.as_deref());
     let headers = kept.into_iter().chain([authorization]);
     let headers = headers.filter_map(|(name, value)| Some((name, value?)));
-    Request::made("POST", &request.path, headers)
+    Request::synthetic("POST", &request.path, headers)
 }
 
 /// What the client has said, until the method takes it.
 #[derive(Default)]
-struct Heard {
+struct Inbound {
     messages: VecDeque<Bytes>,
     bytes: usize,
     has_ended: bool,
@@ -102,22 +103,22 @@ struct Heard {
 }
 
 /// The same as the body of a request.
-struct Said(Rc<RefCell<Heard>>);
+struct InboundBody(Rc<RefCell<Inbound>>);
 
-impl Stream for Said {
+impl Stream for InboundBody {
     type Item = io::Result<Bytes>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut heard = self.0.borrow_mut();
-        if let Some(message) = heard.messages.pop_front() {
-            heard.bytes -= message.len() - 1 + MESSAGE_BYTES;
-            heard.session.take().into_iter().for_each(Waker::wake);
+        let mut inbound = self.0.borrow_mut();
+        if let Some(message) = inbound.messages.pop_front() {
+            inbound.bytes -= message.len() - 1 + MESSAGE_BYTES;
+            inbound.session.take().into_iter().for_each(Waker::wake);
             return Poll::Ready(Some(Ok(message)));
         }
-        if heard.has_ended {
+        if inbound.has_ended {
             return Poll::Ready(None);
         }
-        heard.method = Some(cx.waker().clone());
+        inbound.method = Some(cx.waker().clone());
         Poll::Pending
     }
 }
@@ -156,18 +157,18 @@ impl Write for Pipe {
 /// What the method does.
 enum Stage {
     /// It has not answered.
-    Asking(Pin<Box<dyn Future<Output = Response>>>),
+    Waiting(Pin<Box<dyn Future<Output = Response>>>),
     /// It answers.
-    Answering(Response),
+    Responding(Response),
     /// It is done.
-    Over,
+    Done,
 }
 
 /// Both directions of a WebSocket, as the bytes that go out.
 struct Session {
     socket: WebSocket<Pipe>,
     body: BodyStream,
-    heard: Rc<RefCell<Heard>>,
+    inbound: Rc<RefCell<Inbound>>,
     stage: Stage,
     /// The beginning of a line that is not whole, in which there is no end up to `searched`.
     line: BytesMut,
@@ -176,18 +177,18 @@ struct Session {
 
 impl Session {
     /// Takes in what the client says, as long as there is room for it.
-    fn listen(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+    fn read_messages(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         loop {
             {
-                let mut heard = self.heard.borrow_mut();
-                if heard.bytes > ROOM {
-                    heard.session = Some(cx.waker().clone());
+                let mut inbound = self.inbound.borrow_mut();
+                if inbound.bytes > BUFFER_LIMIT {
+                    inbound.session = Some(cx.waker().clone());
                     return Ok(());
                 }
             }
             match self.socket.read() {
-                Ok(Message::Text(text)) => self.hear(text.as_bytes()),
-                Ok(Message::Binary(bytes)) => self.hear(&bytes),
+                Ok(Message::Text(text)) => self.enqueue(text.as_bytes()),
+                Ok(Message::Binary(bytes)) => self.enqueue(&bytes),
                 Ok(_) => {}
                 Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
                     match self.body.as_mut().poll_next(cx) {
@@ -203,31 +204,31 @@ impl Session {
         }
     }
 
-    fn hear(&self, message: &[u8]) {
-        let mut heard = self.heard.borrow_mut();
-        heard.bytes += message.len() + MESSAGE_BYTES;
+    fn enqueue(&self, message: &[u8]) {
+        let mut inbound = self.inbound.borrow_mut();
+        inbound.bytes += message.len() + MESSAGE_BYTES;
         // Whatever ends with a message does not go on in the next.
-        heard.messages.push_back([message, b"\n"].concat().into());
-        heard.method.take().into_iter().for_each(Waker::wake);
+        inbound.messages.push_back([message, b"\n"].concat().into());
+        inbound.method.take().into_iter().for_each(Waker::wake);
     }
 
     /// Sends what the method says, a message for each line; ready when it has said its last word.
-    fn speak(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    fn write_messages(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         loop {
             match &mut self.stage {
-                Stage::Over => return Poll::Ready(Ok(())),
-                Stage::Asking(asking) => {
-                    let response = ready!(asking.as_mut().poll(cx));
+                Stage::Done => return Poll::Ready(Ok(())),
+                Stage::Waiting(waiting) => {
+                    let response = ready!(waiting.as_mut().poll(cx));
                     self.line.extend_from_slice(&response.body);
-                    self.stage = Stage::Answering(response);
+                    self.stage = Stage::Responding(response);
                 }
-                Stage::Answering(response) => {
+                Stage::Responding(response) => {
                     let piece = match response.pieces_mut() {
                         Some(pieces) => ready!(pieces.as_mut().poll_next(cx)),
                         None => None,
                     };
                     let Some(Ok(piece)) = piece else {
-                        self.stage = Stage::Over;
+                        self.stage = Stage::Done;
                         self.line.extend_from_slice(b"\n");
                         self.send_lines()?;
                         self.socket.close(None)?;
@@ -244,7 +245,7 @@ impl Session {
     }
 
     fn send_lines(&mut self) -> Result<(), Error> {
-        let new = |line: &BytesMut, from| line.get(from..)?.iter().position(|it| *it == b'\n');
+        let new = |line: &BytesMut, from| line.get(from..)?.iter().position(|byte| *byte == b'\n');
         while let Some(end) = new(&self.line, self.searched) {
             let mut line = self.line.split_to(self.searched + end + 1);
             self.searched = 0;
@@ -260,18 +261,18 @@ impl Session {
 }
 
 impl Stream for Session {
-    type Item = Result<Vec<u8>, BrokenOff>;
+    type Item = Result<Vec<u8>, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let listened = self.listen(cx);
-        if listened.is_err() {
+        let read = self.read_messages(cx);
+        if read.is_err() {
             // The client has said goodbye, or something else than WebSocket.
-            self.heard.borrow_mut().has_ended = true;
-            self.stage = Stage::Over;
+            self.inbound.borrow_mut().has_ended = true;
+            self.stage = Stage::Done;
         }
-        let spoken = self.speak(cx);
+        let written = self.write_messages(cx);
         let output = std::mem::take(&mut self.socket.get_mut().output);
-        match (output.is_empty(), spoken) {
+        match (output.is_empty(), written) {
             (false, _) => Poll::Ready(Some(Ok(output))),
             (true, Poll::Pending) => Poll::Pending,
             (true, Poll::Ready(_)) => Poll::Ready(None),

@@ -1,7 +1,7 @@
 //! The ends of a call that handlers hold: the answer of a unary call, the streams of a streaming one.
 
 use super::allowance::Allowance;
-use super::slow::{Answer, Timer};
+use super::slow::{CallOutcome, Timer};
 use super::status::{Code, Status};
 use crate::metrics::{CallCounts, MethodCounts};
 use crate::reactor::yield_to_requests;
@@ -70,9 +70,9 @@ pub(crate) trait Carrier {
     fn is_closed(&self, call: CallId) -> bool;
     /// Ready, and a place taken, when another answer may be made for the client: while it takes what it has asked for, and not
     /// too many are being made; and when the call has ended, so that whoever waits for it gets on.
-    fn poll_room(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
+    fn poll_response_slot(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
     /// Gives back a place that was taken.
-    fn leave_room(&self);
+    fn release_response_slot(&self);
     /// Ready once nothing of the call is unsent, with the bytes that could be sent without queueing.
     fn poll_capacity(
         &self,
@@ -98,12 +98,12 @@ pub struct Responder {
 }
 
 /// The place of an answer that is being made, until it is dropped.
-pub(crate) struct Room(Option<Rc<dyn Carrier>>);
+pub(crate) struct ResponseSlot(Option<Rc<dyn Carrier>>);
 
-impl Drop for Room {
+impl Drop for ResponseSlot {
     fn drop(&mut self) {
         if let Some(carrier) = &self.0 {
-            carrier.leave_room();
+            carrier.release_response_slot();
         }
     }
 }
@@ -132,30 +132,30 @@ impl Responder {
     }
 
     /// Takes note of how long a stage of the call took, for what is told of slow ones.
-    pub(crate) fn note(&mut self, stage: &'static str, took: Duration) {
+    pub(crate) fn record_stage(&mut self, stage: &'static str, took: Duration) {
         if let Some(timer) = &mut self.timer {
-            timer.note(stage, took);
+            timer.record_stage(stage, took);
         }
     }
 
     /// Takes note that the call is a transaction that only reads.
-    pub(crate) fn note_read_only(&mut self) {
+    pub(crate) fn mark_read_only(&mut self) {
         if let Some(timer) = &mut self.timer {
-            timer.note_read_only();
+            timer.mark_read_only();
         }
     }
 
-    fn stop_timer(&mut self, answer: Answer<'_>) {
+    fn stop_timer(&mut self, outcome: CallOutcome<'_>) {
         if let Some(timer) = self.timer.take() {
-            timer.stop(answer);
+            timer.stop(outcome);
         }
     }
 
     /// Sends the answer: the bytes of one message, or a failure. Never blocks; the write is batched with others.
     pub fn finish(mut self, outcome: Result<Bytes, Status>) {
         self.stop_timer(match &outcome {
-            Ok(message) => Answer::Message(message),
-            Err(status) => Answer::Failure(status.code),
+            Ok(message) => CallOutcome::Message(message),
+            Err(status) => CallOutcome::Failure(status.code),
         });
         if let Some(carrier) = self.carrier.take() {
             match &outcome {
@@ -185,17 +185,17 @@ impl Responder {
     /// Waits as long as the client leaves many answers untaken, or many are being made for it. Whoever calls this before an
     /// answer is made, and keeps the place until it is handed over, holds little for clients that ask without end and do not
     /// read.
-    pub(crate) async fn room(&self) -> Room {
+    pub(crate) async fn response_slot(&self) -> ResponseSlot {
         if let Some(carrier) = &self.carrier {
-            poll_fn(|cx| carrier.poll_room(self.call, cx)).await;
+            poll_fn(|cx| carrier.poll_response_slot(self.call, cx)).await;
         }
-        Room(self.carrier.clone())
+        ResponseSlot(self.carrier.clone())
     }
 
     /// Begins an answer of `length` bytes that is produced in pieces under flow control, for answers too large to be
     /// held in memory at once.
     pub fn begin(mut self, length: u32) -> MessageWriter {
-        self.stop_timer(Answer::Pieces(length as usize));
+        self.stop_timer(CallOutcome::Pieces(length as usize));
         if let Some(carrier) = &self.carrier {
             // A client that has gone shows at the next write.
             let _ = carrier.send(self.call, Some(message_prefix(length)), Bytes::new());
@@ -218,7 +218,7 @@ impl Drop for Responder {
             carrier.release_request(self.request_bytes);
             carrier.finish(
                 self.call,
-                Err(Status::internal("the call ended without an answer")),
+                Err(Status::internal("the call ended without a response")),
             );
         }
     }

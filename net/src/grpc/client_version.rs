@@ -5,7 +5,10 @@ use super::status::{Code, Status};
 use crate::metrics::count_client;
 
 /// Counts a call by it. What is no text is refused, as by etcd.
-pub(super) fn greet(context: &RequestContext, is_stream: bool) -> Result<(), Status> {
+pub(super) fn check_client_version(
+    context: &RequestContext,
+    is_stream: bool,
+) -> Result<(), Status> {
     let version = context.metadata().get_bytes("client-api-version");
     let version = version.map_or(Ok("unknown"), std::str::from_utf8);
     let version = version.map_err(|_| {
@@ -26,8 +29,8 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn a_version_is_text() {
-        let greet_with = |version: &[u8]| {
+    fn the_version_must_be_utf8() {
+        let check = |version: &[u8]| {
             let fields = vec![("client-api-version".to_owned(), version.to_vec())];
             let connection = ConnectionInfo {
                 remote: RemoteAddress::Ip(SocketAddr::from(([127, 0, 0, 1], 1))),
@@ -41,9 +44,9 @@ mod tests {
                 connection: Rc::new(connection),
                 counts: MethodCounts::of("/t.T/Greet"),
             };
-            greet(&context, false).map_err(|status| status.code)
+            check_client_version(&context, false).map_err(|status| status.code)
         };
-        assert_eq!(greet_with(b"3.7"), Ok(()));
-        assert_eq!(greet_with(b"3.\xff"), Err(Code::InvalidArgument));
+        assert_eq!(check(b"3.7"), Ok(()));
+        assert_eq!(check(b"3.\xff"), Err(Code::InvalidArgument));
     }
 }

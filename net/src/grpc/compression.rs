@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_as_they_were() {
+    fn messages_round_trip() {
         let message = b"some words, and again ".repeat(100);
         let compressed = compress(&message).unwrap();
         assert!(compressed.len() < 200);
@@ -81,7 +81,7 @@ mod tests {
 
     /// 1 MiB of compressed zeros holds 1 GiB: no more is unpacked than is allowed.
     #[test]
-    fn a_bomb_is_not_unpacked() {
+    fn a_decompression_bomb_is_rejected() {
         let bomb = compress(&vec![0; 64 << 20]).unwrap();
         let refused = decompress(&bomb, Some(GZIP), 1 << 20).unwrap_err();
         let text = "grpc: received message after decompression larger than max 1048576";
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_unpacked_is_refused_in_grpc_gos_words() {
+    fn decompression_errors_match_grpc_go() {
         let refused = |encoding| decompress(b"x", encoding, 100).unwrap_err();
         assert_eq!(
             refused(Some(b"snappy")),

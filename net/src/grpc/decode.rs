@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_of_another_wire_type_is_passed_over() {
+    fn a_field_with_the_wrong_wire_type_is_skipped() {
         // Field 1, a key, as a 64-bit number; then a value, and a lease as text.
         let message = b"\x09\x01\x02\x03\x04\x05\x06\x07\x08\x12\x01v\x1a\x02no";
         let request: PutRequest = decode(Bytes::from_static(message)).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_message_within_a_message_stays() {
+    fn valid_fields_of_a_nested_message_are_kept() {
         let operation = RequestOp {
             request: Some(Request::RequestPut(put(b"kept"))),
         };
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn other_faults_are_reported() {
+    fn other_errors_are_reported() {
         for fault in [&b"\x0a\x05abc"[..], b"\x02\x01a", b"\x1a\x01a\x0a\x05abc"] {
             let refused = decode::<RangeRequest>(Bytes::copy_from_slice(fault)).unwrap_err();
             assert_eq!(refused.code, Code::Internal, "{fault:?}");

@@ -66,7 +66,12 @@ pub(crate) fn start_streaming(
         })
         .await;
         drop(future);
-        call_counts.end(outcome.as_ref().err().map_or(Code::Ok, |it| it.code));
+        call_counts.end(
+            outcome
+                .as_ref()
+                .err()
+                .map_or(Code::Ok, |status| status.code),
+        );
         carrier.finish(call, outcome.map(|()| None));
     })
     .detach();

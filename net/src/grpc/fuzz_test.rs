@@ -18,7 +18,7 @@ fn cut(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
                 Err(_) => return (messages, true),
             }
         }
-        assert!(input.is_empty(), "what was not taken is lost");
+        assert!(input.is_empty(), "all input must be consumed");
         assert!(
             cutter.held_bytes() <= 2 * LIMIT,
             "a message beyond the limit is held"

@@ -22,7 +22,7 @@ fn timeouts_are_parsed_like_grpc_go() {
 }
 
 #[test]
-fn unreadable_messages_are_refused_in_grpc_gos_words() {
+fn framing_errors_match_grpc_go() {
     assert_eq!(
         message_failure(MessageError::BadFlag(2)),
         Status::internal("grpc: received unexpected payload format 2")

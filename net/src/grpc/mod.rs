@@ -35,7 +35,7 @@ pub(crate) use decode::{decode, decode_streamed};
 pub(crate) use dispatch::start_streaming;
 pub(crate) use framing::message_failure;
 pub(crate) use router::{Method, MethodIndex};
-pub(crate) use slow::{Answer, BeginTrace, SlowCall, SlowCalls};
+pub(crate) use slow::{BeginTrace, CallOutcome, SlowCall, SlowCalls};
 pub(crate) use timeout::parse_timeout;
 
 #[cfg(test)]

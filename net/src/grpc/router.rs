@@ -2,7 +2,7 @@
 
 use super::{
     call::{RequestStream, Responder, ResponseSink},
-    client_version::greet,
+    client_version::check_client_version,
     context::RequestContext,
     decode::decode,
     dispatch,
@@ -111,7 +111,7 @@ impl Router {
         };
         let timed = move |context: RequestContext, message: Bytes, mut responder: Responder| {
             responder.set_timer(Timer::start(&slow, &context, &message));
-            if let Err(status) = greet(&context, false) {
+            if let Err(status) = check_client_version(&context, false) {
                 return responder.finish(Err(status));
             }
             handler(context, message, responder);
@@ -120,7 +120,7 @@ impl Router {
     }
 
     /// Has the slow ones told among the calls of the unary methods that are registered from now on.
-    pub(crate) fn tell_slow_calls(&mut self, slow: SlowCalls) {
+    pub(crate) fn report_slow_calls(&mut self, slow: SlowCalls) {
         self.slow = Some(Rc::new(slow));
     }
 
@@ -132,7 +132,7 @@ impl Router {
         F: Future<Output = Result<(), Status>> + 'static,
     {
         let boxed = move |context, requests, responses| -> StreamingFuture {
-            match greet(&context, true) {
+            match check_client_version(&context, true) {
                 Ok(()) => Box::pin(handler(context, requests, responses)),
                 Err(status) => Box::pin(ready(Err(status))),
             }

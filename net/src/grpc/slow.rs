@@ -16,7 +16,7 @@ pub(crate) struct SlowCall<'a> {
     /// `None` for a large one.
     pub(crate) request: Option<&'a Bytes>,
     pub(crate) request_bytes: usize,
-    pub(crate) answer: Answer<'a>,
+    pub(crate) outcome: CallOutcome<'a>,
     pub(crate) took: Duration,
     /// What part of it certain stages took, as far as they are known.
     pub(crate) stages: &'a [Stage],
@@ -30,7 +30,7 @@ const SHORT_STAGE: Duration = Duration::from_millis(5);
 
 /// What a call was answered with.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Answer<'a> {
+pub(crate) enum CallOutcome<'a> {
     /// A message.
     Message(&'a Bytes),
     /// A message of so many bytes that is made in pieces.
@@ -80,26 +80,26 @@ impl Timer {
     }
 
     /// Takes note of a stage.
-    pub(super) fn note(&mut self, name: &'static str, took: Duration) {
+    pub(super) fn record_stage(&mut self, name: &'static str, took: Duration) {
         if took >= SHORT_STAGE {
             self.stages.push((name, took));
         }
     }
 
     /// The call turns out to be a transaction that only reads.
-    pub(super) fn note_read_only(&mut self) {
+    pub(super) fn mark_read_only(&mut self) {
         self.context.counts = self.context.counts.of_read_only_txn();
     }
 
     /// The call is answered.
-    pub(super) fn stop(mut self, answer: Answer<'_>) {
+    pub(super) fn stop(mut self, outcome: CallOutcome<'_>) {
         let took = self.since.elapsed();
-        let is_success = !matches!(answer, Answer::Failure(_));
+        let is_success = !matches!(outcome, CallOutcome::Failure(_));
         self.context.counts.answered(took, is_success);
         if let Some(end) = self.trace.take() {
-            end(match answer {
-                Answer::Failure(code) => code,
-                Answer::Message(_) | Answer::Pieces(_) => Code::Ok,
+            end(match outcome {
+                CallOutcome::Failure(code) => code,
+                CallOutcome::Message(_) | CallOutcome::Pieces(_) => Code::Ok,
             });
         }
         if took > self.calls.limit {
@@ -107,7 +107,7 @@ impl Timer {
                 context: &self.context,
                 request: self.request.as_ref(),
                 request_bytes: self.request_bytes,
-                answer,
+                outcome,
                 took,
                 stages: &self.stages,
             });

@@ -16,15 +16,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// One that is cut off after `patience`, unless it gets more time; whoever supervises it sees to that.
-    pub(crate) fn new(stream: &Rc<TransportStream>, patience: Duration) -> Rc<Self> {
+    /// One that is cut off after `timeout`, unless it gets more time; whoever supervises it sees to that.
+    pub(crate) fn new(stream: &Rc<TransportStream>, timeout: Duration) -> Rc<Self> {
         let connection = Connection {
             stream: Rc::clone(stream),
             deadline: Cell::new(Instant::now()),
             is_idle: Cell::new(true),
             is_draining: Cell::new(false),
         };
-        connection.allow(patience);
+        connection.allow(timeout);
         Rc::new(connection)
     }
 

@@ -4,7 +4,7 @@ use super::{BodyStream, Request, Response};
 use std::pin::Pin;
 
 /// What a handler is about to say.
-pub(crate) type Answering<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub(crate) type HandlerFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Answers the requests of one connection, whichever version of HTTP it speaks.
 pub(crate) trait Handler {
@@ -14,10 +14,11 @@ pub(crate) trait Handler {
     }
 
     /// The answer, if it takes neither the body nor much time. Then a client gets it even if it has ended its side.
-    fn answer_header<'a>(&'a self, request: &'a Request) -> Answering<'a, Option<Response>>;
+    fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>>;
 
     /// The answer to any other request.
-    fn answer<'a>(&'a self, request: &'a Request, body: BodyStream) -> Answering<'a, Response>;
+    fn respond<'a>(&'a self, request: &'a Request, body: BodyStream)
+    -> HandlerFuture<'a, Response>;
 
     /// Whether that one is given up when the client goes.
     fn ends_with_client(&self) -> bool {

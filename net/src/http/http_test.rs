@@ -36,7 +36,7 @@ fn requests_are_parsed() {
 }
 
 #[test]
-fn a_whole_url_is_as_good_as_a_path() {
+fn an_absolute_url_is_accepted_as_the_target() {
     let parsed = |target: &str| {
         let request = parse(&format!("GET {target} HTTP/1.1\r\nHost: proxy\r\n\r\n")).unwrap();
         let host = request.header("host").map(str::to_owned);
@@ -69,7 +69,7 @@ fn bad_requests_are_refused() {
 }
 
 #[test]
-fn answers_are_framed() {
+fn responses_are_framed() {
     let response = Response::error(404, "404 page not found");
     let text = String::from_utf8(response.encode(true, true, SystemTime::UNIX_EPOCH)).unwrap();
     assert!(text.starts_with("HTTP/1.1 404 Not Found\r\n"));

@@ -19,14 +19,14 @@ use std::time::Duration;
 pub(super) const UNLIMITED: Duration = Duration::from_secs(1 << 32);
 
 /// Bytes that may wait here before the client has to.
-const ROOM: usize = 64 * 1024;
+const BUFFER_LIMIT: usize = 64 * 1024;
 
 /// The line with the length of a chunk, and the lines after the last one, may be this long.
 const MAX_CHUNK_LINE: usize = 4 * 1024;
 
 /// Where the body of a request is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum BodyState {
     /// So many bytes follow; then `true` for a chunk, behind which there are others.
     Within(u64, bool),
     /// The line end behind a chunk.
@@ -46,14 +46,14 @@ pub(super) struct Inbox {
 
 struct State {
     bytes: BytesMut,
-    place: Place,
+    body_state: BodyState,
     /// Counts the requests, so that the body of an earlier one reads nothing of a later one.
     request: u64,
     /// Nothing more will come.
     has_ended: bool,
     reader: Option<Waker>,
     filler: Option<Waker>,
-    mourner: Option<Waker>,
+    close_waiter: Option<Waker>,
 }
 
 impl Inbox {
@@ -61,12 +61,12 @@ impl Inbox {
     pub(super) fn new(connection: &Rc<Connection>, first: Vec<u8>) -> Rc<Self> {
         let state = State {
             bytes: BytesMut::from(&*first),
-            place: Place::Complete,
+            body_state: BodyState::Complete,
             request: 0,
             has_ended: false,
             reader: None,
             filler: None,
-            mourner: None,
+            close_waiter: None,
         };
         Rc::new(Inbox {
             connection: Rc::clone(connection),
@@ -80,7 +80,7 @@ impl Inbox {
         let _ = self.read(&connections).await;
         let mut state = self.state.borrow_mut();
         state.has_ended = true;
-        for waker in [state.reader.take(), state.mourner.take()] {
+        for waker in [state.reader.take(), state.close_waiter.take()] {
             waker.into_iter().for_each(Waker::wake);
         }
     }
@@ -88,7 +88,7 @@ impl Inbox {
     async fn read(&self, connections: &Connections) -> io::Result<()> {
         let stream = &self.connection.stream;
         loop {
-            poll_fn(|cx| self.poll_room(cx)).await;
+            poll_fn(|cx| self.poll_capacity(cx)).await;
             let count = {
                 let mut buffer = connections.read_buffer.borrow_mut();
                 match stream.try_read(&mut buffer) {
@@ -116,9 +116,9 @@ impl Inbox {
         }
     }
 
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_capacity(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state.borrow_mut();
-        if state.bytes.len() < ROOM {
+        if state.bytes.len() < BUFFER_LIMIT {
             return Poll::Ready(());
         }
         state.filler = Some(cx.waker().clone());
@@ -131,13 +131,13 @@ impl Inbox {
     }
 
     /// Returns when the client has gone.
-    pub(super) async fn gone(&self) {
+    pub(super) async fn closed(&self) {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if state.has_ended {
                 return Poll::Ready(());
             }
-            state.mourner = Some(cx.waker().clone());
+            state.close_waiter = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;
@@ -152,7 +152,7 @@ impl Inbox {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if let Some(found) = take(&mut state.bytes) {
-                state.give_room();
+                state.wake_filler();
                 return Poll::Ready(Some(found));
             }
             state.wait(cx).map(|()| None)
@@ -165,13 +165,13 @@ impl Inbox {
     pub(super) fn begin_body(self: &Rc<Self>, framing: Body) -> BodyReader {
         let mut state = self.state.borrow_mut();
         state.request += 1;
-        state.place = match framing {
-            Body::Length(0) => Place::Complete,
-            Body::Length(length) => Place::Within(length, false),
-            Body::Chunked => Place::ChunkLength,
-            Body::Rest => Place::Within(u64::MAX, false),
+        state.body_state = match framing {
+            Body::Length(0) => BodyState::Complete,
+            Body::Length(length) => BodyState::Within(length, false),
+            Body::Chunked => BodyState::ChunkLength,
+            Body::Rest => BodyState::Within(u64::MAX, false),
         };
-        if state.place == Place::Complete {
+        if state.body_state == BodyState::Complete {
             self.connection.allow(UNLIMITED);
         }
         drop(state);
@@ -188,7 +188,7 @@ impl Inbox {
 
     /// Whether the last request has been read to its end.
     pub(super) fn is_at_boundary(&self) -> bool {
-        self.state.borrow().place == Place::Complete
+        self.state.borrow().body_state == BodyState::Complete
     }
 }
 
@@ -202,12 +202,12 @@ impl State {
         Poll::Pending
     }
 
-    fn give_room(&mut self) {
+    fn wake_filler(&mut self) {
         if self.bytes.is_empty() {
             // An idle connection holds no memory.
             self.bytes = BytesMut::new();
         }
-        if self.bytes.len() < ROOM
+        if self.bytes.len() < BUFFER_LIMIT
             && let Some(filler) = self.filler.take()
         {
             filler.wake();
@@ -217,9 +217,9 @@ impl State {
     /// The next piece of the body, as far as it has come. `Ok(None)`: not yet.
     fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
         loop {
-            self.place = match self.place {
-                Place::Complete => return Ok(None),
-                Place::Within(left, is_chunk) => {
+            self.body_state = match self.body_state {
+                BodyState::Complete => return Ok(None),
+                BodyState::Within(left, is_chunk) => {
                     if self.bytes.is_empty() {
                         return Ok(None);
                     }
@@ -228,28 +228,28 @@ impl State {
                         .len()
                         .min(usize::try_from(left).unwrap_or(usize::MAX));
                     let piece = self.bytes.split_to(length).freeze();
-                    self.place = match (left - length as u64, is_chunk) {
-                        (0, true) => Place::ChunkEnd,
-                        (0, false) => Place::Complete,
-                        (left, _) => Place::Within(left, is_chunk),
+                    self.body_state = match (left - length as u64, is_chunk) {
+                        (0, true) => BodyState::ChunkEnd,
+                        (0, false) => BodyState::Complete,
+                        (left, _) => BodyState::Within(left, is_chunk),
                     };
                     return Ok(Some(piece));
                 }
-                Place::ChunkEnd => match self.take_line()? {
-                    Some(line) if line.is_empty() => Place::ChunkLength,
+                BodyState::ChunkEnd => match self.take_line()? {
+                    Some(line) if line.is_empty() => BodyState::ChunkLength,
                     Some(_) => return Err(malformed()),
                     None => return Ok(None),
                 },
-                Place::ChunkLength => match self.take_line()? {
+                BodyState::ChunkLength => match self.take_line()? {
                     Some(line) => match chunk_length(&line).ok_or_else(malformed)? {
-                        0 => Place::Trailers,
-                        length => Place::Within(length, true),
+                        0 => BodyState::Trailers,
+                        length => BodyState::Within(length, true),
                     },
                     None => return Ok(None),
                 },
-                Place::Trailers => match self.take_line()? {
-                    Some(line) if line.is_empty() => Place::Complete,
-                    Some(_) => Place::Trailers,
+                BodyState::Trailers => match self.take_line()? {
+                    Some(line) if line.is_empty() => BodyState::Complete,
+                    Some(_) => BodyState::Trailers,
                     None => return Ok(None),
                 },
             };
@@ -263,9 +263,10 @@ impl State {
             .take(MAX_CHUNK_LINE)
             .position(|byte| *byte == b'\n');
         let Some(end) = end else {
-            return match self.bytes.len() < MAX_CHUNK_LINE {
-                true => Ok(None),
-                false => Err(malformed()),
+            return if self.bytes.len() < MAX_CHUNK_LINE {
+                Ok(None)
+            } else {
+                Err(malformed())
             };
         };
         let line = self.bytes.split_to(end + 1).freeze();
@@ -302,14 +303,14 @@ impl Stream for BodyReader {
             return Poll::Ready(None);
         }
         let piece = state.next_piece();
-        state.give_room();
-        if state.place == Place::Complete {
+        state.wake_filler();
+        if state.body_state == BodyState::Complete {
             self.inbox.connection.allow(UNLIMITED);
         }
         match piece {
             Ok(Some(piece)) => Poll::Ready(Some(Ok(piece))),
             Err(error) => Poll::Ready(Some(Err(error))),
-            Ok(None) if state.place == Place::Complete => Poll::Ready(None),
+            Ok(None) if state.body_state == BodyState::Complete => Poll::Ready(None),
             Ok(None) => state
                 .wait(cx)
                 .map(|()| Some(Err(io::ErrorKind::UnexpectedEof.into()))),

@@ -11,9 +11,9 @@ mod response;
 mod serve;
 
 pub(crate) use connection::Connection;
-pub(crate) use handler::{Answering, Handler};
+pub(crate) use handler::{Handler, HandlerFuture};
 pub(crate) use request::{BodyStream, Request};
-pub(crate) use response::{BrokenOff, Response};
+pub(crate) use response::{BodyAborted, Response};
 pub(crate) use serve::serve;
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub(crate) struct Request {
     /// The client sends its body only when told to.
     pub(super) expects_continue: bool,
     /// The client takes an answer in chunks.
-    pub(super) takes_chunks: bool,
+    pub(super) accepts_chunked: bool,
     /// All headers, with their names in lower case.
     headers: Vec<(String, Vec<u8>)>,
 }
@@ -87,10 +87,10 @@ impl Request {
         let (Some(method), Some(target)) = (parsed.method, parsed.path) else {
             return Err(ParseError::Malformed);
         };
-        let (authority, target) = split_whole_url(target);
+        let (authority, target) = split_absolute_url(target);
         let mut request = Request::for_target(method, target);
         request.keep_alive = parsed.version == Some(1);
-        request.takes_chunks = parsed.version == Some(1);
+        request.accepts_chunked = parsed.version == Some(1);
         let mut hosts = 0;
         for header in parsed.headers {
             hosts += u32::from(header.name.eq_ignore_ascii_case("host"));
@@ -127,7 +127,7 @@ impl Request {
             body: Body::Length(0),
             keep_alive: true,
             expects_continue: false,
-            takes_chunks: true,
+            accepts_chunked: true,
             headers: Vec::new(),
         }
     }
@@ -144,15 +144,18 @@ impl Request {
         ];
         let apart = apart.into_iter();
         let apart = apart.filter_map(|(name, value)| Some((name.to_owned(), value?.to_vec())));
-        let others = head.metadata().iter().filter(|it| it.name() != b"host");
-        let others = others.map(|it| (text(it.name()).into_owned(), it.value().to_vec()));
+        let others = head
+            .metadata()
+            .iter()
+            .filter(|field| field.name() != b"host");
+        let others = others.map(|field| (text(field.name()).into_owned(), field.value().to_vec()));
         request.headers = apart.chain(others).collect();
-        request.modernize();
+        request.rewrite_legacy_path();
         request
     }
 
     /// The path of the gateway had another form once.
-    pub(super) fn modernize(&mut self) {
+    pub(super) fn rewrite_legacy_path(&mut self) {
         if let Some(tail) = self.path.strip_prefix(OLD_GATEWAY) {
             self.path = format!("{GATEWAY}{tail}");
         }
@@ -169,7 +172,7 @@ impl Request {
     }
 
     /// A request of the server's own making. The names of headers are in lower case.
-    pub(crate) fn made<'a>(
+    pub(crate) fn synthetic<'a>(
         method: &str,
         path: &str,
         headers: impl Iterator<Item = (&'a str, &'a str)>,
@@ -247,9 +250,9 @@ impl Request {
 }
 
 /// Whom a whole URL names, and what follows: clients behind a proxy send it in place of the path.
-fn split_whole_url(target: &str) -> (Option<&str>, &str) {
+fn split_absolute_url(target: &str) -> (Option<&str>, &str) {
     let mut schemes = ["http://", "https://"].into_iter();
-    let Some(rest) = schemes.find_map(|it| target.strip_prefix(it)) else {
+    let Some(rest) = schemes.find_map(|scheme| target.strip_prefix(scheme)) else {
         return (None, target);
     };
     let end = rest.find(['/', '?']).unwrap_or(rest.len());

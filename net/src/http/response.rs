@@ -6,16 +6,16 @@ use std::pin::Pin;
 use std::time::SystemTime;
 
 /// Pieces of an answer; each is made when the one before has left.
-pub(crate) type PieceStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, BrokenOff>>>>;
+pub(crate) type PieceStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, BodyAborted>>>>;
 
 /// An answer cannot be completed: the client has to see that it is not whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer broke off")]
-pub(crate) struct BrokenOff;
+#[error("the response body was aborted")]
+pub(crate) struct BodyAborted;
 
 /// How the client knows where an answer ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum Framing {
     /// It has so many bytes.
     Known(usize),
     /// After an empty chunk.
@@ -125,7 +125,7 @@ impl Response {
 
     /// The bytes of a whole answer. `close` announces the end of the connection; an answer to HEAD has no body.
     pub(super) fn encode(&self, close: bool, head: bool, now: SystemTime) -> Vec<u8> {
-        let mut out = self.encode_head(Extent::Known(self.body.len()), close, now);
+        let mut out = self.encode_head(Framing::Known(self.body.len()), close, now);
         if !head {
             out.extend_from_slice(&self.body);
         }
@@ -133,12 +133,12 @@ impl Response {
     }
 
     /// The header of an answer.
-    pub(super) fn encode_head(&self, extent: Extent, close: bool, now: SystemTime) -> Vec<u8> {
+    pub(super) fn encode_head(&self, framing: Framing, close: bool, now: SystemTime) -> Vec<u8> {
         let mut fields = self.fields(now);
-        match extent {
-            Extent::Known(length) => fields.push(("Content-Length", length.to_string())),
-            Extent::Chunks => fields.push(("Transfer-Encoding", "chunked".to_owned())),
-            Extent::UntilClosed => {}
+        match framing {
+            Framing::Known(length) => fields.push(("Content-Length", length.to_string())),
+            Framing::Chunks => fields.push(("Transfer-Encoding", "chunked".to_owned())),
+            Framing::UntilClosed => {}
         }
         if close {
             fields.push(("Connection", "close".to_owned()));
@@ -156,7 +156,12 @@ impl Response {
     /// All headers but those that say where the answer and the connection end.
     pub(crate) fn fields(&self, now: SystemTime) -> Vec<(&'static str, String)> {
         // What users sent may come back in a header; it ends no line.
-        let clean = |value: &str| value.chars().filter(|it| !it.is_control()).collect();
+        let clean = |value: &str| {
+            value
+                .chars()
+                .filter(|character| !character.is_control())
+                .collect()
+        };
         let content_type = self.content_type.iter();
         let content_type = content_type.map(|value| ("Content-Type", clean(value)));
         let others = self.headers.iter();

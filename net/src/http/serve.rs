@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::handler::Handler;
 use super::inbox::{BodyReader, Inbox, UNLIMITED};
 use super::request::{Body, MAX_BODY_BYTES, MAX_HEADER_BYTES, ParseError, Request};
-use super::response::{Extent, PieceStream, Response};
+use super::response::{Framing, PieceStream, Response};
 use crate::reactor;
 use crate::transport::Connections;
 use bytes::{Buf, BytesMut};
@@ -22,21 +22,21 @@ const WRITE_BYTES: usize = 64 * 1024;
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: usize = 4 << 20;
 
-/// Serves requests in turn until the client or the server wants to end. `first` has been read already; `patience` is for the
+/// Serves requests in turn until the client or the server wants to end. `first` has been read already; `timeout` is for the
 /// header of a request, and for each piece of an answer.
 pub(crate) async fn serve(
     connections: &Rc<Connections>,
     connection: &Rc<Connection>,
     first: Vec<u8>,
     handler: &dyn Handler,
-    patience: Duration,
+    timeout: Duration,
 ) {
     let inbox = Inbox::new(connection, first);
     let filling = reactor::spawn(Rc::clone(&inbox).fill(Rc::clone(connections)));
     let session = Session {
         connection,
         handler,
-        patience,
+        timeout,
         inbox,
     };
     // An error of the socket ends the connection like its end does.
@@ -55,7 +55,7 @@ pub(crate) async fn serve(
 struct Session<'a> {
     connection: &'a Connection,
     handler: &'a dyn Handler,
-    patience: Duration,
+    timeout: Duration,
     inbox: Rc<Inbox>,
 }
 
@@ -63,7 +63,7 @@ impl Session<'_> {
     /// Serves one request; true if another may follow.
     async fn serve_one(&self) -> io::Result<bool> {
         self.connection.is_idle.set(true);
-        self.connection.allow(self.patience);
+        self.connection.allow(self.timeout);
         let parsed = self.read_header().await;
         self.connection.is_idle.set(false);
         let mut request = match parsed {
@@ -82,12 +82,12 @@ impl Session<'_> {
                 return Ok(false);
             }
         };
-        request.modernize();
+        request.rewrite_legacy_path();
         if self.handler.switches_protocol(&request) {
             request.body = Body::Rest;
         }
         let body = self.inbox.begin_body(request.body);
-        let Some(response) = self.answer(&request, body).await? else {
+        let Some(response) = self.respond(&request, body).await? else {
             return Ok(false);
         };
         if response.pieces.is_none() && !request.expects_continue {
@@ -103,12 +103,12 @@ impl Session<'_> {
         let parse = |bytes: &mut BytesMut| {
             // Whether it is HTTP shows at once; whether the header is whole, by an empty line.
             let new = bytes.get(seen.max(3) - 3..).unwrap_or_default();
-            let is_worth_it = seen == 0
+            let should_parse = seen == 0
                 || bytes.len() >= MAX_HEADER_BYTES
                 || new.windows(2).any(|pair| pair == b"\n\n")
                 || new.windows(3).any(|three| three == b"\n\r\n");
             seen = bytes.len();
-            if bytes.is_empty() || !is_worth_it {
+            if bytes.is_empty() || !should_parse {
                 return None;
             }
             match Request::parse(bytes) {
@@ -124,28 +124,29 @@ impl Session<'_> {
     }
 
     /// The answer; `None` if the client has gone before.
-    async fn answer(&self, request: &Request, body: BodyReader) -> io::Result<Option<Response>> {
-        if let Some(response) = self.handler.answer_header(request).await {
+    async fn respond(&self, request: &Request, body: BodyReader) -> io::Result<Option<Response>> {
+        if let Some(response) = self.handler.respond_to_head(request).await {
             return Ok(Some(response));
         }
         if request.expects_continue && self.inbox.is_empty() {
             self.write(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
         }
-        let answered = self.handler.answer(request, Box::pin(body));
-        Ok(match self.handler.ends_with_client() {
-            true => self.unless_gone(answered).await,
-            false => Some(answered.await),
+        let response = self.handler.respond(request, Box::pin(body));
+        Ok(if self.handler.ends_with_client() {
+            self.unless_closed(response).await
+        } else {
+            Some(response.await)
         })
     }
 
     /// An answer that is given up when the client goes: `None` then.
-    async fn unless_gone<T>(&self, answer: impl Future<Output = T>) -> Option<T> {
-        let answered = async { Some(answer.await) };
-        let gone = async {
-            self.inbox.gone().await;
+    async fn unless_closed<T>(&self, response: impl Future<Output = T>) -> Option<T> {
+        let response = async { Some(response.await) };
+        let closed = async {
+            self.inbox.closed().await;
             None
         };
-        future::or(answered, gone).await
+        future::or(response, closed).await
     }
 
     /// Passes over the rest of a small body, so that another request may follow. It must not keep the answer waiting.
@@ -155,7 +156,7 @@ impl Session<'_> {
             return;
         }
         let mut rest = self.inbox.rest_of_body();
-        let passed_over = async {
+        let discarded = async {
             let mut bytes = 0;
             while let Some(Ok(piece)) = rest.next().await {
                 bytes += piece.len() as u64;
@@ -167,7 +168,7 @@ impl Session<'_> {
         let time = async {
             reactor::sleep(LINGER).await;
         };
-        future::or(passed_over, time).await;
+        future::or(discarded, time).await;
     }
 
     /// Sends an answer; true if another request may follow.
@@ -180,7 +181,7 @@ impl Session<'_> {
         let keep = may_follow && !self.connection.is_draining.get();
         let (head, now) = (request.method == "HEAD", SystemTime::now());
         // Clients of HTTP/1.0 take the end of the connection for that of the answer unless they are told.
-        if keep && !request.takes_chunks && response.pieces.is_none() {
+        if keep && !request.accepts_chunked && response.pieces.is_none() {
             response = response.with("Connection", "keep-alive");
         }
         let is_endless = response.is_endless;
@@ -188,37 +189,38 @@ impl Session<'_> {
             self.write(&response.encode(!keep, head, now)).await?;
             return Ok(keep);
         };
-        let (extent, keep) = match request.takes_chunks && response.status != 101 {
-            true => (Extent::Chunks, keep),
-            false => (Extent::UntilClosed, false),
+        let (framing, keep) = if request.accepts_chunked && response.status != 101 {
+            (Framing::Chunks, keep)
+        } else {
+            (Framing::UntilClosed, false)
         };
         let close = !keep && response.status != 101;
-        self.write(&response.encode_head(extent, close, now))
+        self.write(&response.encode_head(framing, close, now))
             .await?;
         // A stream that may never end does not hold up the end of the server.
         self.connection.is_idle.set(is_endless);
         if is_endless && self.connection.is_draining.get() {
             return Ok(false);
         }
-        let is_whole = self.send_pieces(pieces, extent).await?;
+        let is_whole = self.send_pieces(pieces, framing).await?;
         Ok(keep && is_whole)
     }
 
     /// Sends a body piece by piece; whether it came to its end.
-    async fn send_pieces(&self, mut pieces: PieceStream, extent: Extent) -> io::Result<bool> {
+    async fn send_pieces(&self, mut pieces: PieceStream, framing: Framing) -> io::Result<bool> {
         loop {
             let next = async { Some(pieces.next().await) };
-            let gone = async {
-                self.inbox.gone().await;
+            let closed = async {
+                self.inbox.closed().await;
                 None
             };
-            let piece = match future::or(next, gone).await {
+            let piece = match future::or(next, closed).await {
                 Some(Some(Ok(piece))) => piece,
                 Some(None) => break,
                 // What lacks its last chunk is not taken for whole.
                 Some(Some(Err(_))) | None => return Ok(false),
             };
-            if extent == Extent::Chunks {
+            if framing == Framing::Chunks {
                 let length = format!("{:x}\r\n", piece.len());
                 self.write(&[length.as_bytes(), &piece, b"\r\n"].concat())
                     .await?;
@@ -226,7 +228,7 @@ impl Session<'_> {
                 self.write(&piece).await?;
             }
         }
-        if extent == Extent::Chunks {
+        if framing == Framing::Chunks {
             self.write(b"0\r\n\r\n").await?;
         }
         Ok(true)
@@ -235,7 +237,7 @@ impl Session<'_> {
     /// Writes all of `bytes`. A client that takes nothing is cut off after a while.
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         for piece in bytes.chunks(WRITE_BYTES) {
-            self.connection.allow(self.patience);
+            self.connection.allow(self.timeout);
             self.connection.stream.write_all(piece).await?;
         }
         self.connection.allow(UNLIMITED);

@@ -70,7 +70,7 @@ impl Connection {
             && let Some(this) = self.this.upgrade()
         {
             self.backlog.has_task.set(true);
-            reactor::spawn(this.work_off_backlog()).detach();
+            reactor::spawn(this.drain_backlog()).detach();
         }
     }
 
@@ -83,7 +83,7 @@ impl Connection {
             || self.calls.borrow().inflow.awaits_memory()
     }
 
-    async fn work_off_backlog(self: Rc<Self>) {
+    async fn drain_backlog(self: Rc<Self>) {
         while self.has_backlog() {
             reactor::yield_to_requests().await;
             self.quietly(super::calls::Calls::regulate);

@@ -93,7 +93,7 @@ pub(super) struct Outgoing {
     /// What the connection's totals include of this call.
     pub(super) counted: Unsent,
     /// The connection will say when more can be sent.
-    pub(super) in_line: bool,
+    pub(super) is_queued: bool,
     /// How the call ends once `queue` is empty.
     pub(super) end: Option<End>,
 }
@@ -146,7 +146,7 @@ impl Outgoing {
     }
 
     /// Drops all messages of which nothing is sent.
-    pub(super) fn drop_unbegun(&mut self) {
+    pub(super) fn drop_unstarted(&mut self) {
         let rest = self.rest_of_message();
         // A piece never spans two messages.
         while self.unsent > rest
@@ -240,12 +240,12 @@ impl Call {
 }
 
 /// A table of more places than this gives its memory back when it is empty.
-const KEPT_PLACES: usize = 64;
+const KEPT_SLOTS: usize = 64;
 
 /// The open calls of a connection, by the places that the connection gives them.
 #[derive(Debug, Default)]
 pub(super) struct CallTable {
-    places: Vec<Option<Call>>,
+    slots: Vec<Option<Call>>,
     open: usize,
 }
 
@@ -253,34 +253,34 @@ impl CallTable {
     /// Takes a new call in.
     pub(super) fn insert(&mut self, call: Call) {
         let slot = call.id.slot();
-        if slot >= self.places.len() {
-            self.places.resize_with(slot + 1, || None);
+        if slot >= self.slots.len() {
+            self.slots.resize_with(slot + 1, || None);
         }
-        let before = self.places[slot].replace(call);
-        debug_assert!(before.is_none(), "the call before was taken out");
+        let before = self.slots[slot].replace(call);
+        debug_assert!(before.is_none(), "the slot must be vacant");
         self.open += 1;
     }
 
     /// The call, if it is still open.
     pub(super) fn get(&mut self, id: CallId) -> Option<&mut Call> {
-        let call = self.places.get_mut(id.slot())?.as_mut()?;
+        let call = self.slots.get_mut(id.slot())?.as_mut()?;
         (call.id == id).then_some(call)
     }
 
     /// Takes a call out.
     pub(super) fn remove(&mut self, id: CallId) -> Option<Call> {
         self.get(id)?;
-        let call = self.places.get_mut(id.slot())?.take();
+        let call = self.slots.get_mut(id.slot())?.take();
         self.open -= 1;
-        if self.open == 0 && self.places.len() > KEPT_PLACES {
+        if self.open == 0 && self.slots.len() > KEPT_SLOTS {
             // A burst of calls is over.
-            self.places = Vec::new();
+            self.slots = Vec::new();
         }
         call
     }
 
     /// All open calls.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Call> {
-        self.places.iter().flatten()
+        self.slots.iter().flatten()
     }
 }

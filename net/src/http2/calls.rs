@@ -5,10 +5,10 @@
 //! run; what is sent gathers in [`output`](Calls::output), which the driver hands to the socket once per turn.
 
 use super::call::{Call, CallTable, Purpose, Unsent};
+use super::debug_log;
 use super::inflow::Inflow;
 use super::limits::{Limits, UNSENT_HIGH_WATER, UNSENT_LOW_WATER};
 use super::request::{Admitted, Refusal, admit};
-use super::shown;
 use crate::budget::{Charge, MemoryBudget};
 use crate::grpc::{
     CallId, ConnectionInfo, Metadata, Method, MethodIndex, RequestContext, Router, Status,
@@ -23,7 +23,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 /// How long a client has, once it is asked to go, to answer: calls that it began before it knew are served until then.
-const FAREWELL: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long a client has to read the rest of a streamed message when the server stops.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -141,7 +141,7 @@ impl Calls {
 
     /// Whether the connection ends once the output is written.
     pub(super) fn is_over(&self) -> bool {
-        self.connection.goodbye().is_some() || self.connection.is_drained()
+        self.connection.error().is_some() || self.connection.is_drained()
     }
 
     /// Whether there is room for what further requests cause.
@@ -247,7 +247,7 @@ impl Calls {
         complete: bool,
         turn: &mut ReadContext<'_>,
     ) {
-        shown::show(&head);
+        debug_log::log_request(&head);
         if self.is_plain(&head) {
             return self.start_plain(id, head, timeout, complete, turn.ready);
         }
@@ -272,7 +272,7 @@ impl Calls {
         call.incoming.complete = complete;
         self.table.insert(call);
         if complete {
-            self.answer_refused(id);
+            self.send_refusal(id);
         }
     }
 
@@ -329,7 +329,7 @@ impl Calls {
         };
         call.incoming.complete = complete;
         let limit = self.limits.max_message_bytes;
-        let failure = cut_messages(call, body, limit, &mut self.inflow, ready);
+        let failure = split_messages(call, body, limit, &mut self.inflow, ready);
         self.inflow.recount(&mut call.incoming);
         let cut = complete && !call.incoming.messages.at_boundary();
         let empty = complete && matches!(call.purpose, Purpose::Unary(..));
@@ -344,7 +344,7 @@ impl Calls {
         if let Some(status) = failure {
             self.abort(id, status);
         } else if complete {
-            self.answer_refused(id);
+            self.send_refusal(id);
         } else {
             self.give_credit(id);
         }
@@ -460,7 +460,7 @@ impl Calls {
     pub(super) fn tick(&mut self, now: Instant, sweep: bool) {
         self.expire(now);
         if let Some(asked) = self.draining
-            && now.saturating_duration_since(asked) >= FAREWELL
+            && now.saturating_duration_since(asked) >= DRAIN_TIMEOUT
         {
             self.connection.finish_shutdown();
         }
@@ -517,7 +517,7 @@ fn server_stopped() -> Status {
 }
 
 /// Cuts `body` into messages: that of a unary call makes it ready, those of a streaming call wait for its handler.
-fn cut_messages(
+fn split_messages(
     call: &mut Call,
     body: &[u8],
     limit: usize,

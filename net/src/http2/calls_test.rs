@@ -7,7 +7,7 @@ use reeve_http2::grpc::{compressed_prefix, prefix};
 use std::{task::Poll, time::Duration};
 
 #[test]
-fn a_call_comes_and_goes() {
+fn a_unary_call_completes() {
     let mut host = Host::new();
     host.headers(1, UNARY, &[GRPC, ("token", "x.7")], 0);
     assert!(host.ready.is_empty());
@@ -38,7 +38,7 @@ fn a_call_comes_and_goes() {
 
 /// etcd's clients may be told to compress.
 #[test]
-fn compressed_requests_are_answered_in_kind() {
+fn compressed_requests_get_compressed_responses() {
     let mut host = Host::new();
     let text = b"compressible ".repeat(50);
     let compressed = compress(&text).unwrap();
@@ -75,7 +75,7 @@ fn compressed_requests_are_answered_in_kind() {
 }
 
 #[test]
-fn what_is_no_call_is_refused_in_grpc_gos_words() {
+fn invalid_calls_get_the_errors_of_grpc_go() {
     let mut host = Host::new();
     let mut stream = 1;
     let mut refused = |path, more: &[_], expected: &[&str]| {
@@ -163,12 +163,12 @@ fn rapid_reset_starts_no_handler_and_is_cut_off() {
             assert!(!host.calls.is_open(ready.call()));
         }
         rounds += 1;
-        assert!(rounds < 50_000, "the attack goes on");
+        assert!(rounds < 50_000, "the attack was not stopped");
     }
 }
 
 #[test]
-fn answers_wait_for_the_window_of_their_stream() {
+fn responses_wait_for_their_stream_window() {
     // CVE-2019-9517 and 9511: the client opens no window.
     let mut host = Host::with_window(0);
     let answer = vec![7; 100_000];
@@ -196,7 +196,7 @@ fn answers_wait_for_the_window_of_their_stream() {
 }
 
 #[test]
-fn an_answer_in_pieces_comes_whole() {
+fn a_response_sent_in_pieces_arrives_complete() {
     let mut host = Host::with_window(1 << 20);
     let call = host.call(1, UNARY);
     let answer: Vec<u8> = (0..300_000_u32).map(|byte| byte as u8).collect();
@@ -236,7 +236,7 @@ fn send_within_windows(host: &mut Host, stream: u32, bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn a_message_larger_than_the_window_comes_whole() {
+fn a_message_larger_than_the_window_arrives_complete() {
     let mut host = Host::new();
     let large = vec![3; 2_000_000];
     host.headers(1, UNARY, &[GRPC], 0);
@@ -247,14 +247,14 @@ fn a_message_larger_than_the_window_comes_whole() {
 }
 
 #[test]
-fn a_handler_that_takes_nothing_holds_its_client_back() {
+fn a_stalled_handler_applies_back_pressure() {
     let mut host = Host::new();
     let call = host.call(1, STREAMING);
     let one = message(&[1; 995]);
     let sent = send_within_windows(&mut host, 1, &one.repeat(1_000));
     assert!(
         sent < 2 * STREAM_WINDOW as usize,
-        "{sent} bytes were let in"
+        "{sent} bytes were accepted"
     );
     let mut taken = 0;
     while let Poll::Ready(Ok(Some(message))) = host.poll_message(call) {
@@ -289,7 +289,7 @@ fn a_message_that_cannot_be_finished_resets_its_stream() {
 }
 
 #[test]
-fn a_stop_completes_the_message_that_is_being_sent() {
+fn shutdown_completes_the_message_that_is_being_sent() {
     let mut host = Host::with_window(1000);
     let (reading, stalled) = (host.call(1, STREAMING), host.call(3, STREAMING));
     for call in [reading, reading, stalled] {
@@ -317,7 +317,7 @@ fn a_stop_completes_the_message_that_is_being_sent() {
 }
 
 #[test]
-fn deadlines_end_calls_in_their_order() {
+fn calls_expire_in_deadline_order() {
     let mut host = Host::new();
     let begin = host.now;
     let mut calls = Vec::new();
@@ -338,7 +338,7 @@ fn deadlines_end_calls_in_their_order() {
 }
 
 #[test]
-fn a_stop_serves_what_was_begun_and_ends_streams() {
+fn shutdown_serves_started_unary_calls_and_ends_streams() {
     let mut host = Host::new();
     let unary = host.call(1, UNARY);
     let streaming = host.call(3, STREAMING);
@@ -364,12 +364,12 @@ fn a_stop_serves_what_was_begun_and_ends_streams() {
     }
     assert!(host.calls.is_over());
     let frames = host.written();
-    let goodbye = frames.iter().find(|frame| frame.kind == GOAWAY).unwrap();
-    assert_eq!(goodbye.payload, [0, 0, 0, 7, 0, 0, 0, 0]);
+    let error = frames.iter().find(|frame| frame.kind == GOAWAY).unwrap();
+    assert_eq!(error.payload, [0, 0, 0, 7, 0, 0, 0, 0]);
 }
 
 #[test]
-fn a_stop_does_not_wait_long_for_a_client_that_says_nothing() {
+fn shutdown_does_not_wait_long_for_a_silent_client() {
     let mut host = Host::new();
     host.calls.drain(host.now);
     host.calls.tick(host.now, true);
@@ -386,13 +386,13 @@ fn a_broken_connection_ends_its_calls() {
     assert!(host.calls.is_over());
     assert!(!host.calls.is_open(call));
     let Poll::Ready(Err(status)) = host.poll_message(call) else {
-        panic!("the handler is told")
+        panic!("the handler must see the error")
     };
     assert_eq!(status.code, Code::Canceled);
 }
 
 #[test]
-fn empty_messages_that_nobody_takes_hold_the_client_back() {
+fn unread_empty_messages_apply_back_pressure() {
     let mut host = Host::new();
     let call = host.call(1, STREAMING);
     let many = message(b"").repeat(3_000);

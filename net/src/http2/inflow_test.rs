@@ -116,9 +116,9 @@ fn an_unused_reservation_expires_while_memory_is_short() {
     while budget.serving.used() == 0 {
         assert!(client.round_trip());
     }
-    let mut others = budget.serving.charge();
+    let mut http_handler = budget.serving.charge();
     let mut failures_after_a_while = |client: &mut Client, used| {
-        others.set(used);
+        http_handler.set(used);
         for _ in 0..11 {
             client.host.calls.tick(client.host.now, true);
         }

@@ -99,7 +99,7 @@ pub(super) const UNSENT_LOW_WATER: usize = 256 * 1024;
 
 /// Answers of up to 256 KiB that are put together for one connection at the same time: others wait, so that a client that reads
 /// nothing has no more than these made beyond the mark above.
-pub(super) const MADE_AT_ONCE: usize = 64;
+pub(super) const MAX_RESPONSES_IN_PROGRESS: usize = 64;
 
 /// Bytes that one connection may have of each pool for requests, or half of the pool if that is less.
 pub(super) const CONNECTION_SHARE_BYTES: usize = 32 * 1024 * 1024;

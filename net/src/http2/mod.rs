@@ -5,16 +5,16 @@
 //! [`Handler`](crate::http::Handler) answer what is not gRPC. `inflow` and `backlog` keep requests within the memory budget.
 //! Nothing else of the server knows HTTP/2.
 
-mod answers;
 mod backlog;
 mod call;
 mod calls;
+mod debug_log;
 mod inflow;
 mod limits;
 mod plain;
 mod request;
+mod responses;
 mod serve;
-mod shown;
 mod waiting;
 
 pub use limits::{DEFAULT_CONCURRENT_STREAMS, Limits};

@@ -19,18 +19,18 @@ use std::time::{Duration, SystemTime};
 
 /// Such requests that a connection may have open, as many as with Go's servers unless they are told otherwise: each may have a
 /// body in memory.
-const MOST: usize = 250;
+const MAX_OPEN_REQUESTS: usize = 250;
 
 /// Less than so many bytes wait for the client before the next piece of an answer is made.
 const HIGH_WATER: usize = 64 * 1024;
 
 /// A client that still sends when its answer ends is told to stop, and some take that for a fault. So what is left of a request's
 /// body is read before, up to so many bytes and for so long.
-const REST_BYTES: usize = 64 * 1024;
-const REST_PATIENCE: Duration = Duration::from_millis(500);
+const DISCARD_BYTES: usize = 64 * 1024;
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The beginning of an answer.
-pub(super) struct AnswerHead<'a> {
+pub(super) struct ResponseHead<'a> {
     pub(super) status: u16,
     /// Names are in lower case.
     pub(super) fields: &'a [(&'a str, &'a [u8])],
@@ -63,7 +63,7 @@ impl Calls {
         complete: bool,
         ready: &mut Vec<Ready>,
     ) {
-        if self.plain >= MOST {
+        if self.plain >= MAX_OPEN_REQUESTS {
             let text = "too many requests at once on one connection\n".to_owned();
             return self.refuse_with_text(id, head, (429, text), complete);
         }
@@ -79,11 +79,11 @@ impl Calls {
     pub(super) fn begin_plain(
         &mut self,
         id: CallId,
-        head: &AnswerHead<'_>,
+        head: &ResponseHead<'_>,
     ) -> Result<(), Disconnected> {
         let is_draining = self.is_draining();
         let call = self.table.get(id).ok_or(Disconnected)?;
-        let AnswerHead {
+        let ResponseHead {
             status,
             fields,
             has_body,
@@ -117,7 +117,7 @@ impl Calls {
     }
 
     /// Has the client see that an answer is not whole, or that there will be none.
-    pub(super) fn break_off(&mut self, id: CallId) {
+    pub(super) fn reset_stream(&mut self, id: CallId) {
         if self.table.get(id).is_some() {
             let _ = self.connection.reset(id, ErrorCode::INTERNAL_ERROR);
             self.remove(id);
@@ -133,7 +133,7 @@ pub(super) fn start(connection: Rc<Connection>, call: CallId, request: Box<Reque
             Err(Disconnected)
         };
         if let Err(Disconnected) = future::or(serve(&connection, call, &request), gone).await {
-            connection.change().break_off(call);
+            connection.change().reset_stream(call);
         }
         connection.end_reader_if_over();
     })
@@ -145,7 +145,7 @@ async fn serve(
     call: CallId,
     request: &Request,
 ) -> Result<(), Disconnected> {
-    let handler = &connection.service.others;
+    let handler = &connection.service.http_handler;
     let response = match handler.answer_header(request).await {
         Some(response) => response,
         None => {
@@ -153,7 +153,7 @@ async fn serve(
                 connection: Rc::clone(connection),
                 call,
             };
-            handler.answer(request, Box::pin(body)).await
+            handler.respond(request, Box::pin(body)).await
         }
     };
     send(connection, call, response, request.method == "HEAD").await
@@ -176,11 +176,11 @@ async fn send(
     let fields: Vec<(&str, &[u8])> = names.iter().map(|name| &**name).zip(values).collect();
     let has_body = !is_head && (pieces.is_some() || !response.body.is_empty());
     if pieces.is_none() {
-        drop_rest(connection, call).await;
+        discard_body(connection, call).await;
     }
     connection.change().begin_plain(
         call,
-        &AnswerHead {
+        &ResponseHead {
             status: response.status,
             fields: &fields,
             has_body,
@@ -201,24 +201,24 @@ async fn send(
         poll_fn(|cx| connection.poll_unsent_below(call, HIGH_WATER, cx)).await?;
     }
     drop(pieces);
-    drop_rest(connection, call).await;
+    discard_body(connection, call).await;
     connection.change().end_plain(call);
     Ok(())
 }
 
-async fn drop_rest(connection: &Connection, call: CallId) {
+async fn discard_body(connection: &Connection, call: CallId) {
     let read = async {
-        let mut left = REST_BYTES;
+        let mut left = DISCARD_BYTES;
         while let Ok(Some(piece)) = poll_fn(|cx| connection.poll_message(call, cx)).await
             && piece.len() <= left
         {
             left -= piece.len();
         }
     };
-    let patience = async {
-        reactor::sleep(REST_PATIENCE).await;
+    let timeout = async {
+        reactor::sleep(DISCARD_TIMEOUT).await;
     };
-    future::or(read, patience).await;
+    future::or(read, timeout).await;
 }
 
 /// The body of a request as it comes.

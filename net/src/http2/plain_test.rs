@@ -2,14 +2,14 @@
 
 use super::{
     calls::Ready,
-    plain::AnswerHead,
+    plain::ResponseHead,
     test_host::{DATA, END_STREAM, GRPC, HEADERS, Host, RESET, STREAMING, body},
 };
 use crate::grpc::{CallId, Code, Status};
 use bytes::Bytes;
 use std::task::Poll;
 
-const ANSWER: AnswerHead<'_> = AnswerHead {
+const RESPONSE: ResponseHead<'_> = ResponseHead {
     status: 200,
     fields: &[("content-type", b"text/plain")],
     has_body: true,
@@ -17,7 +17,7 @@ const ANSWER: AnswerHead<'_> = AnswerHead {
 };
 
 /// Begins a request and gives its call and its path; none if it did not come that far.
-fn ask(host: &mut Host, stream: u32, path: &str, flags: u8) -> Option<(CallId, String)> {
+fn request(host: &mut Host, stream: u32, path: &str, flags: u8) -> Option<(CallId, String)> {
     host.headers(stream, path, &[("content-type", "text/plain")], flags);
     match host.ready.pop() {
         Some(Ready::Plain { call, request }) => Some((call, request.path)),
@@ -29,9 +29,9 @@ fn ask(host: &mut Host, stream: u32, path: &str, flags: u8) -> Option<(CallId, S
 }
 
 #[test]
-fn a_request_has_a_body_and_gets_one() {
+fn request_and_response_bodies_are_delivered() {
     let mut host = Host::with_http();
-    let (call, path) = ask(&mut host, 1, "/v3beta/kv/put?a=b", 0).unwrap();
+    let (call, path) = request(&mut host, 1, "/v3beta/kv/put?a=b", 0).unwrap();
     assert_eq!(path, "/v3/kv/put");
     host.frame(DATA, 0, 1, b"bo");
     host.frame(DATA, END_STREAM, 1, b"dy");
@@ -41,7 +41,7 @@ fn a_request_has_a_body_and_gets_one() {
         };
         assert_eq!(found, piece.map(Bytes::from));
     }
-    host.calls.begin_plain(call, &ANSWER).unwrap();
+    host.calls.begin_plain(call, &RESPONSE).unwrap();
     for piece in ["an", "swer"] {
         host.calls.send(call, None, Bytes::from(piece)).unwrap();
     }
@@ -58,7 +58,7 @@ fn a_request_has_a_body_and_gets_one() {
 }
 
 #[test]
-fn grpc_goes_its_own_way() {
+fn grpc_requests_bypass_the_http_handler() {
     let mut host = Host::with_http();
     host.headers(1, STREAMING, &[GRPC], 0);
     assert!(matches!(host.ready.pop(), Some(Ready::Streaming { .. })));
@@ -74,31 +74,31 @@ fn grpc_goes_its_own_way() {
 }
 
 #[test]
-fn one_connection_has_so_many_at_once() {
+fn open_requests_per_connection_are_limited() {
     let mut host = Host::with_http();
     let streams = (0..250).map(|number| 2 * number + 1);
     let calls: Vec<_> = streams
-        .map(|stream| ask(&mut host, stream, "/", END_STREAM).unwrap().0)
+        .map(|stream| request(&mut host, stream, "/", END_STREAM).unwrap().0)
         .collect();
     host.written();
-    assert!(ask(&mut host, 501, "/", END_STREAM).is_none());
+    assert!(request(&mut host, 501, "/", END_STREAM).is_none());
     let frames = host.written();
     assert_eq!(host.fields(&frames[0])[0], ":status: 429");
-    host.calls.break_off(calls[0]);
-    assert!(ask(&mut host, 503, "/", END_STREAM).is_some());
+    host.calls.reset_stream(calls[0]);
+    assert!(request(&mut host, 503, "/", END_STREAM).is_some());
 }
 
 #[test]
-fn only_answers_without_an_end_are_broken_off_when_the_server_stops() {
+fn shutdown_resets_only_endless_responses() {
     let mut host = Host::with_http();
-    let (short, _) = ask(&mut host, 1, "/", END_STREAM).unwrap();
-    let (endless, _) = ask(&mut host, 3, "/", END_STREAM).unwrap();
-    let (late, _) = ask(&mut host, 5, "/", END_STREAM).unwrap();
-    let without_end = AnswerHead {
+    let (short, _) = request(&mut host, 1, "/", END_STREAM).unwrap();
+    let (endless, _) = request(&mut host, 3, "/", END_STREAM).unwrap();
+    let (late, _) = request(&mut host, 5, "/", END_STREAM).unwrap();
+    let without_end = ResponseHead {
         is_endless: true,
-        ..ANSWER
+        ..RESPONSE
     };
-    host.calls.begin_plain(short, &ANSWER).unwrap();
+    host.calls.begin_plain(short, &RESPONSE).unwrap();
     host.calls.begin_plain(endless, &without_end).unwrap();
     host.written();
     host.calls.drain(host.now);
@@ -107,15 +107,15 @@ fn only_answers_without_an_end_are_broken_off_when_the_server_stops() {
     let streams: Vec<u32> = resets.map(|frame| frame.stream).collect();
     assert_eq!(streams, [3]);
     assert!(host.calls.begin_plain(late, &without_end).is_err());
-    host.calls.break_off(late);
+    host.calls.reset_stream(late);
     host.calls.end_plain(short);
     host.calls.assert_empty();
 }
 
 #[test]
-fn a_request_that_is_given_up_gets_no_answer_of_grpc() {
+fn an_aborted_request_gets_no_grpc_trailers() {
     let mut host = Host::with_http();
-    let (call, _) = ask(&mut host, 1, "/v3/kv/put", END_STREAM).unwrap();
+    let (call, _) = request(&mut host, 1, "/v3/kv/put", END_STREAM).unwrap();
     let status = Status::new(Code::ResourceExhausted, "too many");
     host.calls.finish(call, Err(status));
     let kinds: Vec<u8> = host.written().iter().map(|frame| frame.kind).collect();

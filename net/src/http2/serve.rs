@@ -2,9 +2,9 @@
 
 use super::backlog::Backlog;
 use super::calls::{Calls, Ready};
-use super::limits::{Limits, MADE_AT_ONCE};
+use super::limits::{Limits, MAX_RESPONSES_IN_PROGRESS};
 use super::plain;
-use super::waiting::Waiting;
+use super::waiting::SlotWaiters;
 use crate::budget::budget;
 use crate::grpc::{
     CallId, Carrier, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
@@ -50,7 +50,7 @@ pub(crate) struct Service {
     /// What clients may ask for there.
     pub(crate) traffic: Traffic,
     /// Answers what is no gRPC.
-    pub(crate) others: Rc<dyn Handler>,
+    pub(crate) http_handler: Rc<dyn Handler>,
 }
 
 /// One HTTP/2 connection.
@@ -68,8 +68,8 @@ pub(crate) struct Connection {
     /// Handlers that wait until the output is written.
     awaiting_write: RefCell<Vec<Waker>>,
     /// Answers that are being made, and tasks that wait before they make another one.
-    in_the_making: Cell<usize>,
-    waiting_for_room: RefCell<Waiting>,
+    responses_in_progress: Cell<usize>,
+    awaiting_slot: RefCell<SlotWaiters>,
     /// The reader, while it waits for the output to shrink.
     drained: Cell<Option<Waker>>,
     /// When a finished connection is cut off.
@@ -95,8 +95,8 @@ pub(crate) async fn serve(
         writing: Cell::new(false),
         backlog: Backlog::default(),
         awaiting_write: RefCell::default(),
-        in_the_making: Cell::new(0),
-        waiting_for_room: RefCell::default(),
+        responses_in_progress: Cell::new(0),
+        awaiting_slot: RefCell::default(),
         drained: Cell::new(None),
         linger_until: Cell::new(None),
         this: Weak::clone(this),
@@ -112,7 +112,7 @@ pub(crate) async fn serve(
     let _ = connection.read().await;
     connection.calls.borrow_mut().close();
     connection.wake_backlog();
-    connection.waiting_for_room.take().end();
+    connection.awaiting_slot.take().end();
     connection.stream.shutdown(Shutdown::Both);
 }
 
@@ -120,7 +120,7 @@ impl Connection {
     /// Reads until the end of the connection.
     async fn read(&self) -> io::Result<()> {
         loop {
-            self.output_taken().await;
+            self.wait_for_output_capacity().await;
             if self.calls.borrow().is_over() {
                 return self.linger().await;
             }
@@ -162,13 +162,13 @@ impl Connection {
     }
 
     /// Lets some of those go on that wait for the client to take answers, if it does.
-    fn tell_of_room(&self) {
-        let mut waiting = self.waiting_for_room.borrow_mut();
-        let places = MADE_AT_ONCE.saturating_sub(self.in_the_making.get());
-        if waiting.is_empty() || places == 0 || self.calls.borrow().is_congested() {
+    fn wake_slot_waiters(&self) {
+        let mut waiting = self.awaiting_slot.borrow_mut();
+        let slots = MAX_RESPONSES_IN_PROGRESS.saturating_sub(self.responses_in_progress.get());
+        if waiting.is_empty() || slots == 0 || self.calls.borrow().is_congested() {
             return;
         }
-        let woken = waiting.take(places, |call| self.calls.borrow_mut().is_open(call));
+        let woken = waiting.take(slots, |call| self.calls.borrow_mut().is_open(call));
         drop(waiting);
         woken.into_iter().for_each(Waker::wake);
     }
@@ -242,7 +242,7 @@ impl Connection {
             Ok(false) => self.write_in_task(),
             Err(_) => self.abandon(),
         }
-        self.tell_of_room();
+        self.wake_slot_waiters();
         self.wake_backlog();
     }
 
@@ -293,7 +293,7 @@ impl Connection {
     }
 
     /// Waits until the output is small enough for more requests.
-    async fn output_taken(&self) {
+    async fn wait_for_output_capacity(&self) {
         poll_fn(|cx| {
             let mut calls = self.calls.borrow_mut();
             let taken = if calls.is_over() {
@@ -363,7 +363,7 @@ async fn write_rest(connection: Rc<Connection>) {
         }
         reactor::yield_to_requests().await;
         let written = connection.write_some();
-        connection.tell_of_room();
+        connection.wake_slot_waiters();
         connection.wake_backlog();
         match written {
             Ok(true) => {
@@ -415,7 +415,7 @@ impl Supervised for Connection {
         if output {
             drop(self.change());
         }
-        self.tell_of_room();
+        self.wake_slot_waiters();
         self.wake_backlog();
         if ended {
             self.end_reader_if_over();
@@ -495,14 +495,15 @@ impl Carrier for Connection {
         !self.calls.borrow_mut().is_open(call)
     }
 
-    fn poll_room(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
-        let has_room =
-            !self.calls.borrow().is_congested() && self.in_the_making.get() < MADE_AT_ONCE;
-        if has_room || self.poll_closed(call, cx).is_ready() {
-            self.in_the_making.set(self.in_the_making.get() + 1);
+    fn poll_response_slot(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
+        let has_slot = !self.calls.borrow().is_congested()
+            && self.responses_in_progress.get() < MAX_RESPONSES_IN_PROGRESS;
+        if has_slot || self.poll_closed(call, cx).is_ready() {
+            self.responses_in_progress
+                .set(self.responses_in_progress.get() + 1);
             return Poll::Ready(());
         }
-        let mut waiting = self.waiting_for_room.borrow_mut();
+        let mut waiting = self.awaiting_slot.borrow_mut();
         waiting.add(call, cx.waker().clone());
         Poll::Pending
     }
@@ -524,8 +525,9 @@ impl Carrier for Connection {
         self.change().release_request(bytes);
     }
 
-    fn leave_room(&self) {
-        self.in_the_making.set(self.in_the_making.get() - 1);
-        self.tell_of_room();
+    fn release_response_slot(&self) {
+        self.responses_in_progress
+            .set(self.responses_in_progress.get() - 1);
+        self.wake_slot_waiters();
     }
 }

@@ -5,9 +5,9 @@ use std::{collections::VecDeque, task::Waker};
 
 /// They have their turn in the order in which they came.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(VecDeque<(CallId, Waker)>);
+pub(super) struct SlotWaiters(VecDeque<(CallId, Waker)>);
 
-impl Waiting {
+impl SlotWaiters {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -45,10 +45,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_that_have_ended_take_no_turn() {
+    fn ended_calls_do_not_use_up_slots() {
         let mut host = Host::new();
-        let calls: Vec<CallId> = (0..6).map(|it| host.call(2 * it + 1, UNARY)).collect();
-        let mut waiting = Waiting::default();
+        let calls: Vec<CallId> = (0..6)
+            .map(|index| host.call(2 * index + 1, UNARY))
+            .collect();
+        let mut waiting = SlotWaiters::default();
         for call in &calls {
             waiting.add(*call, Waker::noop().clone());
         }

@@ -5,7 +5,7 @@ use super::{sleep, stop_signal};
 use std::time::Duration;
 
 /// How often the work is looked at.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Does work on a thread of its own and waits for its end: the `Ok` of the answer. A stop signal that comes before is its
 /// `Err`; the work is then left to itself, and the process should end. Stop signals have to be blocked
@@ -22,7 +22,7 @@ pub fn run_interruptible<T: Send + 'static>(
     executor.run(async move {
         let done = async {
             while !working.is_finished() {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
             None
         };

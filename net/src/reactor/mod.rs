@@ -20,7 +20,7 @@ pub(crate) use executor::{
 pub use executor::{Detached, Task, sleep, spawn, yield_if_needed, yield_now};
 pub use interruptible::run_interruptible;
 pub use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mailbox};
-pub(crate) use names::{Names, Requester};
+pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
 pub(crate) use signal::Signal;
 pub use signals::{block_stop_signals, end_by_signal, stop_signal};
@@ -40,8 +40,8 @@ pub const SEQUENCER: usize = 0;
 pub const DEDICATED_FROM: usize = 4;
 
 /// Threads that wait in place of the sequencer's reactor, for the files of certificates above all. What may take any time,
-/// as names do while a resolver does not answer, waits elsewhere ([`Names`]).
-const SEQUENCER_WAITERS: usize = 4;
+/// as names do while a resolver does not answer, waits elsewhere ([`NameResolver`]).
+const SEQUENCER_BLOCKING_THREADS: usize = 4;
 
 /// A reactor could not be started, or it ended by a panic.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ impl Reactors {
             let (begun, begin) = mpsc::sync_channel(1);
             let thread = Builder::new().name(REACTOR_THREAD.to_owned());
             let thread = thread.spawn(move || {
-                let executor = Executor::new(waiters(index))?;
+                let executor = Executor::new(blocking_threads(index))?;
                 let _ = begun.send(());
                 executor.run(async move { body(index).await });
                 Ok(())
@@ -90,7 +90,7 @@ impl Reactors {
         for (index, begin) in begins.into_iter().enumerate() {
             if begin.recv().is_err() {
                 let ended = ended(threads.swap_remove(index)).err();
-                let ended = ended.unwrap_or_else(|| io::Error::other("it has ended"));
+                let ended = ended.unwrap_or_else(|| io::Error::other("the thread exited"));
                 return Err(failed(index, count, &ended));
             }
         }
@@ -109,9 +109,9 @@ impl Reactors {
     }
 }
 
-fn waiters(index: usize) -> usize {
+fn blocking_threads(index: usize) -> usize {
     match index {
-        SEQUENCER => SEQUENCER_WAITERS,
+        SEQUENCER => SEQUENCER_BLOCKING_THREADS,
         _ => 1,
     }
 }
@@ -119,10 +119,10 @@ fn waiters(index: usize) -> usize {
 /// Waits until a thread has ended.
 fn ended(thread: JoinHandle<io::Result<()>>) -> io::Result<()> {
     thread.join().unwrap_or_else(|panic| {
-        let said = panic.downcast_ref::<String>().map(String::as_str);
-        let said = said.or_else(|| panic.downcast_ref::<&str>().copied());
-        let said = said.unwrap_or("a panic");
-        Err(io::Error::other(format!("its thread has ended: {said}")))
+        let message = panic.downcast_ref::<String>().map(String::as_str);
+        let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
+        let message = message.unwrap_or("no message");
+        Err(io::Error::other(format!("the thread panicked: {message}")))
     })
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn run_here<T: 'static>(future: impl Future<Output = T> + 'static) ->
 
 /// The same on a thread of its own, with the future that `body` makes there.
 #[cfg(test)]
-pub(crate) fn run_apart<T: Send + 'static, F: Future<Output = T> + 'static>(
+pub(crate) fn run_on_thread<T: Send + 'static, F: Future<Output = T> + 'static>(
     body: impl FnOnce() -> F + Send + 'static,
 ) -> T {
     let thread = std::thread::spawn(move || run_here(async move { body().await }));

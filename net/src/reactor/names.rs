@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
 /// With this many lookups of one direction in flight, those for unknown peers are refused.
-const FOR_STRANGERS: usize = 16;
+const MAX_UNKNOWN_PEER_LOOKUPS: usize = 16;
 
 /// On whose behalf a lookup runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,12 +16,12 @@ pub(crate) enum Requester {
     /// A known member. There are few of them.
     Member,
     /// An unknown peer.
-    Stranger,
+    UnknownPeer,
 }
 
 /// The resolver. Clones share the lookups in flight, so concurrent requests for the same name cause one lookup.
 #[derive(Clone)]
-pub(crate) struct Names {
+pub(crate) struct NameResolver {
     forward: Lookups<String, SocketAddr>,
     reverse: Lookups<IpAddr, String>,
 }
@@ -33,7 +33,7 @@ type Resolver<K, V> = dyn Fn(&K) -> io::Result<Vec<V>> + Send + Sync;
 #[derive(Clone)]
 struct Lookups<K, V> {
     resolver: Arc<Resolver<K, V>>,
-    under_way: Arc<Mutex<BTreeMap<K, Arc<Lookup<V>>>>>,
+    in_flight: Arc<Mutex<BTreeMap<K, Arc<Lookup<V>>>>>,
 }
 
 /// A lookup in flight.
@@ -45,26 +45,28 @@ struct State<V> {
     waiting: Vec<Waker>,
 }
 
-impl Default for Names {
+impl Default for NameResolver {
     /// Asks the system.
     fn default() -> Self {
-        Names::with(|host| Ok((host, 0_u16).to_socket_addrs()?.collect()))
+        NameResolver::with(|host| Ok((host, 0_u16).to_socket_addrs()?.collect()))
     }
 }
 
-impl fmt::Debug for Names {
+impl fmt::Debug for NameResolver {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<String> = guard(&self.forward.under_way).keys().cloned().collect();
-        to.debug_struct("Names").field("under_way", &names).finish()
+        let names: Vec<String> = guard(&self.forward.in_flight).keys().cloned().collect();
+        to.debug_struct("NameResolver")
+            .field("in_flight", &names)
+            .finish()
     }
 }
 
-impl Names {
+impl NameResolver {
     /// Uses `resolver` for forward lookups.
     pub(crate) fn with(
         resolver: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static,
     ) -> Self {
-        Names {
+        NameResolver {
             forward: Lookups::new(move |host: &String| resolver(host)),
             reverse: Lookups::new(|address: &IpAddr| {
                 reeve_names::host_names(*address).map_err(io::Error::other)
@@ -101,7 +103,7 @@ impl Names {
     /// # Errors
     /// As for [`look_up`](Self::look_up).
     pub(crate) async fn look_up_address(&self, address: IpAddr) -> io::Result<Vec<String>> {
-        let lookup = self.reverse.join(address, Requester::Stranger)?;
+        let lookup = self.reverse.join(address, Requester::UnknownPeer)?;
         poll_fn(|context| lookup.poll(context)).await
     }
 }
@@ -110,16 +112,16 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
     fn new(resolver: impl Fn(&K) -> io::Result<Vec<V>> + Send + Sync + 'static) -> Self {
         Lookups {
             resolver: Arc::new(resolver),
-            under_way: Arc::default(),
+            in_flight: Arc::default(),
         }
     }
 
     fn join(&self, key: K, requester: Requester) -> io::Result<Arc<Lookup<V>>> {
-        let mut under_way = guard(&self.under_way);
-        if let Some(lookup) = under_way.get(&key) {
+        let mut in_flight = guard(&self.in_flight);
+        if let Some(lookup) = in_flight.get(&key) {
             return Ok(Arc::clone(lookup));
         }
-        if requester == Requester::Stranger && under_way.len() >= FOR_STRANGERS {
+        if requester == Requester::UnknownPeer && in_flight.len() >= MAX_UNKNOWN_PEER_LOOKUPS {
             return Err(io::Error::other("too many names are being looked up"));
         }
         let lookup = Arc::new(Lookup(Mutex::new(State {
@@ -132,10 +134,10 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
             .spawn(move || {
                 let found = (names.resolver)(&name);
                 // Later requests start a new lookup. The entry exists, since it was inserted under this lock.
-                guard(&names.under_way).remove(&name);
+                guard(&names.in_flight).remove(&name);
                 finished.finish(found);
             })?;
-        under_way.insert(key, Arc::clone(&lookup));
+        in_flight.insert(key, Arc::clone(&lookup));
         Ok(lookup)
     }
 }
@@ -181,26 +183,27 @@ mod tests {
     }
 
     /// Names of which those with "slow" in them are answered only when the sender says so; and how often was asked.
-    fn slow_names() -> (Names, mpsc::Sender<()>, Arc<AtomicUsize>) {
+    fn slow_names() -> (NameResolver, mpsc::Sender<()>, Arc<AtomicUsize>) {
         let (answer, answers) = mpsc::channel::<()>();
         let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
         let count = Arc::clone(&asked);
-        let names = Names::with(move |host| {
+        let names = NameResolver::with(move |host| {
             count.fetch_add(1, Ordering::SeqCst);
             if host.contains("slow") {
                 // The end of the test is an answer as well.
                 let _ = guard(&answers).recv();
             }
-            match host.contains("bad") {
-                true => Err(io::Error::new(io::ErrorKind::NotFound, "no such host")),
-                false => Ok(found()),
+            if host.contains("bad") {
+                Err(io::Error::new(io::ErrorKind::NotFound, "no such host"))
+            } else {
+                Ok(found())
             }
         });
         (names, answer, asked)
     }
 
     #[test]
-    fn a_name_is_looked_up_once_however_many_ask() {
+    fn concurrent_requests_share_one_lookup() {
         let (names, answer, asked) = slow_names();
         block_on(async {
             for _ in 0..10 {
@@ -209,11 +212,15 @@ mod tests {
             }
             let both = zip(
                 names.look_up("slow.example", Requester::Member),
-                names.look_up("slow.example", Requester::Stranger),
+                names.look_up("slow.example", Requester::UnknownPeer),
             );
             let answered = async {
                 let other = names.look_up("other.example", Requester::Member).await;
-                assert_eq!(other.unwrap(), found(), "it waits for no other name");
+                assert_eq!(
+                    other.unwrap(),
+                    found(),
+                    "a slow lookup must not block others"
+                );
                 answer.send(()).unwrap();
                 std::future::pending().await
             };
@@ -221,11 +228,11 @@ mod tests {
             assert_eq!((one.unwrap(), other.unwrap()), (found(), found()));
         });
         assert_eq!(asked.load(Ordering::SeqCst), 2);
-        assert!(guard(&names.forward.under_way).is_empty());
+        assert!(guard(&names.forward.in_flight).is_empty());
     }
 
     #[test]
-    fn who_asks_later_gets_a_new_answer() {
+    fn results_are_not_cached() {
         let (names, _answer, asked) = slow_names();
         for _ in 0..3 {
             let error = block_on(names.look_up("bad.example", Requester::Member)).unwrap_err();
@@ -236,22 +243,26 @@ mod tests {
     }
 
     #[test]
-    fn strangers_cannot_have_any_number_of_names_looked_up() {
+    fn lookups_for_unknown_peers_are_limited() {
         let (names, _answer, _) = slow_names();
         block_on(async {
             let ask = |number: usize, requester| {
                 let (names, host) = (names.clone(), format!("slow{number}.example"));
                 async move { poll_once(names.look_up(&host, requester)).await }
             };
-            for number in 0..FOR_STRANGERS {
-                assert!(ask(number, Requester::Stranger).await.is_none());
+            for number in 0..MAX_UNKNOWN_PEER_LOOKUPS {
+                assert!(ask(number, Requester::UnknownPeer).await.is_none());
             }
-            let refused = ask(FOR_STRANGERS, Requester::Stranger).await;
+            let refused = ask(MAX_UNKNOWN_PEER_LOOKUPS, Requester::UnknownPeer).await;
             assert!(refused.is_some_and(|answer| answer.is_err()));
-            assert!(ask(FOR_STRANGERS, Requester::Member).await.is_none());
             assert!(
-                ask(0, Requester::Stranger).await.is_none(),
-                "it is under way"
+                ask(MAX_UNKNOWN_PEER_LOOKUPS, Requester::Member)
+                    .await
+                    .is_none()
+            );
+            assert!(
+                ask(0, Requester::UnknownPeer).await.is_none(),
+                "a lookup in flight can be joined"
             );
         });
     }

@@ -11,23 +11,23 @@ pub(super) const REACTOR_THREAD: &str = "reactor";
 
 /// From now on each panic is logged, and one of a reactor ends the process.
 pub fn end_with_reactors() {
-    let usual = take_hook();
+    let previous = take_hook();
     set_hook(Box::new(move |panic| {
-        usual(panic);
-        note(panic);
+        previous(panic);
+        log_panic(panic);
     }));
 }
 
-fn note(panic: &PanicHookInfo<'_>) {
+fn log_panic(panic: &PanicHookInfo<'_>) {
     let message = panic.payload_as_str().unwrap_or("no message");
-    let place = panic.location().map(ToString::to_string);
-    let place = place.unwrap_or_default();
+    let location = panic.location().map(ToString::to_string);
+    let location = location.unwrap_or_default();
     let thread = std::thread::current();
     let name = thread.name().unwrap_or_default();
     if name == REACTOR_THREAD {
-        crate::fatal!("a reactor has panicked; the process ends", "error" => message, "at" => place);
+        crate::fatal!("a reactor has panicked; aborting", "error" => message, "at" => location);
         crate::log::flush();
         abort();
     }
-    crate::error!("a thread has panicked", "error" => message, "at" => place);
+    crate::error!("a thread has panicked", "error" => message, "at" => location);
 }

@@ -12,7 +12,7 @@ const SMALL: Capacity = Capacity {
 };
 
 #[test]
-fn a_full_lane_gives_the_item_back_and_leaves_the_other_open() {
+fn a_full_queue_returns_the_item_and_does_not_block_the_other() {
     let (sender, mut receiver) = mailbox(SMALL);
     for item in 0..4 {
         sender.push(Priority::Client, item).unwrap();
@@ -75,7 +75,7 @@ async fn produce(sender: &MailboxSender<u64>, items: u64) {
 }
 
 #[test]
-fn the_sequencer_has_a_core_to_itself_where_there_are_enough() {
+fn the_sequencer_gets_its_own_reactor_when_there_are_enough_cores() {
     assert_eq!(client_reactors(1), 0..1);
     assert_eq!(client_reactors(3), 0..3);
     assert_eq!(client_reactors(4), 1..4);
@@ -116,9 +116,9 @@ fn a_panic_of_one_reactor_ends_the_process() {
             .env(PANICS, place)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!(ended.status.signal(), Some(6), "{said}");
-        assert!(said.contains("a reactor has panicked"), "{said}");
-        assert!(said.contains("on purpose"), "{said}");
+        let output = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.signal(), Some(6), "{output}");
+        assert!(output.contains("a reactor has panicked"), "{output}");
+        assert!(output.contains("on purpose"), "{output}");
     }
 }

@@ -32,9 +32,12 @@ impl Signal {
 
     /// Waits until it is raised.
     pub(crate) async fn wait(&self) {
-        poll_fn(|context| match self.poll(context) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        poll_fn(|context| {
+            if self.poll(context) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         })
         .await;
     }

@@ -33,7 +33,10 @@ impl StopSignal {
 
     /// Raises it, with the number of a signal or another reason that is not zero. The first reason stays.
     pub fn raise(&self, reason: i32) {
-        assert_ne!(reason, 0, "zero means that nobody has asked to stop");
+        assert_ne!(
+            reason, 0,
+            "zero is reserved for a signal that is not raised"
+        );
         let shared = &self.shared;
         if shared
             .reason

@@ -52,18 +52,18 @@ async fn listed(gate: &Gate, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> 
     let is_wanted =
         |alarm: &Alarm| kind == pb::AlarmType::None as i32 || alarm.kind == i64::from(kind);
     let mut all = raised(gate).await?;
-    let own = own_want_of_space(gate);
+    let own = local_nospace_alarm(gate);
     if gate.published.lists_alarm_about_space() && !all.contains(&own) {
         all.insert(0, own);
     }
-    Ok(all.into_iter().filter(is_wanted).map(shown).collect())
+    Ok(all.into_iter().filter(is_wanted).map(to_message).collect())
 }
 
 /// The alarms that this member knows, its own want of space among them.
 pub(super) async fn raised(gate: &Gate) -> Result<Vec<Alarm>, Failure> {
     let table = table(gate).await?;
     let mut alarms: Vec<Alarm> = table.iter().map(|(alarm, _)| alarm).collect();
-    let own = own_want_of_space(gate);
+    let own = local_nospace_alarm(gate);
     if gate.published.is_alarmed_about_space() && !alarms.contains(&own) {
         alarms.insert(0, own);
     }
@@ -71,7 +71,7 @@ pub(super) async fn raised(gate: &Gate) -> Result<Vec<Alarm>, Failure> {
 }
 
 /// The alarm that no entry of the log has raised.
-fn own_want_of_space(gate: &Gate) -> Alarm {
+fn local_nospace_alarm(gate: &Gate) -> Alarm {
     Alarm {
         kind: NOSPACE,
         member: gate.identity.member,
@@ -100,18 +100,19 @@ async fn change(
         member: request.member_id,
     };
     let disarmed = || {
-        let is_own = ends && alarm == own_want_of_space(gate);
+        let is_own = ends && alarm == local_nospace_alarm(gate);
         let was_raised = is_own && gate.published.disarm_space();
-        was_raised.then(|| shown(alarm)).into_iter().collect()
+        was_raised.then(|| to_message(alarm)).into_iter().collect()
     };
     if agreed < ALARM_FORMAT {
         // Then no other was ever raised.
-        return match ends {
-            true => Ok(disarmed()),
-            false => Err(Status::new(
+        return if ends {
+            Ok(disarmed())
+        } else {
+            Err(Status::new(
                 Code::Unavailable,
                 "etcdserver: alarms can be raised once every member runs this release",
-            )),
+            ))
         };
     }
     let body = Body::Alarm(AlarmChange {
@@ -123,13 +124,15 @@ async fn change(
     let applied = gate.propose(proposer, &body, Priority::System).await?;
     let disarmed = disarmed();
     match applied {
-        Applied::AlarmRaised(alarm) | Applied::AlarmEnded(Some(alarm)) => Ok(vec![shown(alarm)]),
+        Applied::AlarmRaised(alarm) | Applied::AlarmEnded(Some(alarm)) => {
+            Ok(vec![to_message(alarm)])
+        }
         Applied::AlarmEnded(None) => Ok(disarmed),
-        other => unreachable!("an alarm is not answered with {other:?}"),
+        other => unreachable!("unexpected result of an alarm command: {other:?}"),
     }
 }
 
-fn shown(alarm: Alarm) -> pb::AlarmMember {
+fn to_message(alarm: Alarm) -> pb::AlarmMember {
     pb::AlarmMember {
         member_id: alarm.member,
         // It came as such a number.
@@ -138,7 +141,7 @@ fn shown(alarm: Alarm) -> pb::AlarmMember {
 }
 
 /// An alarm as etcd writes it among the errors of a member's status.
-pub(super) fn described(alarm: Alarm) -> String {
+pub(super) fn describe(alarm: Alarm) -> String {
     let kind = match alarm.kind {
         NOSPACE => "NOSPACE".to_owned(),
         CORRUPT => "CORRUPT".to_owned(),
@@ -156,9 +159,9 @@ mod tests {
 
     #[test]
     fn alarms_are_described_as_etcd_does() {
-        let described = |kind, member| described(Alarm { kind, member });
-        assert_eq!(described(NOSPACE, 7), "memberID:7 alarm:NOSPACE");
-        assert_eq!(described(CORRUPT, 0), "alarm:CORRUPT");
-        assert_eq!(described(9, 7), "memberID:7 alarm:9");
+        let describe = |kind, member| describe(Alarm { kind, member });
+        assert_eq!(describe(NOSPACE, 7), "memberID:7 alarm:NOSPACE");
+        assert_eq!(describe(CORRUPT, 0), "alarm:CORRUPT");
+        assert_eq!(describe(9, 7), "memberID:7 alarm:9");
     }
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const SLICE: u32 = 512;
 
 /// Between two looks whether an entry is applied.
-const PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Election timeouts for which a [`Freshness::NotOutdated`] request waits for a confirmation.
 const BEST_EFFORT_ELECTIONS: u32 = 2;
@@ -44,7 +44,7 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
         Method::Unary(serve) => {
             let serve = Rc::new(serve);
             Method::Unary(Box::new(move |context, message, responder| {
-                if is_free(&gate, &context, policy) {
+                if needs_no_check(&gate, &context, policy) {
                     return serve(context, message, responder);
                 }
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
@@ -62,7 +62,7 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
             Method::Streaming(Box::new(move |context, requests, responses| {
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
                 Box::pin(async move {
-                    if !is_free(&gate, &context, policy) {
+                    if !needs_no_check(&gate, &context, policy) {
                         admit(&gate, &context, policy).await?;
                     }
                     serve(context, requests, responses).await
@@ -73,14 +73,14 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
 }
 
 /// Whether the handler may run without any check before it.
-fn is_free(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
+fn needs_no_check(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
     let is_fresh = matches!(
         policy.freshness,
         Freshness::WithRequest | Freshness::InHandler
     ) || gate.published.reads_are_linearizable();
     is_fresh
         && (!gate.published.auth().enabled
-            || policy.rule == Some(Rule::Request) && !gate.is_ahead(context))
+            || policy.rule == Some(Rule::Request) && !gate.is_token_ahead(context))
 }
 
 async fn admit(gate: &Gate, context: &RequestContext, policy: Policy) -> Result<(), Status> {
@@ -180,7 +180,7 @@ impl Gate {
     }
 
     /// Whether the token of a call was given out with an entry that this member has not applied yet.
-    fn is_ahead(&self, context: &RequestContext) -> bool {
+    fn is_token_ahead(&self, context: &RequestContext) -> bool {
         let awaited = self.access.awaited_entry(context);
         awaited.is_some_and(|index| index > self.published.applied())
     }
@@ -188,9 +188,9 @@ impl Gate {
     /// Waits for that entry. One that nobody has written does not come; the token is judged as it stands then.
     async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.patience;
-        while self.is_ahead(context) && Instant::now() < until {
+        while self.is_token_ahead(context) && Instant::now() < until {
             self.published.check_serving()?;
-            reactor::sleep(PAUSE).await;
+            reactor::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The Downgrade RPC. It records the target version, for which snapshots are then written, so that this etcd version can restore
 //! them. Reeve's own files do not change.
 
-use super::agreed_format::until_understood;
+use super::command_format::wait_for_format;
 use super::errors;
 use super::kv::check_leader;
 use crate::auth::Proposer;
@@ -33,13 +33,13 @@ pub(super) async fn downgrade(
         }
         Ok(DowngradeAction::Enable) => {
             let (major, minor) = validated(&gate, &request.version).await?;
-            note(&gate, &context, &format!("{major}.{minor}.0")).await?;
+            set_target(&gate, &context, &format!("{major}.{minor}.0")).await?;
         }
         // As with etcd, ending what is not under way is no error.
         Ok(DowngradeAction::Cancel) => {
             gate.linearizable().await?;
             if target(&gate).await?.is_some() {
-                note(&gate, &context, "").await?;
+                set_target(&gate, &context, "").await?;
             }
         }
         Err(_) => return Err(Status::new(Code::Unknown, "etcdserver: unknown method")),
@@ -74,16 +74,16 @@ async fn validated(gate: &Gate, version: &str) -> Result<Release, Status> {
     }
 }
 
-async fn note(gate: &Gate, context: &RequestContext, target: &str) -> Result<(), Status> {
-    let what = "a downgrade can be noted";
-    until_understood(gate, DOWNGRADE_FORMAT, what).await?;
+async fn set_target(gate: &Gate, context: &RequestContext, target: &str) -> Result<(), Status> {
+    let what = "a downgrade can be enabled";
+    wait_for_format(gate, DOWNGRADE_FORMAT, what).await?;
     let body = Body::Downgrade(Downgrade {
         target: target.as_bytes(),
     });
     let proposer = Proposer::Client(context);
     match gate.propose(proposer, &body, Priority::System).await? {
         Applied::Downgrade(_) => Ok(()),
-        other => unreachable!("a downgrade is not answered with {other:?}"),
+        other => unreachable!("unexpected result of a downgrade command: {other:?}"),
     }
 }
 
@@ -93,10 +93,10 @@ fn own_release() -> Release {
 
 /// The numbers of a version as people write it: `3.6` or `3.6.1`, perhaps with a name of a build behind it.
 fn release(version: &str) -> Option<Release> {
-    whole(version).or_else(|| whole(&format!("{version}.0")))
+    parse_semver(version).or_else(|| parse_semver(&format!("{version}.0")))
 }
 
-fn whole(version: &str) -> Option<Release> {
+fn parse_semver(version: &str) -> Option<Release> {
     let is_name = |name: &str| {
         let is_part = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
         name.chars().all(is_part)

@@ -2,7 +2,7 @@
 
 use super::kv::{check_leader, with_leader};
 use super::queues::{Queue, Queues, is_delete};
-use super::watch::{Following, Watched};
+use super::watch::{InternalWatch, Watched};
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use bytes::Bytes;
 use prost::Message as _;
@@ -57,9 +57,9 @@ pub(super) fn register(router: &mut Router, queues: &Rc<Queues>) {
     router.streaming(election_methods::OBSERVE, move |context, requests, sink| {
         let queues = on(&observes);
         async move {
-            let (asking, asks) = (on(&queues), context.clone());
+            let (guard_queues, guard_context) = (on(&queues), context.clone());
             let observed = observe(queues, context, requests, sink);
-            with_leader(&asking.gate, &asks, observed).await
+            with_leader(&guard_queues.gate, &guard_context, observed).await
         }
     });
 }
@@ -80,27 +80,27 @@ async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let lease = queues.lease(context, request.lease).await?;
     let queue = Queue::new(&request.name);
-    let mut place = queues.enter(context, &queue, lease, &request.value).await?;
+    let mut entry = queues.enter(context, &queue, lease, &request.value).await?;
     let leader = LeaderKey {
         name: request.name,
-        key: place.key.clone(),
-        rev: place.revision,
+        key: entry.key.clone(),
+        rev: entry.revision,
         lease,
     };
     // Who campaigns again may have something else to say.
     let is_other = |value: &Bytes| *value != request.value;
-    if place.value_before.as_ref().is_some_and(is_other) {
+    if entry.value_before.as_ref().is_some_and(is_other) {
         let announced = announce(queues, context, &leader, &request.value).await;
         if let Err(status) = announced {
-            place.leave();
+            entry.leave();
             return Err(status);
         }
     }
-    if queues.wait(&queue, &mut place).await?.is_none() {
+    if queues.wait(&queue, &mut entry).await?.is_none() {
         return Err(not_leader());
     }
     Ok(CampaignResponse {
-        header: queues.header(place.seen),
+        header: queues.header(entry.seen),
         leader: Some(leader),
     })
 }
@@ -179,13 +179,13 @@ async fn observe(
     check_leader(&queues.gate, &context)?;
     let request: LeaderRequest = decode(requests.single().await?)?;
     let queue = Queue::new(&request.name);
-    let tell = async |revision, leader| {
+    let send = async |revision, leader| {
         let response = LeaderResponse {
             header: queues.header(revision),
             kv: Some(leader),
         };
-        let told = sink.send(response.encode_to_vec().into()).await;
-        told.map_err(|_| Status::canceled())
+        let sent = sink.send(response.encode_to_vec().into()).await;
+        sent.map_err(|_| Status::canceled())
     };
     loop {
         let (revision, leader) = match queues.first(&context, &queue).await? {
@@ -195,18 +195,18 @@ async fn observe(
                 None => continue,
             },
         };
-        let following = Following::new(&queues.hub);
+        let watch = InternalWatch::new(&queues.hub);
         let key = Watched::Key(leader.key.clone());
-        following.add(key, revision + 1).await?;
-        tell(revision, leader).await?;
-        'leads: while let Some(news) = following.next().await? {
-            let revision = news.header.map_or(0, |header| header.revision);
-            for event in news.events {
+        watch.add(key, revision + 1).await?;
+        send(revision, leader).await?;
+        'leads: while let Some(response) = watch.next().await? {
+            let revision = response.header.map_or(0, |header| header.revision);
+            for event in response.events {
                 if is_delete(&event) {
                     break 'leads;
                 }
                 if let Some(leader) = event.kv {
-                    tell(revision, leader).await?;
+                    send(revision, leader).await?;
                 }
             }
         }
@@ -219,11 +219,11 @@ async fn next_candidate(
     queue: &Queue,
     revision: i64,
 ) -> Result<Option<KeyValue>, Status> {
-    let following = Following::new(&queues.hub);
-    following.add(queue.watched(), revision + 1).await?;
-    while let Some(news) = following.next().await? {
-        let came = news.events.into_iter().find(|event| !is_delete(event));
-        if let Some(event) = came {
+    let watch = InternalWatch::new(&queues.hub);
+    watch.add(queue.watched(), revision + 1).await?;
+    while let Some(response) = watch.next().await? {
+        let candidate = response.events.into_iter().find(|event| !is_delete(event));
+        if let Some(event) = candidate {
             return Ok(event.kv);
         }
     }

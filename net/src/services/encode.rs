@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_answers_as_prost_would() {
+    fn a_put_response_matches_prost() {
         let mut previous = KeyValues::default();
         previous.push(&pair());
         let expected = pb::PutResponse {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_answers_as_prost_would() {
+    fn a_delete_response_matches_prost() {
         let mut previous = KeyValues::default();
         previous.push(&pair());
         previous.push(&pair());
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_answers_as_prost_would() {
+    fn a_txn_response_matches_prost() {
         let mut pairs = KeyValues::default();
         (0..20).for_each(|_| pairs.push(&pair()));
         let range = |more, pairs| OperationResult::Range {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_decodes_to_what_was_put_in() {
+    fn a_range_response_round_trips() {
         let mut message = Vec::new();
         put_pair(&pair(), &mut message);
         assert_eq!(message.len() as u64, pair_length(&pair()));

@@ -134,9 +134,9 @@ failures! {
     /// A permission on no key, or `root` would lose its power.
     invalid_auth_management = InvalidArgument, "invalid auth management";
     /// A transaction reads more than `ANSWER_BYTES`.
-    answer_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
+    response_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
     /// The same where something has been changed, or deleted pairs that were asked for.
-    done_but_too_large = ResourceExhausted, "the request was carried out, but its answer has more than 256 MiB";
+    applied_but_too_large = ResourceExhausted, "the request was applied, but its response exceeds 256 MiB";
     /// The client ended the watch.
     watch_canceled = Canceled, "watch canceled";
 }
@@ -166,8 +166,8 @@ impl From<Refusal> for Status {
             Refusal::Corrupt => corrupt(),
             Refusal::NoSpace => no_space(),
             Refusal::Auth(refusal) => refusal.into(),
-            Refusal::AnswerTooLarge => answer_too_large(),
-            Refusal::StaleTerm => Status::internal("a lease expiry met another term"),
+            Refusal::AnswerTooLarge => response_too_large(),
+            Refusal::StaleTerm => Status::internal("the lease expiry was proposed in another term"),
         }
     }
 }
@@ -240,7 +240,7 @@ mod tests {
 
     /// Clients decide by the code whether to try again.
     #[test]
-    fn codes_are_those_that_leave_etcd_where_its_table_says_otherwise() {
+    fn codes_match_what_etcd_sends_rather_than_its_table() {
         let status = Status::from(Failure::TooManyRequests);
         assert_eq!(status.code, Code::Unknown);
         assert_eq!(status.message, "etcdserver: too many requests");

@@ -100,12 +100,12 @@ impl Source for Member {
         let gate = Rc::clone(&self.0);
         Box::pin(async move {
             match check {
-                Check::SerializableRead => read(&gate, true).await.map_err(told),
-                Check::LinearizableRead => read(&gate, false).await.map_err(told),
+                Check::SerializableRead => read(&gate, true).await.map_err(error_text),
+                Check::LinearizableRead => read(&gate, false).await.map_err(error_text),
                 Check::DataCorruption => match alarm::table(&gate).await {
                     Ok(alarms) if alarms.is_corrupt() => Err("alarm activated: CORRUPT".to_owned()),
                     Ok(_) => Ok(()),
-                    Err(failure) => Err(told(failure)),
+                    Err(failure) => Err(error_text(failure)),
                 },
                 Check::NonLearner if gate.published.is_learner() => {
                     Err("not supported for learner".to_owned())
@@ -138,9 +138,12 @@ impl Source for Member {
 
 /// What `/version` answers, on the client's port and on the peers'.
 pub(crate) fn versions(is_settled: bool) -> Versions {
-    let settled = |unsettled: &str| match is_settled {
-        true => CLUSTER_VERSION.to_owned(),
-        false => unsettled.to_owned(),
+    let settled = |unsettled: &str| {
+        if is_settled {
+            CLUSTER_VERSION.to_owned()
+        } else {
+            unsettled.to_owned()
+        }
     };
     Versions {
         server: ETCD_VERSION.to_owned(),
@@ -157,7 +160,7 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
     let counts = |alarm: &str| !request.exclude.iter().any(|excluded| excluded == alarm);
     let alarms = match alarm::table(&gate).await {
         Ok(alarms) => alarms,
-        Err(failure) => return unhealthy(format!("RANGE ERROR:{}", told(failure))),
+        Err(failure) => return unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     };
     let is_full = gate.published.is_alarmed_about_space() || alarms.is_out_of_space();
     if is_full && counts("NOSPACE") {
@@ -175,12 +178,12 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
             healthy: true,
             reason: String::new(),
         },
-        Err(failure) => unhealthy(format!("RANGE ERROR:{}", told(failure))),
+        Err(failure) => unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     }
 }
 
 /// A failure as clients of gRPC are told it.
-fn told(failure: Failure) -> String {
+fn error_text(failure: Failure) -> String {
     Status::from(failure).message.into_owned()
 }
 

@@ -155,7 +155,7 @@ async fn try_renew(
     let requests = ids.iter().copied().map(LeaseQuestion::KeepAlive).collect();
     for (id, response) in ids.into_iter().zip(ask_leader(gate, requests).await?) {
         let LeaseAnswer::KeptAlive(ttl) = response else {
-            let text = format!("a keepalive was answered with {response:?}");
+            let text = format!("unexpected response to a keepalive: {response:?}");
             return Err(Status::internal(text));
         };
         count(Count::LeasesRenewed, u64::from(ttl > 0));
@@ -197,7 +197,7 @@ pub(super) async fn ask_leader(
     match reply.map_err(leader_error)? {
         Reply::Lease(responses) => Ok(responses),
         other => Err(Status::internal(format!(
-            "a lease request was answered with {other:?}"
+            "unexpected response to a lease request: {other:?}"
         ))),
     }
 }

@@ -111,7 +111,7 @@ fn put(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
     begin_put();
     let answering = Rc::clone(gate);
     let waiter = move |outcome: Outcome| {
-        responder.note(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, answering.applying());
         responder.finish(match outcome {
             Ok(Applied::Put { revision, previous }) => {
                 operations.count();
@@ -138,7 +138,7 @@ fn delete_range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, respo
     };
     let answering = Rc::clone(gate);
     let waiter = move |outcome: Outcome| {
-        responder.note(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, answering.applying());
         responder.finish(match outcome {
             Ok(Applied::DeleteRange {
                 revision,
@@ -164,14 +164,14 @@ fn txn(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
     };
     let command = convert::txn(&request);
     if command.is_read_only() {
-        responder.note_read_only();
+        responder.mark_read_only();
         range::read_only_txn(gate, context, request, responder);
         return;
     }
     let answering = Rc::clone(gate);
     let compares = command.compares.len();
     let waiter = move |outcome: Outcome| {
-        responder.note(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, answering.applying());
         responder.finish(match outcome {
             Ok(Applied::Txn { revision, result }) => {
                 count_txn(compares, &result);
@@ -216,8 +216,8 @@ async fn compact(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Res
 /// The failure, or a complaint about an answer that belongs to another command.
 pub(crate) fn unexpected(outcome: Outcome) -> Status {
     match outcome {
-        Ok(Applied::TooLargeToAnswer) => errors::done_but_too_large(),
-        Ok(applied) => Status::internal(format!("the command was answered with {applied:?}")),
+        Ok(Applied::TooLargeToAnswer) => errors::applied_but_too_large(),
+        Ok(applied) => Status::internal(format!("unexpected command result: {applied:?}")),
         Err(failure) => failure.into(),
     }
 }

@@ -43,8 +43,13 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>, ids: &Rc<LeaseIds>)
         move |context, requests, sink| {
             let gate = Rc::clone(&gate_keep);
             async move {
-                let (asking, asks) = (Rc::clone(&gate), context.clone());
-                with_leader(&asking, &asks, keep_alive(gate, context, requests, sink)).await
+                let (guard_gate, guard_context) = (Rc::clone(&gate), context.clone());
+                with_leader(
+                    &guard_gate,
+                    &guard_context,
+                    keep_alive(gate, context, requests, sink),
+                )
+                .await
             }
         },
     );
@@ -163,7 +168,7 @@ async fn time_to_live(
     let responses = ask_leader(&gate, vec![LeaseQuestion::TimeToLive(request.id)]).await?;
     let [LeaseAnswer::TimeToLive(times)] = responses[..] else {
         return Err(Status::internal(format!(
-            "a TTL request was answered with {responses:?}"
+            "unexpected response to a TTL request: {responses:?}"
         )));
     };
     let header = Some(header(&gate).await?);
@@ -218,7 +223,7 @@ async fn leases(
         Reply::Leases(ids) => ids,
         other => {
             return Err(Status::internal(format!(
-                "a list of leases was answered with {other:?}"
+                "unexpected response to a lease list request: {other:?}"
             )));
         }
     };

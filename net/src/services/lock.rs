@@ -40,13 +40,13 @@ async fn lock(
 ) -> Result<LockResponse, Status> {
     let lease = queues.lease(context, request.lease).await?;
     let queue = Queue::new(&request.name);
-    let mut place = queues.enter(context, &queue, lease, b"").await?;
-    let Some(revision) = queues.wait(&queue, &mut place).await? else {
+    let mut entry = queues.enter(context, &queue, lease, b"").await?;
+    let Some(revision) = queues.wait(&queue, &mut entry).await? else {
         return Err(Status::new(Code::Unknown, "mutex: session is expired"));
     };
     Ok(LockResponse {
         header: queues.header(revision),
-        key: place.key.clone(),
+        key: entry.key.clone(),
     })
 }
 

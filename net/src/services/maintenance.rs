@@ -73,7 +73,7 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
         errors.push("etcdserver: no leader".to_owned());
     }
     let alarms = alarm::raised(gate).await?;
-    errors.extend(alarms.into_iter().map(alarm::described));
+    errors.extend(alarms.into_iter().map(alarm::describe));
     let target = downgrade::target(gate).await?;
     Ok(pb::StatusResponse {
         header: Some(gate.header(revision)),
@@ -116,7 +116,7 @@ async fn move_leader(
 
 /// The right to compute a hash: one call has it.
 async fn permit_to_hash(gate: &Gate) -> Result<Permit, Status> {
-    Permit::take(&gate.published, |it| &it.hashes, 1, || false).await
+    Permit::take(&gate.published, |published| &published.hashes, 1, || false).await
 }
 
 async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashResponse, Status> {
@@ -144,10 +144,10 @@ pub(super) async fn hash_up_to(gate: &Gate, revision: i64) -> Result<KvHash, Sta
     let state = gate.read(|reader| State::load(&reader.view())).await?;
     let told_hashes = &gate.published.told_hashes;
     if revision == state.compacted
-        && let Some(told) = told_hashes.at(revision)
+        && let Some(cached) = told_hashes.at(revision)
     {
         let revision = state.revision;
-        return Ok(KvHash { revision, ..told });
+        return Ok(KvHash { revision, ..cached });
     }
     let begun = Instant::now();
     let mut task = HashKvTask::new(revision);
@@ -193,7 +193,7 @@ async fn finish<T>(
         match step() {
             None => {
                 return Err(Status::internal(
-                    "the read took too long: its pages were given up",
+                    "the read took too long: its pinned pages were released",
                 ));
             }
             Some(Ok(Step::Done(done))) => return Ok(done),

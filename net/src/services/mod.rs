@@ -1,11 +1,11 @@
 //! The gRPC services: messages become commands and reads, results become messages.
 
-mod agreed_format;
 mod alarm;
-mod answers;
 mod auth;
 mod authorization;
 mod cluster;
+mod command_format;
+mod delivery;
 mod downgrade;
 mod election;
 mod encode;
@@ -28,11 +28,11 @@ mod survey;
 mod watch;
 mod watch_guard;
 
-pub(crate) use answers::hand_out_answers;
 pub(crate) use cluster::{Cluster, ClusterOptions};
+pub(crate) use delivery::spawn_delivery;
 pub(crate) use lease::LeaseIds;
 pub(crate) use peer::PeerService;
-pub(crate) use slow::tell_slow_entry;
+pub(crate) use slow::log_slow_entry;
 pub(crate) use survey::Surveyor;
 pub(crate) use watch::{Hub, run as run_watches};
 
@@ -54,7 +54,7 @@ pub(crate) fn serve(
 ) -> (Router, Endpoints) {
     let mut router = Router::new();
     guard(&mut router, gate);
-    router.tell_slow_calls(slow::calls(&gate.settings));
+    router.report_slow_calls(slow::calls(&gate.settings));
     kv::register(&mut router, gate);
     watch::register(&mut router, hub);
     let lease_ids = Rc::new(lease_ids);

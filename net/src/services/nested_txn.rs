@@ -105,13 +105,13 @@ struct Part {
 fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
     let start = message.clone();
     let (number, wire_type) = decode_key(message)?;
-    let mut behind_key = message.clone();
+    let mut after_key = message.clone();
     skip_field(wire_type, number, message, DecodeContext::default())?;
     let whole = start.slice(..start.len() - message.len());
     if wire_type == WireType::LengthDelimited {
-        decode_varint(&mut behind_key)?;
+        decode_varint(&mut after_key)?;
     }
-    let content = behind_key.slice(..behind_key.len() - message.len());
+    let content = after_key.slice(..after_key.len() - message.len());
     Ok(Part {
         number,
         wire_type,
@@ -123,7 +123,7 @@ fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
 fn decode_level(mut message: Bytes, levels_left: usize) -> Result<TxnRequest, Status> {
     if levels_left == 0 {
         // Far deeper than `--max-txn-ops` ever allows, etcd's decoder gives up as well.
-        let text = "grpc: error unmarshalling request: transactions lie too deep in each other";
+        let text = "grpc: error unmarshalling request: transactions are nested too deeply";
         return Err(Status::internal(text));
     }
     let mut txn = TxnRequest::default();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_decoded_however_deep_they_lie() {
+    fn deeply_nested_transactions_are_decoded() {
         for levels in [0, 1, 48, 49, 50, 51, 128, MAX_TXN_DEPTH - 1] {
             let txn = nested(levels);
             let decoded = decode_nested(txn.encode_to_vec().into());
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_it() {
+    fn nesting_depth_is_limited() {
         let txn = nested(MAX_TXN_DEPTH).encode_to_vec();
         let refused = decode_nested(txn.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_one_transaction_are_put_together() {
+    fn repeated_parts_of_a_transaction_are_merged() {
         let deep = nested(60);
         let mut operation = RequestOp {
             request: Some(Request::RequestTxn(deep.clone())),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_below_the_limit_are_reported() {
+    fn errors_within_the_depth_limit_are_reported() {
         let mut message = nested(60).encode_to_vec();
         message.extend([0x12, 5, 1]);
         let refused = decode_nested(message.into()).unwrap_err();

@@ -6,7 +6,7 @@
 use super::kv::{check_leader, unexpected};
 use super::lease::{LeaseIds, grant_lease};
 use super::range::read_pairs;
-use super::watch::{Following, Hub, Watched};
+use super::watch::{Hub, InternalWatch, Watched};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
@@ -88,7 +88,7 @@ impl Queue {
 }
 
 /// A client's key in a queue. A client that goes away while it waits gives up its place: that happens when this is dropped.
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     gate: Rc<Gate>,
     /// The call for which it was taken.
     context: RequestContext,
@@ -100,7 +100,7 @@ pub(super) struct Place {
     /// What the key held if it was there before.
     pub(super) value_before: Option<Bytes>,
     /// The key goes with this.
-    is_given_up: bool,
+    delete_on_drop: bool,
 }
 
 impl Queues {
@@ -134,7 +134,7 @@ impl Queues {
         queue: &Queue,
         lease: i64,
         value: &[u8],
-    ) -> Result<Place, Status> {
+    ) -> Result<QueueEntry, Status> {
         let key = queue.key(lease);
         let put = Put {
             key: &key,
@@ -154,7 +154,8 @@ impl Queues {
         // The place is made where the answer arrives: if the client has gone by then, it is given up there.
         let (sender, receiver) = oneshot();
         let (gate, caller, own) = (Rc::clone(&self.gate), context.clone(), key.clone());
-        let waiter = move |outcome: Outcome| sender.send(Place::found(gate, caller, own, outcome));
+        let waiter =
+            move |outcome: Outcome| sender.send(QueueEntry::found(gate, caller, own, outcome));
         let proposer = Proposer::Client(context);
         self.gate
             .propose_with(proposer, &Body::Txn(txn), Priority::Client, waiter);
@@ -168,31 +169,31 @@ impl Queues {
     pub(super) async fn wait(
         &self,
         queue: &Queue,
-        place: &mut Place,
+        entry: &mut QueueEntry,
     ) -> Result<Option<i64>, Status> {
         loop {
             self.gate.linearizable().await?;
             let (revision, older) = read_pairs(
                 &self.gate,
-                &place.context,
-                queue.last_before(place.revision),
+                &entry.context,
+                queue.last_before(entry.revision),
             )
             .await?;
-            if !self.has(place).await? {
-                place.is_given_up = false;
+            if !self.has(entry).await? {
+                entry.delete_on_drop = false;
                 return Ok(None);
             }
             let Some(before) = older.into_iter().next() else {
-                place.is_given_up = false;
+                entry.delete_on_drop = false;
                 return Ok(Some(revision));
             };
-            place.is_given_up = true;
-            let following = Following::new(&self.hub);
-            for key in [before.key, place.key.clone()] {
-                following.add(Watched::Key(key), revision + 1).await?;
+            entry.delete_on_drop = true;
+            let watch = InternalWatch::new(&self.hub);
+            for key in [before.key, entry.key.clone()] {
+                watch.add(Watched::Key(key), revision + 1).await?;
             }
-            while let Some(news) = following.next().await? {
-                if news.events.iter().any(is_delete) {
+            while let Some(response) = watch.next().await? {
+                if response.events.iter().any(is_delete) {
                     break;
                 }
             }
@@ -200,15 +201,15 @@ impl Queues {
     }
 
     /// Whether the place is still the client's.
-    async fn has(&self, place: &Place) -> Result<bool, Status> {
+    async fn has(&self, entry: &QueueEntry) -> Result<bool, Status> {
         let own = RangeRequest {
-            key: &place.key,
+            key: &entry.key,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_pairs(&self.gate, &place.context, own).await?;
+        let (_, pairs) = read_pairs(&self.gate, &entry.context, own).await?;
         Ok(pairs
             .first()
-            .is_some_and(|pair| pair.create_revision == place.revision))
+            .is_some_and(|pair| pair.create_revision == entry.revision))
     }
 
     /// The client whose turn it is, and the revision at which that was so.
@@ -261,14 +262,14 @@ fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
     }
 }
 
-impl Place {
+impl QueueEntry {
     /// The place that the transaction of [`Queues::enter`] has made or found.
     fn found(
         gate: Rc<Gate>,
         context: RequestContext,
         key: Bytes,
         outcome: Outcome,
-    ) -> Result<Place, Status> {
+    ) -> Result<QueueEntry, Status> {
         let (seen, result) = match outcome {
             Ok(Applied::Txn { revision, result }) => (revision, result),
             other => return Err(unexpected(other)),
@@ -281,27 +282,27 @@ impl Place {
             _ => None,
         };
         let (revision, value_before) = before.map_or((seen, None), |(at, value)| (at, Some(value)));
-        Ok(Place {
+        Ok(QueueEntry {
             gate,
             context,
             key,
             revision,
             seen,
             // Somebody may rely on a key that was there before.
-            is_given_up: result.succeeded,
+            delete_on_drop: result.succeeded,
             value_before,
         })
     }
 
     /// Gives the place up.
     pub(super) fn leave(mut self) {
-        self.is_given_up = true;
+        self.delete_on_drop = true;
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
-        if !self.is_given_up {
+        if !self.delete_on_drop {
             return;
         }
         let delete = DeleteRange {
@@ -325,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_lie_below_the_name() {
+    fn keys_have_the_name_as_their_prefix() {
         let queue = Queue::new(b"jobs");
         assert_eq!(queue.key(0x1f), b"jobs/1f"[..]);
         assert_eq!(queue.key(-0x1f), b"jobs/-1f"[..]);

@@ -115,8 +115,8 @@ async fn range_in_task(
     {
         return responder.finish(Err(failure.into()));
     }
-    responder.note(AGREEMENT, asked.elapsed());
-    let room = responder.room().await;
+    responder.record_stage(AGREEMENT, asked.elapsed());
+    let slot = responder.response_slot().await;
     yield_to_requests().await;
     if !was_tried && let Some(outcome) = try_at_once(gate, context, request) {
         return responder.finish(outcome);
@@ -134,8 +134,8 @@ async fn range_in_task(
         .ok()
         .map(|range| (range.count, range.bytes as u64));
     let took = begun.elapsed();
-    responder.note(READING, took);
-    slow::tell_slow_range(&gate.settings, took, request, found);
+    responder.record_stage(READING, took);
+    slow::log_slow_range(&gate.settings, took, request, found);
     let range = match measured {
         Ok(range) => range,
         Err(status) => return responder.finish(Err(status)),
@@ -147,7 +147,7 @@ async fn range_in_task(
         &mut tail,
     );
     let segments = vec![Segment::of(range), Segment::Encoded(tail)];
-    drop(room);
+    drop(slot);
     respond(&read, segments, responder).await;
 }
 

@@ -70,7 +70,7 @@ fn short(version: &str) -> &str {
     version.rsplit_once('.').map_or(version, |(short, _)| short)
 }
 
-fn truth(is_true: bool) -> f64 {
+fn gauge_of(is_true: bool) -> f64 {
     f64::from(u8::from(is_true))
 }
 
@@ -79,9 +79,9 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
     let leader = published.leader();
     let long_reads = published.hashes.load(Ordering::Relaxed) + published.snapshots.load(Ordering::Relaxed);
     for (name, help, value) in [
-        ("etcd_server_has_leader", "Whether this member has a leader.", truth(leader != 0)),
-        ("etcd_server_is_leader", "Whether this member is the leader.", truth(leader == own)),
-        ("etcd_server_is_learner", "Whether this member is a learner.", truth(published.is_learner())),
+        ("etcd_server_has_leader", "Whether this member has a leader.", gauge_of(leader != 0)),
+        ("etcd_server_is_leader", "Whether this member is the leader.", gauge_of(leader == own)),
+        ("etcd_server_is_learner", "Whether this member is a learner.", gauge_of(published.is_learner())),
         ("etcd_server_proposals_committed_total", "Raft entries committed.", published.committed() as f64),
         ("etcd_server_proposals_applied_total", "Raft entries applied by this member.", published.applied() as f64),
         ("etcd_server_quota_backend_bytes", "Storage quota, in bytes.", published.shown_quota() as f64),
@@ -125,7 +125,7 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
         for (peer, is_active) in &peers {
             let peer = format!("{peer:x}");
             let labels = [("Local", &*own), ("Remote", &*peer)];
-            to.sample(name, &labels, truth(counts_all || *is_active));
+            to.sample(name, &labels, gauge_of(counts_all || *is_active));
         }
     }
     let name = "etcd_network_disconnected_peers_total";

@@ -5,9 +5,9 @@
 mod entries;
 mod stages;
 
-pub(crate) use entries::tell_slow_entry;
+pub(crate) use entries::log_slow_entry;
 
-use crate::grpc::{Answer, SlowCall, SlowCalls, decode};
+use crate::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
 use crate::log::Moment;
 use crate::metrics::{self, Count};
 use crate::sequencer::RequestSettings;
@@ -46,7 +46,7 @@ struct Stats {
 fn report(call: &SlowCall<'_>, limit: Duration) {
     let stats = Stats::of(call);
     if call.took > stages::LIMIT {
-        stages::tell(call, &stats);
+        stages::log_trace(call, &stats);
     }
     if call.took <= limit {
         return;
@@ -68,9 +68,9 @@ fn report(call: &SlowCall<'_>, limit: Duration) {
 
 impl Stats {
     fn of(call: &SlowCall<'_>) -> Self {
-        let message = match call.answer {
-            Answer::Message(message) => Some(message),
-            Answer::Pieces(_) | Answer::Failure(_) => None,
+        let message = match call.outcome {
+            CallOutcome::Message(message) => Some(message),
+            CallOutcome::Pieces(_) | CallOutcome::Failure(_) => None,
         };
         let (request_count, response_count) = match call.context.path() {
             kv_methods::RANGE => (0, message.map_or(0, range_count)),
@@ -87,18 +87,18 @@ impl Stats {
                 };
             }
         };
-        let response_bytes = match call.answer {
-            Answer::Message(message) => message.len(),
-            Answer::Pieces(bytes) => bytes,
-            Answer::Failure(_) => 0,
+        let response_bytes = match call.outcome {
+            CallOutcome::Message(message) => message.len(),
+            CallOutcome::Pieces(bytes) => bytes,
+            CallOutcome::Failure(_) => 0,
         };
-        let shown = |request: &Bytes| content(call.context.path(), request);
+        let text = |request: &Bytes| content(call.context.path(), request);
         Stats {
             request_count,
             request_bytes: call.request_bytes as i64,
             response_count,
             response_bytes: response_bytes as i64,
-            content: call.request.map_or_else(String::new, shown),
+            content: call.request.map_or_else(String::new, text),
         }
     }
 }
@@ -106,37 +106,37 @@ impl Stats {
 // What is counted of the answers. They may have millions of pairs, which are passed over.
 
 #[derive(Clone, PartialEq, Message)]
-struct Ranged {
+struct RangeCount {
     #[prost(int64, tag = "4")]
     count: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Deleted {
+struct DeleteCount {
     #[prost(int64, tag = "2")]
     deleted: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Transacted {
+struct TxnResponses {
     #[prost(bytes = "bytes", repeated, tag = "3")]
     responses: Vec<Bytes>,
 }
 
-fn answer<M: Message + Default>(message: &Bytes) -> M {
+fn decode_response<M: Message + Default>(message: &Bytes) -> M {
     M::decode(message.clone()).unwrap_or_default()
 }
 
 fn range_count(message: &Bytes) -> i64 {
-    answer::<Ranged>(message).count
+    decode_response::<RangeCount>(message).count
 }
 
 fn deleted_count(message: &Bytes) -> i64 {
-    answer::<Deleted>(message).deleted
+    decode_response::<DeleteCount>(message).deleted
 }
 
 fn operation_count(message: &Bytes) -> i64 {
-    answer::<Transacted>(message).responses.len() as i64
+    decode_response::<TxnResponses>(message).responses.len() as i64
 }
 
 /// A request as text.
@@ -157,8 +157,8 @@ fn content(path: &str, request: &Bytes) -> String {
 /// Appends a field, unless it is as it is without it. Of a long one there is no more than is shown: keys may have megabytes.
 fn bytes(name: &str, value: &[u8], to: &mut String) {
     if !value.is_empty() {
-        let room = CONTENT_BYTES.saturating_sub(to.len());
-        let value = value.get(..room).unwrap_or(value);
+        let remaining = CONTENT_BYTES.saturating_sub(to.len());
+        let value = value.get(..remaining).unwrap_or(value);
         // Writing to a string cannot fail.
         let _ = write!(to, "{name}:\"{}\" ", value.escape_ascii());
     }
@@ -258,7 +258,7 @@ fn close(to: &mut String) {
 }
 
 /// Tells of a range that was read for longer than `--warning-apply-duration`.
-pub(super) fn tell_slow_range(
+pub(super) fn log_slow_range(
     settings: &RequestSettings,
     took: Duration,
     request: &pb::RangeRequest,
@@ -268,9 +268,9 @@ pub(super) fn tell_slow_range(
         return;
     }
     metrics::count(Count::SlowApplies, 1);
-    let mut shown = String::new();
-    range(request, &mut shown);
-    shown.truncate(shown.floor_char_boundary(CONTENT_BYTES));
+    let mut text = String::new();
+    range(request, &mut text);
+    text.truncate(text.floor_char_boundary(CONTENT_BYTES));
     let response = found.map_or_else(String::new, |(count, bytes)| {
         format!("range_response_count:{count} size:{bytes}")
     });
@@ -279,7 +279,7 @@ pub(super) fn tell_slow_range(
         "took" => took,
         "expected-duration" => settings.slow_apply,
         "prefix" => "read-only range ",
-        "request" => shown,
+        "request" => text,
         "response" => response,
     );
 }
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_counted_without_their_pairs() {
+    fn responses_are_counted_without_decoding_their_key_values() {
         let ranged = pb::RangeResponse {
             count: 3,
             ..Default::default()
@@ -315,15 +315,15 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_are_not_written_to_their_end() {
+    fn long_keys_are_truncated() {
         let request = pb::RangeRequest {
             key: vec![0; 1 << 20].into(),
             range_end: vec![1; 1 << 20].into(),
             ..Default::default()
         };
-        let mut shown = String::new();
-        range(&request, &mut shown);
-        assert!(shown.starts_with("key:\"\\x00") && shown.len() < 5 * CONTENT_BYTES);
+        let mut text = String::new();
+        range(&request, &mut text);
+        assert!(text.starts_with("key:\"\\x00") && text.len() < 5 * CONTENT_BYTES);
     }
 
     #[test]
@@ -334,9 +334,9 @@ mod tests {
             lease: 7,
             ..Default::default()
         };
-        let shown = |path, message: Vec<u8>| content(path, &message.into());
+        let text = |path, message: Vec<u8>| content(path, &message.into());
         assert_eq!(
-            shown(kv_methods::PUT, put.encode_to_vec()),
+            text(kv_methods::PUT, put.encode_to_vec()),
             "key:\"a\\n\" value_size:6 lease:7"
         );
         let read = pb::RangeRequest {
@@ -357,15 +357,12 @@ mod tests {
             success: vec![operation(Request::RequestTxn(inner))],
             failure: vec![operation(Request::RequestRange(read))],
         };
-        let text = shown(kv_methods::TXN, txn.encode_to_vec());
+        let text = text(kv_methods::TXN, txn.encode_to_vec());
         assert_eq!(
             text,
             "compare:<key:\"c\"> success:<request_txn:<success:<request_put:<key:\"a\\n\" value_size:6 \
              lease:7>>>> failure:<request_range:<key:\"k\" keys_only:true>>"
         );
-        assert_eq!(
-            shown("/etcdserverpb.Auth/Authenticate", vec![10, 1, 97]),
-            ""
-        );
+        assert_eq!(text("/etcdserverpb.Auth/Authenticate", vec![10, 1, 97]), "");
     }
 }

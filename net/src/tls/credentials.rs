@@ -260,7 +260,7 @@ impl Credentials {
     }
 
     /// Whether a client certificate's common name identifies the user. As in etcd, a CA file alone does not enable this.
-    pub(crate) fn names_clients(&self) -> bool {
+    pub(crate) fn authenticates_clients(&self) -> bool {
         self.security.client_cert_auth
     }
 

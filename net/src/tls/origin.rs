@@ -1,6 +1,6 @@
 //! Checks a connecting peer's address against the subject alternative names (SANs) of its certificate.
 
-use crate::reactor::{Names, Requester};
+use crate::reactor::{NameResolver, Requester};
 use futures_lite::future::try_zip;
 use reeve_tls::Certificate;
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 pub(crate) async fn check_origin(
     certificate: &[u8],
     from: IpAddr,
-    resolver: &Names,
+    resolver: &NameResolver,
 ) -> Result<(), String> {
     let certificate = Certificate::parse(certificate).map_err(|error| error.to_string())?;
     let names = certificate.dns_names();
@@ -30,7 +30,7 @@ pub(crate) async fn check_origin(
     let details = RefCell::new(Vec::new());
     let forward = async {
         for name in names.iter().filter(|name| !name.starts_with("*.")) {
-            match resolver.look_up(name, Requester::Stranger).await {
+            match resolver.look_up(name, Requester::UnknownPeer).await {
                 Ok(found)
                     if found
                         .iter()

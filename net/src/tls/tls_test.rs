@@ -3,7 +3,7 @@
 use super::test_certificates::{Authority, Files, Subject};
 use super::{Credentials, check_origin};
 use crate::config::{Config, TransportSecurity, Url};
-use crate::reactor::{self, Names};
+use crate::reactor::{self, NameResolver};
 use crate::transport::{Socket, Stream, TlsStream, TransportStream};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -53,7 +53,7 @@ fn socket(stream: TcpStream) -> Rc<Socket> {
 }
 
 /// Lets two meet, and say something to each other. What each says about it: first the one that is dialled as `host`.
-fn meet(
+fn exchange(
     listening: &Arc<Credentials>,
     dialling: &Arc<Credentials>,
     host: &str,
@@ -67,7 +67,7 @@ fn meet(
         let both = futures_lite::future::zip(served, dialled);
         let late = async {
             reactor::sleep(Duration::from_secs(60)).await;
-            panic!("it takes too long");
+            panic!("timed out");
         };
         futures_lite::future::or(both, late).await
     })
@@ -80,18 +80,21 @@ async fn serve(socket: Rc<Socket>, credentials: &Credentials) -> Result<(), Stri
         return Err(error.to_string());
     }
     let stream = TransportStream::encrypted(stream);
-    let (mut heard, mut piece) = (Vec::new(), vec![0; 50_000]);
-    while heard.len() < BYTES {
-        let count = stream.read(&mut piece).await.map_err(|it| it.to_string())?;
+    let (mut received, mut piece) = (Vec::new(), vec![0; 50_000]);
+    while received.len() < BYTES {
+        let count = stream
+            .read(&mut piece)
+            .await
+            .map_err(|error| error.to_string())?;
         if count == 0 {
-            return Err("the dialler has gone".to_owned());
+            return Err("the dialer disconnected".to_owned());
         }
-        heard.extend_from_slice(&piece[..count]);
+        received.extend_from_slice(&piece[..count]);
     }
     stream
-        .write_all(&heard)
+        .write_all(&received)
         .await
-        .map_err(|it| it.to_string())?;
+        .map_err(|error| error.to_string())?;
     stream.close();
     Ok(())
 }
@@ -108,38 +111,41 @@ async fn dial(socket: Rc<Socket>, credentials: &Credentials, url: &Url) -> Resul
         .collect();
     // Where this side's certificate is refused, the other says so after its handshake.
     let _ = stream.write_all(&said).await;
-    let (mut heard, mut piece) = (Vec::new(), vec![0; 70_000]);
+    let (mut received, mut piece) = (Vec::new(), vec![0; 70_000]);
     loop {
-        let count = stream.read(&mut piece).await.map_err(|it| it.to_string())?;
+        let count = stream
+            .read(&mut piece)
+            .await
+            .map_err(|error| error.to_string())?;
         if count == 0 {
             break;
         }
-        heard.extend_from_slice(&piece[..count]);
+        received.extend_from_slice(&piece[..count]);
     }
-    assert_eq!(heard.len(), said.len());
-    assert!(heard == said, "what comes back is something else");
+    assert_eq!(received.len(), said.len());
+    assert!(received == said, "the echo differs from what was sent");
     Ok(())
 }
 
-fn assert_says(said: &Result<(), String>, words: &str) {
+fn assert_error(said: &Result<(), String>, words: &str) {
     let text = said.as_ref().expect_err(words);
-    assert!(text.contains(words), "{text:?} does not say {words:?}");
+    assert!(text.contains(words), "{text:?} does not contain {words:?}");
 }
 
-struct Scene {
+struct Fixture {
     folder: tempfile::TempDir,
     authority: Authority,
     /// A member that all believe.
     member: TransportSecurity,
 }
 
-impl Scene {
-    fn new() -> Scene {
+impl Fixture {
+    fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("an authority");
         let believed = authority.write(folder.path());
         let files = authority.certify(folder.path(), "member", Subject::LOCAL);
-        Scene {
+        Fixture {
             member: security(&files, &believed),
             folder,
             authority,
@@ -155,57 +161,57 @@ impl Scene {
     /// Lets the member be dialled by another one.
     fn dialled_by(&self, other: TransportSecurity) -> (Result<(), String>, Result<(), String>) {
         let member = credentials(self.member.clone());
-        meet(&member, &credentials(other), "127.0.0.1")
+        exchange(&member, &credentials(other), "127.0.0.1")
     }
 }
 
 const LOCAL: Subject<'static> = Subject::LOCAL;
 
 #[test]
-fn members_of_one_authority_understand_each_other() {
-    let scene = Scene::new();
-    let other = scene.with(LOCAL);
-    assert_eq!(scene.dialled_by(other.clone()), (Ok(()), Ok(())));
+fn members_with_the_same_ca_connect() {
+    let fixture = Fixture::new();
+    let other = fixture.with(LOCAL);
+    assert_eq!(fixture.dialled_by(other.clone()), (Ok(()), Ok(())));
     for (oldest, newest) in [("TLS1.2", "TLS1.2"), ("TLS1.3", "")] {
         let limited = Config {
             tls_min_version: oldest.to_owned(),
             tls_max_version: newest.to_owned(),
-            ..config(scene.member.clone())
+            ..config(fixture.member.clone())
         };
         let limited = Credentials::for_peers(&limited).unwrap();
         let other = credentials(other.clone());
-        assert_eq!(meet(&limited, &other, "127.0.0.1"), (Ok(()), Ok(())));
+        assert_eq!(exchange(&limited, &other, "127.0.0.1"), (Ok(()), Ok(())));
     }
 }
 
 #[test]
-fn another_authority_is_refused_by_both_sides() {
-    let scene = Scene::new();
+fn an_unknown_ca_is_rejected_by_both_sides() {
+    let fixture = Fixture::new();
     let elsewhere = tempfile::tempdir().unwrap();
     let stranger = Authority::new("another authority");
     let files = stranger.certify(elsewhere.path(), "stranger", LOCAL);
     // It believes the member, so that it is the member that refuses.
-    let trusting = security(&files, &scene.member.trusted_ca_file);
-    let (member, stranger_says) = scene.dialled_by(trusting);
-    assert_says(&member, "x509: certificate signed by unknown authority");
-    assert_says(
+    let trusting = security(&files, &fixture.member.trusted_ca_file);
+    let (member, stranger_says) = fixture.dialled_by(trusting);
+    assert_error(&member, "x509: certificate signed by unknown authority");
+    assert_error(
         &stranger_says,
         "remote error: tls: unknown certificate authority",
     );
     let distrusting = security(&files, &stranger.write(elsewhere.path()));
-    let (member, stranger_says) = scene.dialled_by(distrusting);
-    assert_says(&member, "remote error: tls: unknown certificate authority");
-    assert_says(
+    let (member, stranger_says) = fixture.dialled_by(distrusting);
+    assert_error(&member, "remote error: tls: unknown certificate authority");
+    assert_error(
         &stranger_says,
         "x509: certificate signed by unknown authority",
     );
 }
 
 #[test]
-fn a_certificate_is_asked_for_and_has_to_be_in_date() {
-    let scene = Scene::new();
+fn an_unexpired_client_certificate_is_required() {
+    let fixture = Fixture::new();
     let bare = TransportSecurity {
-        trusted_ca_file: scene.member.trusted_ca_file.clone(),
+        trusted_ca_file: fixture.member.trusted_ca_file.clone(),
         ..TransportSecurity::default()
     };
     let bare = Config {
@@ -213,70 +219,70 @@ fn a_certificate_is_asked_for_and_has_to_be_in_date() {
         ..Config::default()
     };
     let bare = Credentials::for_peers(&bare).unwrap();
-    let member = credentials(scene.member.clone());
-    let (said, other) = meet(&member, &bare, "127.0.0.1");
-    assert_says(&said, "tls: client didn't provide a certificate");
-    assert_says(&other, "remote error: tls: certificate required");
-    let (said, other) = scene.dialled_by(scene.with(Subject { days: -1, ..LOCAL }));
-    assert_says(&said, "x509: certificate has expired or is not yet valid");
-    assert_says(&other, "remote error: tls: expired certificate");
+    let member = credentials(fixture.member.clone());
+    let (said, other) = exchange(&member, &bare, "127.0.0.1");
+    assert_error(&said, "tls: client didn't provide a certificate");
+    assert_error(&other, "remote error: tls: certificate required");
+    let (said, other) = fixture.dialled_by(fixture.with(Subject { days: -1, ..LOCAL }));
+    assert_error(&said, "x509: certificate has expired or is not yet valid");
+    assert_error(&other, "remote error: tls: expired certificate");
 }
 
 #[test]
 fn the_host_that_is_dialled_must_be_in_the_certificate() {
-    let scene = Scene::new();
-    let member = credentials(scene.member.clone());
-    let other = credentials(scene.with(LOCAL));
-    let (said, other) = meet(&member, &other, "127.0.0.2");
-    assert_says(&said, "remote error: tls: bad certificate");
-    assert_says(
+    let fixture = Fixture::new();
+    let member = credentials(fixture.member.clone());
+    let other = credentials(fixture.with(LOCAL));
+    let (said, other) = exchange(&member, &other, "127.0.0.2");
+    assert_error(&said, "remote error: tls: bad certificate");
+    assert_error(
         &other,
         "x509: certificate is valid for 127.0.0.1, not 127.0.0.2",
     );
 }
 
 #[test]
-fn only_allowed_names_are_taken() {
-    let mut scene = Scene::new();
-    scene.member.allowed_names = vec!["other".to_owned(), "member".to_owned()];
-    let good = scene.with(Subject {
+fn only_allowed_names_are_accepted() {
+    let mut fixture = Fixture::new();
+    fixture.member.allowed_names = vec!["other".to_owned(), "member".to_owned()];
+    let good = fixture.with(Subject {
         name: "other",
         ..LOCAL
     });
-    assert_eq!(scene.dialled_by(good), (Ok(()), Ok(())));
-    let bad = scene.with(Subject {
+    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
+    let bad = fixture.with(Subject {
         name: "nobody",
         ..LOCAL
     });
-    let (said, other) = scene.dialled_by(bad);
-    assert_says(
+    let (said, other) = fixture.dialled_by(bad);
+    assert_error(
         &said,
         "client certificate authentication failed: the common name \"nobody\"",
     );
-    assert_says(&other, "remote error: tls: bad certificate");
+    assert_error(&other, "remote error: tls: bad certificate");
     // The one that dials has its own list.
     let strict = TransportSecurity {
         allowed_names: vec!["somebody".to_owned()],
-        ..scene.with(Subject {
+        ..fixture.with(Subject {
             name: "other",
             ..LOCAL
         })
     };
-    let (_, other) = scene.dialled_by(strict);
-    assert_says(
+    let (_, other) = fixture.dialled_by(strict);
+    assert_error(
         &other,
         "client certificate authentication failed: the common name \"member\"",
     );
-    scene.member.allowed_names.clear();
-    scene.member.allowed_hostnames = vec!["a.example".to_owned()];
+    fixture.member.allowed_names.clear();
+    fixture.member.allowed_hostnames = vec!["a.example".to_owned()];
     let hosts = ["127.0.0.1", "a.example"];
-    let good = scene.with(Subject {
+    let good = fixture.with(Subject {
         hosts: &hosts,
         ..LOCAL
     });
-    assert_eq!(scene.dialled_by(good), (Ok(()), Ok(())));
-    let (said, _) = scene.dialled_by(scene.with(LOCAL));
-    assert_says(
+    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
+    let (said, _) = fixture.dialled_by(fixture.with(LOCAL));
+    assert_error(
         &said,
         "valid for none of --peer-cert-allowed-hostname (a.example)",
     );
@@ -284,55 +290,57 @@ fn only_allowed_names_are_taken() {
 
 #[test]
 fn of_several_common_names_the_last_counts() {
-    let mut scene = Scene::new();
-    scene.member.allowed_names = vec!["member".to_owned()];
+    let mut fixture = Fixture::new();
+    fixture.member.allowed_names = vec!["member".to_owned()];
     let two = |earlier_name, name| Subject {
         name,
         earlier_name: Some(earlier_name),
         ..LOCAL
     };
-    let good = scene.with(two("nobody", "member"));
-    assert_eq!(scene.dialled_by(good), (Ok(()), Ok(())));
-    let (said, _) = scene.dialled_by(scene.with(two("member", "nobody")));
-    assert_says(&said, "the common name \"nobody\"");
+    let good = fixture.with(two("nobody", "member"));
+    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
+    let (said, _) = fixture.dialled_by(fixture.with(two("member", "nobody")));
+    assert_error(&said, "the common name \"nobody\"");
 }
 
 #[test]
 fn revoked_certificates_are_refused() {
-    let mut scene = Scene::new();
-    let list = scene.authority.revoke(scene.folder.path(), &[0x1234, 99]);
-    scene.member.revocation_list_file = list;
-    assert_eq!(scene.dialled_by(scene.with(LOCAL)), (Ok(()), Ok(())));
-    let revoked = scene.with(Subject {
+    let mut fixture = Fixture::new();
+    let list = fixture
+        .authority
+        .revoke(fixture.folder.path(), &[0x1234, 99]);
+    fixture.member.revocation_list_file = list;
+    assert_eq!(fixture.dialled_by(fixture.with(LOCAL)), (Ok(()), Ok(())));
+    let revoked = fixture.with(Subject {
         serial: 0x1234,
         ..LOCAL
     });
-    let (said, other) = scene.dialled_by(revoked);
-    assert_says(&said, "transport: certificate serial 1234 revoked");
-    assert_says(&other, "remote error: tls: revoked certificate");
+    let (said, other) = fixture.dialled_by(revoked);
+    assert_error(&said, "transport: certificate serial 1234 revoked");
+    assert_error(&other, "remote error: tls: revoked certificate");
 }
 
 #[test]
 fn a_malformed_certificate_is_rejected_even_if_the_chain_does_not_need_it() {
-    let scene = Scene::new();
-    let other = scene.with(LOCAL);
+    let fixture = Fixture::new();
+    let other = fixture.with(LOCAL);
     let mut chain = std::fs::read_to_string(&other.cert_file).unwrap();
     chain += "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     std::fs::write(&other.cert_file, chain).unwrap();
-    let (said, _) = scene.dialled_by(other);
-    assert_says(&said, "x509: malformed certificate");
+    let (said, _) = fixture.dialled_by(other);
+    assert_error(&said, "x509: malformed certificate");
 }
 
 #[test]
-fn one_certificate_may_be_authority_and_member() {
+fn one_certificate_may_be_both_ca_and_leaf() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new("both");
     let files = authority.itself(folder.path());
     let security = security(&files, &files.certificate);
     let (one, two) = (credentials(security.clone()), credentials(security));
-    assert_eq!(meet(&one, &two, "127.0.0.1"), (Ok(()), Ok(())));
-    let (_, other) = meet(&one, &two, "127.0.0.2");
-    assert_says(
+    assert_eq!(exchange(&one, &two, "127.0.0.1"), (Ok(()), Ok(())));
+    let (_, other) = exchange(&one, &two, "127.0.0.2");
+    assert_error(
         &other,
         "x509: certificate is valid for 127.0.0.1, not 127.0.0.2",
     );
@@ -343,53 +351,53 @@ fn one_certificate_may_be_authority_and_member() {
         trusted_ca_file: files.certificate.clone(),
         ..super::tls_test::security(&stranger, &stranger.certificate)
     };
-    let (said, _) = meet(&one, &credentials(stranger), "127.0.0.1");
+    let (said, _) = exchange(&one, &credentials(stranger), "127.0.0.1");
     assert!(said.is_err());
 }
 
 #[test]
-fn a_member_that_is_trusted_cannot_vouch_for_others() {
-    let mut scene = Scene::new();
+fn a_trusted_leaf_cannot_sign_other_certificates() {
+    let mut fixture = Fixture::new();
     let own = Files {
-        certificate: scene.member.cert_file.clone(),
-        key: scene.member.key_file.clone(),
+        certificate: fixture.member.cert_file.clone(),
+        key: fixture.member.key_file.clone(),
     };
     let member = Authority::of_holder("member", &own);
     let elsewhere = tempfile::tempdir().unwrap();
     let files = member.certify(elsewhere.path(), "stranger", LOCAL);
-    let stranger = credentials(security(&files, &scene.member.trusted_ca_file));
+    let stranger = credentials(security(&files, &fixture.member.trusted_ca_file));
     // Somebody has put it beside its authority.
     let trusted = elsewhere.path().join("trusted.pem");
-    std::fs::write(&trusted, scene.authority.pem.clone() + &member.pem).unwrap();
-    scene.member.trusted_ca_file = trusted;
-    let member = credentials(scene.member.clone());
+    std::fs::write(&trusted, fixture.authority.pem.clone() + &member.pem).unwrap();
+    fixture.member.trusted_ca_file = trusted;
+    let member = credentials(fixture.member.clone());
     let why = "parent certificate cannot sign this kind of certificate";
-    let (said, other) = meet(&member, &stranger, "127.0.0.1");
-    assert_says(&said, why);
-    assert_says(&other, "remote error: tls: unknown certificate authority");
-    let (_, said) = meet(&stranger, &member, "127.0.0.1");
-    assert_says(&said, why);
+    let (said, other) = exchange(&member, &stranger, "127.0.0.1");
+    assert_error(&said, why);
+    assert_error(&other, "remote error: tls: unknown certificate authority");
+    let (_, said) = exchange(&stranger, &member, "127.0.0.1");
+    assert_error(&said, why);
     // It is good for itself all the same, even where its authority is unknown.
     let alone = credentials(security(&own, &own.certificate));
-    assert_eq!(meet(&alone, &alone, "127.0.0.1"), (Ok(()), Ok(())));
+    assert_eq!(exchange(&alone, &alone, "127.0.0.1"), (Ok(()), Ok(())));
 }
 
 #[test]
 fn new_files_take_effect_without_a_restart() {
-    let scene = Scene::new();
-    let member = credentials(scene.member.clone());
-    let other = credentials(scene.with(LOCAL));
-    assert_eq!(meet(&member, &other, "127.0.0.1"), (Ok(()), Ok(())));
-    scene.with(Subject { days: -1, ..LOCAL });
-    let (said, _) = meet(&member, &other, "127.0.0.1");
-    assert_says(&said, "has expired");
-    std::fs::write(&scene.member.cert_file, "nothing").unwrap();
-    let (said, _) = meet(&member, &other, "127.0.0.1");
-    assert_says(&said, "failed to find any PEM certificate");
+    let fixture = Fixture::new();
+    let member = credentials(fixture.member.clone());
+    let other = credentials(fixture.with(LOCAL));
+    assert_eq!(exchange(&member, &other, "127.0.0.1"), (Ok(()), Ok(())));
+    fixture.with(Subject { days: -1, ..LOCAL });
+    let (said, _) = exchange(&member, &other, "127.0.0.1");
+    assert_error(&said, "has expired");
+    std::fs::write(&fixture.member.cert_file, "nothing").unwrap();
+    let (said, _) = exchange(&member, &other, "127.0.0.1");
+    assert_error(&said, "failed to find any PEM certificate");
 }
 
 #[test]
-fn members_with_certificates_of_their_own_making_understand_each_other() {
+fn members_with_auto_tls_connect() {
     let made = |judging: TransportSecurity| {
         let folder = tempfile::tempdir().unwrap();
         let security = TransportSecurity {
@@ -403,22 +411,22 @@ fn members_with_certificates_of_their_own_making_understand_each_other() {
         (Credentials::for_peers(&config).unwrap(), folder)
     };
     let ((one, _one), (two, _two)) = (made(Default::default()), made(Default::default()));
-    assert_eq!(meet(&one, &two, "localhost"), (Ok(()), Ok(())));
+    assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
     // What is said about the certificates of others is of no effect, as with etcd: nobody vouches for these.
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let judging = || TransportSecurity {
         client_cert_auth: true,
-        trusted_ca_file: scene.member.trusted_ca_file.clone(),
+        trusted_ca_file: fixture.member.trusted_ca_file.clone(),
         allowed_names: vec!["somebody".to_owned()],
         ..TransportSecurity::default()
     };
     let ((one, _one), (two, _two)) = (made(judging()), made(judging()));
-    assert_eq!(meet(&one, &two, "localhost"), (Ok(()), Ok(())));
+    assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
 }
 
 /// A connection between two who believe each other, after its handshake: who was dialled, and who dialled.
-async fn connected(scene: &Scene) -> (TlsStream, TlsStream) {
-    let credentials = credentials(scene.member.clone());
+async fn connected(fixture: &Fixture) -> (TlsStream, TlsStream) {
+    let credentials = credentials(fixture.member.clone());
     let url = Url::parse("https://127.0.0.1:1").unwrap();
     let (near, far) = sockets();
     let far = TlsStream::accepted(socket(far), credentials.server_session().unwrap());
@@ -430,12 +438,12 @@ async fn connected(scene: &Scene) -> (TlsStream, TlsStream) {
 }
 
 #[test]
-fn nothing_that_has_arrived_waits_for_what_arrives_later() {
+fn a_short_read_leaves_no_data_buffered() {
     const RECORD: usize = 3000;
     reactor::run_apart(|| async {
-        let scene = Scene::new();
-        for (records, room) in [(2, 64 << 10), (15, 64 << 10), (15, 20_000)] {
-            let (far, near) = connected(&scene).await;
+        let fixture = Fixture::new();
+        for (records, capacity) in [(2, 64 << 10), (15, 64 << 10), (15, 20_000)] {
+            let (far, near) = connected(&fixture).await;
             for number in 0..records {
                 let said = [number as u8; RECORD];
                 let written = near.try_write_pieces(&[IoSlice::new(&said)]).unwrap();
@@ -445,20 +453,20 @@ fn nothing_that_has_arrived_waits_for_what_arrives_later() {
             far.readable().await.unwrap();
             reactor::sleep(Duration::from_millis(50)).await;
             // As long as it is filled there may be more; after that whoever reads waits for the socket.
-            let (mut heard, mut piece) = (Vec::new(), vec![0; room]);
+            let (mut received, mut piece) = (Vec::new(), vec![0; capacity]);
             loop {
                 let count = far.try_read(&mut piece).unwrap();
-                heard.extend_from_slice(&piece[..count]);
+                received.extend_from_slice(&piece[..count]);
                 if count < piece.len() {
                     break;
                 }
             }
             assert_eq!(
-                heard.len(),
+                received.len(),
                 records * RECORD,
-                "{records} records, {room} bytes of room"
+                "{records} records, {capacity} bytes of capacity"
             );
-            let mut pieces = heard.chunks(RECORD).enumerate();
+            let mut pieces = received.chunks(RECORD).enumerate();
             assert!(pieces.all(|(number, said)| said == [number as u8; RECORD]));
             let nothing = far.try_read(&mut piece).map_err(|error| error.kind());
             assert_eq!(nothing, Err(std::io::ErrorKind::WouldBlock));
@@ -470,9 +478,9 @@ fn nothing_that_has_arrived_waits_for_what_arrives_later() {
 }
 
 #[test]
-fn what_is_no_tls_is_refused() {
-    let scene = Scene::new();
-    let member = credentials(scene.member.clone());
+fn input_that_is_not_tls_is_rejected() {
+    let fixture = Fixture::new();
+    let member = credentials(fixture.member.clone());
     reactor::run_apart(move || async move {
         let (near, far) = sockets();
         let plain = TransportStream::plain(socket(near));
@@ -482,7 +490,7 @@ fn what_is_no_tls_is_refused() {
             .handshake()
             .await;
         let said = said.map_err(|error| error.to_string());
-        assert_says(
+        assert_error(
             &said,
             "tls: first record does not look like a TLS handshake",
         );
@@ -492,7 +500,7 @@ fn what_is_no_tls_is_refused() {
             .handshake()
             .await;
         let said = said.map_err(|error| error.to_string());
-        assert_says(
+        assert_error(
             &said,
             "the peer ended the connection during the TLS handshake",
         );
@@ -500,10 +508,10 @@ fn what_is_no_tls_is_refused() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_at_the_start() {
-    let scene = Scene::new();
+fn invalid_settings_are_rejected_at_startup() {
+    let fixture = Fixture::new();
     let refused = |change: &dyn Fn(&mut TransportSecurity)| {
-        let mut security = scene.member.clone();
+        let mut security = fixture.member.clone();
         change(&mut security);
         Credentials::for_peers(&config(security)).unwrap_err()
     };
@@ -512,42 +520,48 @@ fn what_cannot_work_is_refused_at_the_start() {
     type Mistake<'a> = &'a dyn Fn(&mut TransportSecurity);
     let cases: [(Mistake<'_>, &str); 8] = [
         (
-            &|it| *it = TransportSecurity::default(),
+            &|security| *security = TransportSecurity::default(),
             "KeyFile and CertFile are not presented",
         ),
         (
-            &|it| it.key_file = unset(),
+            &|security| security.key_file = unset(),
             "KeyFile and CertFile must both be present[key: , cert: ",
         ),
-        (&|it| it.cert_file = missing(), "open /nonexistent: "),
-        (&|it| it.trusted_ca_file = missing(), "open /nonexistent: "),
         (
-            &|it| it.client_cert_file = missing(),
+            &|security| security.cert_file = missing(),
+            "open /nonexistent: ",
+        ),
+        (
+            &|security| security.trusted_ca_file = missing(),
+            "open /nonexistent: ",
+        ),
+        (
+            &|security| security.client_cert_file = missing(),
             "must both be present or both absent",
         ),
         (
-            &|it| it.revocation_list_file = it.key_file.clone(),
+            &|security| security.revocation_list_file = security.key_file.clone(),
             "not a valid certificate revocation list",
         ),
         (
-            &|it| it.key_file = it.cert_file.clone(),
+            &|security| security.key_file = security.cert_file.clone(),
             "failed to find any PEM private key",
         ),
         (
-            &|it| {
-                it.allowed_names = vec!["a".to_owned()];
-                it.allowed_hostnames = vec!["b".to_owned()];
+            &|security| {
+                security.allowed_names = vec!["a".to_owned()];
+                security.allowed_hostnames = vec!["b".to_owned()];
             },
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\"], hostnames=[\"b\"])",
         ),
     ];
     for (change, text) in cases {
         let said = refused(change);
-        assert!(said.contains(text), "{said:?} does not say {text:?}");
+        assert!(said.contains(text), "{said:?} does not contain {text:?}");
     }
     // The key of another certificate.
-    let other = scene.with(LOCAL);
-    let said = refused(&|it| it.key_file = other.key_file.clone());
+    let other = fixture.with(LOCAL);
+    let said = refused(&|security| security.key_file = other.key_file.clone());
     assert!(
         said.contains("private key does not match public key"),
         "{said}"
@@ -555,20 +569,26 @@ fn what_cannot_work_is_refused_at_the_start() {
 }
 
 /// Checks a certificate with these SANs against a connection from `from`.
-fn origin(scene: &Scene, hosts: &[&str], from: &str, names: &Names) -> Result<(), String> {
-    let files = scene
-        .authority
-        .certify(scene.folder.path(), "peer", Subject { hosts, ..LOCAL });
+fn origin(
+    fixture: &Fixture,
+    hosts: &[&str],
+    from: &str,
+    names: &NameResolver,
+) -> Result<(), String> {
+    let files =
+        fixture
+            .authority
+            .certify(fixture.folder.path(), "peer", Subject { hosts, ..LOCAL });
     let certificate = CertificateDer::from_pem_file(files.certificate).unwrap();
     futures_lite::future::block_on(check_origin(&certificate, from.parse().unwrap(), names))
 }
 
 #[test]
 fn a_peer_must_connect_from_an_address_that_its_sans_cover() {
-    let scene = Scene::new();
-    let names = Names::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()]))
+    let fixture = Fixture::new();
+    let names = NameResolver::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()]))
         .with_reverse(|_| Ok(vec!["a.client.svc".to_owned(), "a.peers.svc".to_owned()]));
-    let check = |hosts: &[&str], from| origin(&scene, hosts, from, &names);
+    let check = |hosts: &[&str], from| origin(&fixture, hosts, from, &names);
     assert_eq!(check(&[], "10.0.0.9"), Ok(()));
     for from in ["10.0.0.9", "::ffff:10.0.0.9", "::1"] {
         assert_eq!(check(&["10.0.0.9", "::1"], from), Ok(()));
@@ -577,7 +597,7 @@ fn a_peer_must_connect_from_an_address_that_its_sans_cover() {
     for name in ["*.peers.svc", "*.svc", "a.peers.svc"] {
         assert_eq!(check(&[name], "10.0.0.9"), Ok(()));
     }
-    assert_says(
+    assert_error(
         &check(&["10.0.0.9"], "10.0.0.1"),
         "x509: certificate is valid for 10.0.0.9, not 10.0.0.1",
     );
@@ -599,12 +619,13 @@ fn a_hanging_lookup_does_not_delay_a_match_in_the_other_direction() {
             std::thread::park();
         }
     }
-    let scene = Scene::new();
-    let forward = Names::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()])).with_reverse(|_| hang());
-    let reverse = Names::with(|_| hang()).with_reverse(|_| Ok(vec!["a.etcd".to_owned()]));
+    let fixture = Fixture::new();
+    let forward =
+        NameResolver::with(|_| Ok(vec![([10, 0, 0, 1], 0).into()])).with_reverse(|_| hang());
+    let reverse = NameResolver::with(|_| hang()).with_reverse(|_| Ok(vec!["a.etcd".to_owned()]));
     for names in [forward, reverse] {
         assert_eq!(
-            origin(&scene, &["etcd", "*.etcd"], "10.0.0.1", &names),
+            origin(&fixture, &["etcd", "*.etcd"], "10.0.0.1", &names),
             Ok(())
         );
     }

@@ -99,24 +99,23 @@ impl Placement {
 }
 
 /// How long to wait when connections cannot be accepted, for want of descriptors or because there are too many.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A TCP connection without traffic is probed by the kernel this often, as in etcd. It finds clients that vanished
 /// without a word, and keeps what stands between (address translation, firewalls) from forgetting idle watches.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// A client that has acknowledged nothing for so long is gone, as in etcd. The kernel alone would go on for a quarter of an hour.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(20);
+const USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often the log is told that connections cannot be accepted.
-const COMPLAINTS: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Tells the log that connections cannot be accepted: clients see only that nobody answers.
-fn tell_of_shortage(lines: &RepeatedLines<()>, why: &str) {
+fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
     if lines.tell(()).is_some() {
         crate::warn!(
-            "connections are not accepted until others end; the limit on open files (ulimit -n, LimitNOFILE=) decides how \
-             many there may be",
+            "not accepting connections until others close; to allow more, raise the open file limit (ulimit -n, LimitNOFILE=)",
             "error" => why.to_owned(),
         );
     }
@@ -160,13 +159,13 @@ impl Acceptor {
     /// Accepts for ever. While the limit of connections is reached, new ones wait in the kernel's backlog. Dropping the
     /// future closes the listener.
     pub async fn run(self) {
-        let shortage = RepeatedLines::every(COMPLAINTS);
+        let shortage = RepeatedLines::every(WARNING_INTERVAL);
         loop {
             if self.placement.is_full() {
                 let connections = self.placement.connections();
-                let why = format!("{connections} connections are open, the limit");
-                tell_of_shortage(&shortage, &why);
-                reactor::sleep(PAUSE).await;
+                let why = format!("the limit of {connections} connections is reached");
+                warn_not_accepting(&shortage, &why);
+                reactor::sleep(RETRY_DELAY).await;
                 continue;
             }
             match self.accept() {
@@ -177,7 +176,7 @@ impl Acceptor {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if self.listener.readable().await.is_err() {
-                        reactor::sleep(PAUSE).await;
+                        reactor::sleep(RETRY_DELAY).await;
                     }
                 }
                 // A connection that died in the backlog concerns nobody.
@@ -186,8 +185,8 @@ impl Acceptor {
                 }
                 // Out of descriptors or memory: it passes as connections end.
                 Err(error) => {
-                    tell_of_shortage(&shortage, &error.to_string());
-                    reactor::sleep(PAUSE).await;
+                    warn_not_accepting(&shortage, &error.to_string());
+                    reactor::sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -218,7 +217,7 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
         .with_time(KEEPALIVE)
         .with_interval(KEEPALIVE);
     SockRef::from(stream).set_tcp_keepalive(&probes)?;
-    set_tcp_user_timeout(stream, UNACKNOWLEDGED.as_millis() as u32)?;
+    set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis() as u32)?;
     Ok(())
 }
 
@@ -229,7 +228,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn who_acknowledges_nothing_is_given_up_when_etcd_does() {
+    fn the_tcp_user_timeout_matches_etcd() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();

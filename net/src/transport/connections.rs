@@ -73,7 +73,7 @@ impl Connections {
             reactor::sleep(TICK).await;
             ticks = ticks.wrapping_add(1);
             let sweep = ticks.is_multiple_of(TICKS_PER_SWEEP);
-            self.for_all(|it| it.tick(Instant::now(), sweep));
+            self.for_all(|connection| connection.tick(Instant::now(), sweep));
         }
     }
 
@@ -103,8 +103,8 @@ impl Connections {
     }
 
     /// Takes in something with deadlines; it leaves by being dropped.
-    pub(crate) fn supervise(&self, it: Weak<dyn Supervised>) {
-        self.supervised.borrow_mut().push(it);
+    pub(crate) fn supervise(&self, connection: Weak<dyn Supervised>) {
+        self.supervised.borrow_mut().push(connection);
     }
 
     /// Calls `visit` for everything with deadlines that still exists.
@@ -113,14 +113,14 @@ impl Connections {
         let mut all = std::mem::take(&mut *self.supervised.borrow_mut());
         all.retain(|weak| {
             let alive = weak.upgrade();
-            if let Some(it) = &alive {
-                visit(&**it);
+            if let Some(connection) = &alive {
+                visit(&**connection);
             }
             alive.is_some()
         });
-        let mut place = self.supervised.borrow_mut();
-        all.append(&mut place);
-        *place = all;
+        let mut list = self.supervised.borrow_mut();
+        all.append(&mut list);
+        *list = all;
     }
 
     /// How many there are.
@@ -137,12 +137,12 @@ impl Connections {
     /// Tells every client to go elsewhere, waits up to `grace` for the requests that run, then ends the rest.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.is_draining.set(true);
-        self.for_all(|it| it.drain());
+        self.for_all(|connection| connection.drain());
         let end = Instant::now() + grace;
         while self.count() > 0 && Instant::now() < end {
             reactor::sleep(Duration::from_millis(10)).await;
         }
-        self.for_all(|it| it.close());
+        self.for_all(|connection| connection.close());
         // Lets the tasks of the connections see it and close their sockets.
         reactor::sleep(Duration::from_millis(10)).await;
     }

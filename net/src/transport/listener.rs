@@ -34,7 +34,7 @@ impl fmt::Display for ListenAddress {
 pub enum BindError {
     /// Another process has it.
     #[error(
-        "listen {address}: address already in use. Another server (an etcd, or a second reeve) has it: stop that one, or \
+        "listen {address}: address already in use. Stop the process that listens there (etcd or another reeve), or \
          choose another address with --listen-client-urls, --listen-peer-urls or --listen-metrics-urls"
     )]
     InUse {

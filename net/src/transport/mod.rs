@@ -23,6 +23,6 @@ pub(crate) use stream::TransportStream;
 pub(crate) use tls_stream::TlsStream;
 
 #[cfg(test)]
-mod deaf;
+mod black_hole;
 #[cfg(test)]
-pub(crate) use deaf::Deaf;
+pub(crate) use black_hole::BlackHole;

@@ -114,7 +114,7 @@ impl Socket {
 
     /// Has the kernel end the connection when the other side has not acknowledged anything for so long: bytes, or a probe
     /// of an idle connection. Without effect on a Unix socket.
-    pub(crate) fn give_up_after(&self, silence: Duration) -> io::Result<()> {
+    pub(crate) fn set_user_timeout(&self, silence: Duration) -> io::Result<()> {
         let milliseconds = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);
         match self.stream.get_ref() {
             Stream::Tcp(stream) => Ok(set_tcp_user_timeout(stream, milliseconds)?),

@@ -74,14 +74,14 @@ impl TransportStream {
     /// Writes all of `bytes`, waiting as needed.
     pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
-            let done = match bytes.is_empty() {
-                true => self.try_flush().map(|()| true),
-                false => self
-                    .try_write_pieces(&[IoSlice::new(bytes)])
+            let done = if bytes.is_empty() {
+                self.try_flush().map(|()| true)
+            } else {
+                self.try_write_pieces(&[IoSlice::new(bytes)])
                     .map(|written| {
                         bytes = bytes.get(written..).unwrap_or_default();
                         false
-                    }),
+                    })
             };
             match done {
                 Ok(true) => return Ok(()),

@@ -2,34 +2,43 @@
 
 use super::{Connection, Event};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     frame::{FrameHeader, MAX_WINDOW, flag},
     settings::{self, Change},
     streams::{Ending, StreamHandle},
 };
 
 impl Connection {
-    pub(super) fn settings(&mut self, frame: &FrameHeader, payload: &[u8]) -> Result<(), Goodbye> {
+    pub(super) fn settings(
+        &mut self,
+        frame: &FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         if frame.stream != 0 {
-            return Err(Goodbye::protocol("SETTINGS on a stream"));
+            return Err(ConnectionError::protocol("SETTINGS on a stream"));
         }
         if frame.has(flag::ACK) && payload.is_empty() && self.unacknowledged_settings > 0 {
             self.unacknowledged_settings -= 1;
             self.is_shrinking &= self.unacknowledged_settings > 0;
             return Ok(());
         }
-        self.guard.settings.take(self.now).map_err(Goodbye::calm)?;
+        self.rate_limits
+            .settings
+            .take(self.now)
+            .map_err(ConnectionError::enhance_your_calm)?;
         if frame.has(flag::ACK) {
             return match payload {
                 [] => Ok(()),
-                _ => Err(Goodbye::frame_size(
+                _ => Err(ConnectionError::frame_size(
                     "SETTINGS acknowledgement with a payload",
                 )),
             };
         }
         let (entries, rest) = payload.as_chunks::<6>();
         if !rest.is_empty() {
-            return Err(Goodbye::frame_size("SETTINGS of a broken length"));
+            return Err(ConnectionError::frame_size(
+                "SETTINGS has an invalid length",
+            ));
         }
         for entry in entries {
             match settings::parse_entry(*entry)? {
@@ -44,7 +53,7 @@ impl Connection {
     }
 
     /// RFC 9113, section 6.9.2: the difference applies to all open streams, and may make windows negative.
-    fn change_initial_window(&mut self, window: i64) -> Result<(), Goodbye> {
+    fn change_initial_window(&mut self, window: i64) -> Result<(), ConnectionError> {
         let difference = window - self.peer.initial_window;
         self.peer.initial_window = window;
         if difference == 0 {
@@ -53,11 +62,11 @@ impl Connection {
         for (handle, stream) in self.streams.iter_mut() {
             stream.send_window += difference;
             if stream.send_window > MAX_WINDOW {
-                return Err(Goodbye::flow_control(
+                return Err(ConnectionError::flow_control(
                     "SETTINGS make a window larger than 2^31-1",
                 ));
             }
-            self.turns.window_changed(handle, stream);
+            self.scheduler.window_changed(handle, stream);
         }
         Ok(())
     }
@@ -68,17 +77,19 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let &[a, b, c, d] = payload else {
-            return Err(Goodbye::frame_size("WINDOW_UPDATE of a wrong length"));
+            return Err(ConnectionError::frame_size(
+                "WINDOW_UPDATE has an invalid length",
+            ));
         };
         self.spend_control()?;
         let increment = i64::from(u32::from_be_bytes([a & 0x7f, b, c, d]));
         if frame.stream == 0 {
             self.send_window += increment;
             return match increment {
-                0 => Err(Goodbye::protocol("WINDOW_UPDATE of 0")),
-                _ if self.send_window > MAX_WINDOW => Err(Goodbye::flow_control(
+                0 => Err(ConnectionError::protocol("WINDOW_UPDATE of 0")),
+                _ if self.send_window > MAX_WINDOW => Err(ConnectionError::flow_control(
                     "the connection window is over 2^31-1",
                 )),
                 _ => Ok(()),
@@ -97,14 +108,14 @@ impl Connection {
         if stream.send_window > MAX_WINDOW {
             return self.stream_error(handle, ErrorCode::FLOW_CONTROL_ERROR, events);
         }
-        self.turns.window_changed(handle, stream);
+        self.scheduler.window_changed(handle, stream);
         Ok(())
     }
 
     /// The open stream with this number, None if it has ended; it is a fault if it never was.
-    fn open_or_ended(&self, id: u32) -> Result<Option<StreamHandle>, Goodbye> {
+    fn open_or_ended(&self, id: u32) -> Result<Option<StreamHandle>, ConnectionError> {
         if id > self.last_stream || id.is_multiple_of(2) {
-            return Err(Goodbye::protocol("a frame on an idle stream"));
+            return Err(ConnectionError::protocol("a frame on an idle stream"));
         }
         Ok(self.streams.find(id))
     }
@@ -114,19 +125,21 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let &[a, b, c, d] = payload else {
-            return Err(Goodbye::frame_size("RST_STREAM of a wrong length"));
+            return Err(ConnectionError::frame_size(
+                "RST_STREAM has an invalid length",
+            ));
         };
         let Some(stream) = self.open_or_ended(frame.stream)? else {
             return self.spend_control();
         };
         // A stream that has had an answer was no mere trick to cause work.
-        if !self.has_answer(stream) {
-            self.guard
+        if !self.has_response(stream) {
+            self.rate_limits
                 .peer_resets
                 .take(self.now)
-                .map_err(Goodbye::calm)?;
+                .map_err(ConnectionError::enhance_your_calm)?;
         }
         self.retire(stream, Ending::PeerReset);
         let code = ErrorCode(u32::from_be_bytes([a, b, c, d]));
@@ -134,7 +147,7 @@ impl Connection {
         Ok(())
     }
 
-    fn has_answer(&self, stream: StreamHandle) -> bool {
+    fn has_response(&self, stream: StreamHandle) -> bool {
         let open = self.streams.get(stream);
         open.is_some_and(|stream| stream.headers_sent)
     }
@@ -144,27 +157,29 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if frame.stream == 0 {
-            return Err(Goodbye::protocol("PRIORITY on stream 0"));
+            return Err(ConnectionError::protocol("PRIORITY on stream 0"));
         }
         self.spend_control()?;
         let open = self.streams.find(frame.stream);
-        let fault = match payload {
+        let error_code = match payload {
             &[a, b, c, d, _weight] => {
                 let parent = u32::from_be_bytes([a & 0x7f, b, c, d]);
                 (parent == frame.stream).then_some(ErrorCode::PROTOCOL_ERROR)
             }
             _ => Some(ErrorCode::FRAME_SIZE_ERROR),
         };
-        let Some(code) = fault else { return Ok(()) };
+        let Some(code) = error_code else {
+            return Ok(());
+        };
         if let Some(stream) = open {
             return self.stream_error(stream, code, events);
         }
-        self.guard
+        self.rate_limits
             .provoked_resets
             .take(self.now)
-            .map_err(Goodbye::calm)?;
+            .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(frame.stream, code);
         Ok(())
     }
@@ -174,12 +189,12 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if frame.stream != 0 {
-            return Err(Goodbye::protocol("GOAWAY on a stream"));
+            return Err(ConnectionError::protocol("GOAWAY on a stream"));
         }
         let Some(([_, _, _, _, a, b, c, d], _debug)) = payload.split_first_chunk::<8>() else {
-            return Err(Goodbye::frame_size("GOAWAY of a wrong length"));
+            return Err(ConnectionError::frame_size("GOAWAY has an invalid length"));
         };
         self.spend_control()?;
         events.push(Event::PeerGoAway {
@@ -193,12 +208,12 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if frame.stream != 0 {
-            return Err(Goodbye::protocol("PING on a stream"));
+            return Err(ConnectionError::protocol("PING on a stream"));
         }
         let Ok(payload) = <[u8; 8]>::try_from(payload) else {
-            return Err(Goodbye::frame_size("PING of a wrong length"));
+            return Err(ConnectionError::frame_size("PING has an invalid length"));
         };
         self.spend_control()?;
         if frame.has(flag::ACK) {

@@ -2,7 +2,7 @@
 
 use super::{Connection, Event, Piece, StreamClosed};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     frame::{FrameHeader, MAX_WINDOW, flag, header, kind},
     limits::MIN_DATA_BYTES,
     settings,
@@ -29,17 +29,19 @@ impl Connection {
         &mut self,
         frame: &FrameHeader,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let length = frame.length;
         self.receive_window -= length as i64;
         self.receive_owed += length as u32;
         if self.receive_window < 0 {
-            return Err(Goodbye::flow_control(
+            return Err(ConnectionError::flow_control(
                 "more DATA than the connection window",
             ));
         }
         if frame.has(flag::PADDED) && length == 0 {
-            return Err(Goodbye::frame_size("DATA without its padding length"));
+            return Err(ConnectionError::frame_size(
+                "DATA without its padding length",
+            ));
         }
         let end_stream = frame.has(flag::END_STREAM);
         if length < MIN_DATA_BYTES && !end_stream {
@@ -70,7 +72,7 @@ impl Connection {
         &mut self,
         frame: &FrameHeader,
         events: &mut Vec<Event>,
-    ) -> Result<Option<StreamHandle>, Goodbye> {
+    ) -> Result<Option<StreamHandle>, ConnectionError> {
         let handle = self.streams.find(frame.stream);
         let Some((handle, stream)) =
             handle.and_then(|handle| Some((handle, self.streams.get_mut(handle)?)))
@@ -79,32 +81,34 @@ impl Connection {
             return Ok(None);
         };
         stream.receive_window -= frame.length as i64;
-        let fault = if stream.remote_ended {
+        let error_code = if stream.remote_ended {
             ErrorCode::STREAM_CLOSED
         } else if stream.receive_window < 0 && frame.length > 0 && !self.is_shrinking {
             ErrorCode::FLOW_CONTROL_ERROR
         } else {
             return Ok(Some(handle));
         };
-        self.stream_error(handle, fault, events)?;
+        self.stream_error(handle, error_code, events)?;
         Ok(None)
     }
 
     #[cold]
-    fn data_without_stream(&mut self, id: u32) -> Result<(), Goodbye> {
+    fn data_without_stream(&mut self, id: u32) -> Result<(), ConnectionError> {
         if id == 0 || id > self.last_stream || id.is_multiple_of(2) {
-            return Err(Goodbye::protocol("DATA on a stream that is not open"));
+            return Err(ConnectionError::protocol(
+                "DATA on a stream that is not open",
+            ));
         }
         match self.ended.find(id) {
-            Some(Ending::Complete) => Err(Goodbye::new(
+            Some(Ending::Complete) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "DATA after the end of the stream",
             )),
             Some(Ending::PeerReset) => {
-                self.guard
+                self.rate_limits
                     .provoked_resets
                     .take(self.now)
-                    .map_err(Goodbye::calm)?;
+                    .map_err(ConnectionError::enhance_your_calm)?;
                 self.write_rst(id, ErrorCode::STREAM_CLOSED);
                 Ok(())
             }
@@ -119,16 +123,16 @@ impl Connection {
         input: &[u8],
         mut at: usize,
         events: &mut Vec<Event>,
-    ) -> Result<usize, Goodbye> {
+    ) -> Result<usize, ConnectionError> {
         let Some(incoming) = &mut self.incoming else {
-            unreachable!("the caller has looked");
+            unreachable!("the caller checked for an incoming frame");
         };
         if incoming.padded {
             let padding = usize::from(input.get(at).copied().unwrap_or_default());
             at += 1;
             incoming.padded = false;
             let Some(left) = (incoming.left - 1).checked_sub(padding) else {
-                return Err(Goodbye::protocol("more padding than payload"));
+                return Err(ConnectionError::protocol("more padding than payload"));
             };
             (incoming.left, incoming.padding_left) = (left, padding);
             let stream = incoming.stream;
@@ -163,7 +167,7 @@ impl Connection {
         padding: usize,
         left: usize,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let end_stream = self
             .incoming
             .as_ref()
@@ -196,7 +200,7 @@ impl Connection {
         piece: Piece,
         end_stream: bool,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         // The host may have answered or reset the stream since the frame began.
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
@@ -225,7 +229,7 @@ impl Connection {
         handle: StreamHandle,
         piece: Piece,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
         };
@@ -258,7 +262,7 @@ impl Connection {
     /// still arrives.
     pub fn hold_receiving(&mut self, hold: bool) {
         self.receive_held = hold;
-        if self.goodbye.is_none() {
+        if self.error.is_none() {
             self.credit_connection();
         }
     }
@@ -269,7 +273,7 @@ impl Connection {
     pub fn set_stream_window(&mut self, bytes: u32) {
         let bytes = bytes.min(self.config.stream_window);
         let difference = i64::from(bytes) - i64::from(self.stream_window);
-        if difference == 0 || self.goodbye.is_some() {
+        if difference == 0 || self.error.is_some() {
             return;
         }
         self.stream_window = bytes;

@@ -2,7 +2,7 @@
 
 use super::{Connection, Event};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     field::Field,
     frame::{FrameHeader, flag, header, kind},
     head::{Block, RequestHead},
@@ -37,8 +37,8 @@ impl PendingBlock {
     }
 }
 
-fn compression(error: HpackError) -> Goodbye {
-    Goodbye::new(ErrorCode::COMPRESSION_ERROR, error.reason())
+fn compression(error: HpackError) -> ConnectionError {
+    ConnectionError::new(ErrorCode::COMPRESSION_ERROR, error.reason())
 }
 
 impl Connection {
@@ -48,9 +48,9 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if frame.stream == 0 {
-            return Err(Goodbye::protocol("HEADERS on stream 0"));
+            return Err(ConnectionError::protocol("HEADERS on stream 0"));
         }
         let end_stream = frame.has(flag::END_STREAM);
         let mut opening = Opening {
@@ -80,22 +80,24 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Some(pending) = &mut self.pending_block else {
-            return Err(Goodbye::protocol("CONTINUATION without a header block"));
+            return Err(ConnectionError::protocol(
+                "CONTINUATION without a header block",
+            ));
         };
         pending.continuations += 1;
         if pending.continuations > MAX_CONTINUATION_FRAMES
             || pending.block.len() + payload.len() > MAX_HEADER_BLOCK_BYTES
         {
-            return Err(Goodbye::calm("too_much_header_data"));
+            return Err(ConnectionError::enhance_your_calm("too_much_header_data"));
         }
         pending.block.extend_from_slice(payload);
         if !frame.has(flag::END_HEADERS) {
             return Ok(());
         }
         let Some(pending) = self.pending_block.take() else {
-            unreachable!("it was there above");
+            unreachable!("the entry was looked up above");
         };
         self.header_block(pending.opening, &pending.block, events)
     }
@@ -107,7 +109,7 @@ impl Connection {
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if opening.id > self.last_stream {
             return self.request(opening, block, events);
         }
@@ -119,11 +121,13 @@ impl Connection {
                 self.heads.skip(block).map_err(compression)?;
                 self.spend_control()
             }
-            Some(Ending::Complete | Ending::PeerReset) => Err(Goodbye::new(
+            Some(Ending::Complete | Ending::PeerReset) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "HEADERS on a closed stream",
             )),
-            None => Err(Goodbye::protocol("HEADERS on a stream that is not new")),
+            None => Err(ConnectionError::protocol(
+                "HEADERS on a stream that is not new",
+            )),
         }
     }
 
@@ -132,10 +136,12 @@ impl Connection {
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Opening { id, end_stream, .. } = opening;
         if id.is_multiple_of(2) {
-            return Err(Goodbye::protocol("a client's stream has an even number"));
+            return Err(ConnectionError::protocol(
+                "a client's stream has an even number",
+            ));
         }
         self.last_stream = id;
         let block = self.heads.request(block).map_err(compression)?;
@@ -201,11 +207,11 @@ impl Connection {
     }
 
     /// Resets a stream that was never opened, because of a fault of the client.
-    fn reject(&mut self, id: u32, code: ErrorCode) -> Result<(), Goodbye> {
-        self.guard
+    fn reject(&mut self, id: u32, code: ErrorCode) -> Result<(), ConnectionError> {
+        self.rate_limits
             .provoked_resets
             .take(self.now)
-            .map_err(Goodbye::calm)?;
+            .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(id, code);
         self.ended.push(id, Ending::OwnReset);
         Ok(())
@@ -218,7 +224,7 @@ impl Connection {
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let valid = self.heads.trailers(block).map_err(compression)?;
         let ended = self
             .streams
@@ -240,11 +246,11 @@ impl Connection {
         stream: StreamHandle,
         code: ErrorCode,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
-        self.guard
+    ) -> Result<(), ConnectionError> {
+        self.rate_limits
             .provoked_resets
             .take(self.now)
-            .map_err(Goodbye::calm)?;
+            .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(stream.id(), code);
         self.retire(stream, Ending::OwnReset);
         events.push(Event::Reset { stream, code });
@@ -263,25 +269,25 @@ fn strip<'a>(
     frame: &FrameHeader,
     payload: &'a [u8],
     opening: &mut Opening,
-) -> Result<&'a [u8], Goodbye> {
+) -> Result<&'a [u8], ConnectionError> {
     let mut rest = payload;
     let mut padding = 0;
     if frame.has(flag::PADDED) {
-        let (&length, after) = rest
-            .split_first()
-            .ok_or(Goodbye::frame_size("HEADERS without its padding length"))?;
+        let (&length, after) = rest.split_first().ok_or(ConnectionError::frame_size(
+            "HEADERS without its padding length",
+        ))?;
         padding = usize::from(length);
         rest = after;
     }
     if frame.has(flag::PRIORITY) {
         let (&[a, b, c, d, _weight], after) = rest
             .split_first_chunk::<5>()
-            .ok_or(Goodbye::frame_size("HEADERS without its priority"))?;
+            .ok_or(ConnectionError::frame_size("HEADERS without its priority"))?;
         opening.self_dependent = u32::from_be_bytes([a & 0x7f, b, c, d]) == opening.id;
         rest = after;
     }
     let length = rest.len().checked_sub(padding);
     length
         .and_then(|length| rest.get(..length))
-        .ok_or(Goodbye::protocol("more padding than payload"))
+        .ok_or(ConnectionError::protocol("more padding than payload"))
 }

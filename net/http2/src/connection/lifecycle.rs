@@ -2,7 +2,7 @@
 
 use super::{Config, Connection, Event, receive::Phase};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     frame::{header, kind},
     limits::{HEADER_BLOCK_TIMEOUT, IDLE_PING_INTERVAL, MAX_PING_STRIKES},
     settings,
@@ -113,10 +113,10 @@ impl Connection {
             return;
         };
         self.held_head_bytes -= stream.head_bytes;
-        self.turns.leave(&stream, &self.streams);
+        self.scheduler.leave(&stream, &self.streams);
         self.ended.push(handle.id(), ending);
         if ending == Ending::Complete {
-            self.guard.peer_resets.earn(1);
+            self.rate_limits.peer_resets.earn(1);
         }
     }
 
@@ -124,37 +124,38 @@ impl Connection {
     ///
     /// # Errors
     /// The connection is over: no handshake in time, a header block that takes too long, or no answer to a ping.
-    pub fn tick(&mut self, now: Duration) -> Result<(), Goodbye> {
-        if let Some(goodbye) = &self.goodbye {
-            return Err(goodbye.clone());
+    pub fn tick(&mut self, now: Duration) -> Result<(), ConnectionError> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
         }
         self.now = now;
-        if let Err(goodbye) = self.check_times(now) {
-            return Err(self.end(goodbye));
+        if let Err(error) = self.check_times(now) {
+            return Err(self.end(error));
         }
-        self.watch_stall(now);
+        self.track_stall(now);
         Ok(())
     }
 
-    fn check_times(&mut self, now: Duration) -> Result<(), Goodbye> {
+    fn check_times(&mut self, now: Duration) -> Result<(), ConnectionError> {
         let since = |before: Duration| now.saturating_sub(before);
         if self.phase != Phase::Open
             && since(self.keepalive.accepted) >= self.config.handshake_timeout
         {
-            return Err(Goodbye::new(
+            return Err(ConnectionError::new(
                 ErrorCode::SETTINGS_TIMEOUT,
-                "no preface in time",
+                "timed out waiting for the preface",
             ));
         }
         let pending = self.pending_block.as_ref();
         if pending.is_some_and(|pending| since(pending.since) >= HEADER_BLOCK_TIMEOUT) {
-            return Err(Goodbye::calm("a header block takes too long"));
+            return Err(ConnectionError::enhance_your_calm(
+                "timed out waiting for the header block",
+            ));
         }
         match self.keepalive.own_ping {
-            Some(sent) if since(sent) >= self.config.keepalive_timeout => Err(Goodbye::new(
-                ErrorCode::NO_ERROR,
-                "keepalive ping not answered",
-            )),
+            Some(sent) if since(sent) >= self.config.keepalive_timeout => Err(
+                ConnectionError::new(ErrorCode::NO_ERROR, "keepalive ping not answered"),
+            ),
             Some(_) => Ok(()),
             None => {
                 if since(self.keepalive.last_received) >= self.config.keepalive_time {
@@ -167,9 +168,9 @@ impl Connection {
     }
 
     /// Notes since when data waits for the client without any of it getting on.
-    fn watch_stall(&mut self, now: Duration) {
-        let waiting = self.turns.anyone_waits() || !self.output.is_empty();
-        let progress = self.turns.progress();
+    fn track_stall(&mut self, now: Duration) {
+        let waiting = self.scheduler.has_waiters() || !self.output.is_empty();
+        let progress = self.scheduler.progress();
         self.keepalive.stalled = match self.keepalive.stalled {
             _ if !waiting => None,
             Some((since, before)) if before == progress => Some((since, before)),
@@ -185,7 +186,7 @@ impl Connection {
 
     /// Sends a PING; [`Event::Pong`] follows.
     pub fn ping(&mut self, payload: [u8; 8]) {
-        if self.goodbye.is_none() {
+        if self.error.is_none() {
             self.write_ping(0, payload);
         }
     }
@@ -204,21 +205,21 @@ impl Connection {
         }
     }
 
-    pub(super) fn check_ping_policy(&mut self) -> Result<(), Goodbye> {
+    pub(super) fn check_ping_policy(&mut self) -> Result<(), ConnectionError> {
         if self
             .keepalive
             .peer_ping(self.now, &self.config, self.streams.len())
         {
             return Ok(());
         }
-        Err(Goodbye::calm("too_many_pings"))
+        Err(ConnectionError::enhance_your_calm("too_many_pings"))
     }
 
     /// Begins a graceful end: the client is told to open no more streams. Streams that it opened before it knew are still
     /// served; once it has answered a ping (or the host, tired of waiting, calls [`Connection::finish_shutdown`]), later
     /// ones are ignored.
     pub fn shut_down(&mut self) {
-        if self.goodbye.is_none() && self.shutdown == Shutdown::None {
+        if self.error.is_none() && self.shutdown == Shutdown::None {
             self.shutdown = Shutdown::Announced;
             self.write_go_away(ANY_STREAM, ErrorCode::NO_ERROR, "");
             self.write_ping(0, SHUTDOWN_PING);
@@ -227,7 +228,7 @@ impl Connection {
 
     /// The second step of a graceful end: streams after the last one seen are ignored.
     pub fn finish_shutdown(&mut self) {
-        if self.goodbye.is_none() && self.shutdown != Shutdown::Final {
+        if self.error.is_none() && self.shutdown != Shutdown::Final {
             self.shutdown = Shutdown::Final;
             self.write_go_away(self.last_stream, ErrorCode::NO_ERROR, "");
         }
@@ -239,25 +240,25 @@ impl Connection {
     }
 
     /// Ends the connection at once with GOAWAY; all streams are gone.
-    pub fn close(&mut self, code: ErrorCode, reason: &'static str) -> Goodbye {
-        match &self.goodbye {
-            Some(goodbye) => goodbye.clone(),
-            None => self.end(Goodbye::new(code, reason)),
+    pub fn close(&mut self, code: ErrorCode, reason: &'static str) -> ConnectionError {
+        match &self.error {
+            Some(error) => error.clone(),
+            None => self.end(ConnectionError::new(code, reason)),
         }
     }
 
     /// Writes the last GOAWAY and drops all state.
     #[cold]
-    pub(super) fn end(&mut self, goodbye: Goodbye) -> Goodbye {
-        self.write_go_away(self.last_stream, goodbye.code, goodbye.reason);
-        self.goodbye = Some(goodbye.clone());
+    pub(super) fn end(&mut self, error: ConnectionError) -> ConnectionError {
+        self.write_go_away(self.last_stream, error.code, error.reason);
+        self.error = Some(error.clone());
         self.streams = Streams::default();
-        self.turns = Default::default();
+        self.scheduler = Default::default();
         self.partial = Vec::new();
         self.incoming = None;
         self.pending_block = None;
         self.held_head_bytes = 0;
-        goodbye
+        error
     }
 
     fn write_go_away(&mut self, last_stream: u32, code: ErrorCode, reason: &str) {

@@ -5,15 +5,15 @@ mod data;
 mod headers;
 mod lifecycle;
 mod receive;
+mod scheduler;
 mod send;
-mod turns;
 
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     field::Field,
     head::{HeadReader, RequestHead},
     hpack::ResponseEncoder,
-    limits::Guard,
+    limits::RateLimits,
     output::Output,
     settings::PeerSettings,
     streams::{Ended, StreamHandle, Streams},
@@ -22,8 +22,8 @@ use data::IncomingData;
 use headers::PendingBlock;
 use lifecycle::{Keepalive, Shutdown};
 use receive::Phase;
+use scheduler::Scheduler;
 use std::{ops::Range, rc::Rc, time::Duration};
-use turns::Turns;
 
 /// What a host may choose; the limits that are the same for everybody are in [`limits`](crate::limits).
 #[derive(Clone, Debug)]
@@ -156,8 +156,8 @@ pub struct Connection {
     config: Config,
     now: Duration,
     phase: Phase,
-    goodbye: Option<Goodbye>,
-    guard: Guard,
+    error: Option<ConnectionError>,
+    rate_limits: RateLimits,
     keepalive: Keepalive,
     shutdown: Shutdown,
 
@@ -186,7 +186,7 @@ pub struct Connection {
     peer: PeerSettings,
     encoder: ResponseEncoder,
     send_window: i64,
-    turns: Turns,
+    scheduler: Scheduler,
     output: Output,
 }
 
@@ -208,8 +208,8 @@ impl Connection {
         let mut connection = Connection {
             now,
             phase: Phase::Preface(0),
-            goodbye: None,
-            guard: Guard::new(now),
+            error: None,
+            rate_limits: RateLimits::new(now),
             keepalive: Keepalive::new(now),
             shutdown: Shutdown::None,
             partial: Vec::new(),
@@ -229,7 +229,7 @@ impl Connection {
             peer: PeerSettings::default(),
             encoder: ResponseEncoder::new(),
             send_window: 65_535,
-            turns: Turns::default(),
+            scheduler: Scheduler::default(),
             output: Output::default(),
             config,
         };
@@ -255,12 +255,12 @@ impl Connection {
     }
 
     /// Why the connection is over, if it is.
-    pub fn goodbye(&self) -> Option<&Goodbye> {
-        self.goodbye.as_ref()
+    pub fn error(&self) -> Option<&ConnectionError> {
+        self.error.as_ref()
     }
 
     /// Whether the host should read more: not while the client leaves unread what it has caused.
     pub fn wants_input(&self) -> bool {
-        self.goodbye.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
+        self.error.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Connection, Event};
 use crate::{
-    error::Goodbye,
+    error::ConnectionError,
     frame::{FrameHeader, HEADER_BYTES, PREFACE, flag, kind},
     limits::{MAX_FRAME_BYTES, OUTPUT_LIMIT_BYTES},
 };
@@ -38,24 +38,24 @@ impl Connection {
         now: Duration,
         input: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         assert!(u32::try_from(input.len()).is_ok(), "input of 4 GiB");
-        if let Some(goodbye) = &self.goodbye {
-            return Err(goodbye.clone());
+        if let Some(error) = &self.error {
+            return Err(error.clone());
         }
         self.now = now;
         if !input.is_empty() {
             self.keepalive.received(now);
         }
-        if let Err(goodbye) = self.take_input(input, events) {
-            return Err(self.end(goodbye));
+        if let Err(error) = self.take_input(input, events) {
+            return Err(self.end(error));
         }
         self.credit_connection();
         self.resume(events);
         Ok(())
     }
 
-    fn take_input(&mut self, input: &[u8], events: &mut Vec<Event>) -> Result<(), Goodbye> {
+    fn take_input(&mut self, input: &[u8], events: &mut Vec<Event>) -> Result<(), ConnectionError> {
         let mut at = self.take_preface(input)?;
         while at < input.len() {
             at = if self.incoming.is_some() {
@@ -67,19 +67,21 @@ impl Connection {
             };
         }
         if self.output.len() > OUTPUT_LIMIT_BYTES {
-            return Err(Goodbye::calm("responses_not_read"));
+            return Err(ConnectionError::enhance_your_calm("responses_not_read"));
         }
         Ok(())
     }
 
-    fn take_preface(&mut self, input: &[u8]) -> Result<usize, Goodbye> {
+    fn take_preface(&mut self, input: &[u8]) -> Result<usize, ConnectionError> {
         let Phase::Preface(seen) = self.phase else {
             return Ok(0);
         };
         let expected = PREFACE.get(seen..).unwrap_or_default();
         let taken = expected.len().min(input.len());
         if expected.get(..taken) != input.get(..taken) {
-            return Err(Goodbye::protocol("not an HTTP/2 connection preface"));
+            return Err(ConnectionError::protocol(
+                "not an HTTP/2 connection preface",
+            ));
         }
         let seen = seen + taken;
         self.phase = if seen == PREFACE.len() {
@@ -96,7 +98,7 @@ impl Connection {
         input: &[u8],
         at: usize,
         events: &mut Vec<Event>,
-    ) -> Result<usize, Goodbye> {
+    ) -> Result<usize, ConnectionError> {
         let rest = input.get(at..).unwrap_or_default();
         let Some(frame) = FrameHeader::parse(rest) else {
             self.partial.extend_from_slice(rest);
@@ -125,7 +127,7 @@ impl Connection {
         input: &[u8],
         mut at: usize,
         events: &mut Vec<Event>,
-    ) -> Result<usize, Goodbye> {
+    ) -> Result<usize, ConnectionError> {
         if self.partial.len() < HEADER_BYTES {
             at = self.fill_partial(input, at, HEADER_BYTES);
             let Some(frame) = FrameHeader::parse(&self.partial) else {
@@ -166,22 +168,22 @@ impl Connection {
 
     /// What can be said from the header alone.
     #[inline]
-    fn check_frame(&mut self, frame: &FrameHeader) -> Result<(), Goodbye> {
+    fn check_frame(&mut self, frame: &FrameHeader) -> Result<(), ConnectionError> {
         if frame.length > MAX_FRAME_BYTES {
-            return Err(Goodbye::frame_size(
+            return Err(ConnectionError::frame_size(
                 "a frame is larger than SETTINGS_MAX_FRAME_SIZE",
             ));
         }
         if self.phase != Phase::Open {
             if frame.kind != kind::SETTINGS || frame.has(flag::ACK) {
-                return Err(Goodbye::protocol("the first frame is not SETTINGS"));
+                return Err(ConnectionError::protocol("the first frame is not SETTINGS"));
             }
             self.phase = Phase::Open;
         }
         if let Some(pending) = &self.pending_block
             && (frame.kind != kind::CONTINUATION || frame.stream != pending.id())
         {
-            return Err(Goodbye::protocol("a header block is interrupted"));
+            return Err(ConnectionError::protocol("a header block is interrupted"));
         }
         Ok(())
     }
@@ -192,7 +194,7 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         match frame.kind {
             kind::HEADERS => self.headers(frame, payload, events),
             kind::WINDOW_UPDATE => self.window_update(frame, payload, events),
@@ -202,14 +204,17 @@ impl Connection {
             kind::PING => self.ping_frame(frame, payload, events),
             kind::GOAWAY => self.go_away_frame(frame, payload, events),
             kind::PRIORITY => self.priority(frame, payload, events),
-            kind::PUSH_PROMISE => Err(Goodbye::protocol("a client cannot push")),
+            kind::PUSH_PROMISE => Err(ConnectionError::protocol("a client cannot push")),
             _ => self.spend_control(),
         }
     }
 
     /// Counts a frame that carries nothing.
     #[inline]
-    pub(super) fn spend_control(&mut self) -> Result<(), Goodbye> {
-        self.guard.control.take(self.now).map_err(Goodbye::calm)
+    pub(super) fn spend_control(&mut self) -> Result<(), ConnectionError> {
+        self.rate_limits
+            .control
+            .take(self.now)
+            .map_err(ConnectionError::enhance_your_calm)
     }
 }

@@ -37,7 +37,7 @@ impl Connection {
             return Ok(false);
         }
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
-        assert!(!entry.headers_sent, "a response begins once");
+        assert!(!entry.headers_sent, "response headers were already sent");
         let buffer = self.output.buffer();
         buffer.reserve(length + 64);
         write_block(buffer, flag::END_HEADERS, stream.id(), |block| {
@@ -108,7 +108,7 @@ impl Connection {
         if capacity == 0
             && let Some(entry) = self.streams.get_mut(stream)
         {
-            self.turns.wait(stream, entry);
+            self.scheduler.wait(stream, entry);
         }
         Ok(capacity)
     }
@@ -116,7 +116,7 @@ impl Connection {
     /// What connection window and output room leave to this stream at the moment.
     #[inline]
     fn share(&self, entry: &Stream) -> usize {
-        if entry.grant == 0 && !self.turns.is_idle() {
+        if entry.grant == 0 && !self.scheduler.is_idle() {
             return 0;
         }
         self.free_bytes() + entry.grant
@@ -128,7 +128,7 @@ impl Connection {
             return;
         };
         entry.send_window -= bytes as i64;
-        self.turns.release(entry);
+        self.scheduler.release(entry);
         self.send_window -= bytes as i64;
         debug_assert!(entry.send_window >= 0 && self.send_window >= 0);
     }
@@ -137,8 +137,8 @@ impl Connection {
     #[inline]
     fn sent(&mut self, frames: u32) {
         self.keepalive.sent = true;
-        self.turns.note_progress();
-        self.guard.control.earn(CONTROL_CREDIT * frames);
+        self.scheduler.note_progress();
+        self.rate_limits.control.earn(CONTROL_CREDIT * frames);
     }
 
     /// This side has sent END_STREAM. A client that still has something to say is told that nobody listens (RFC 9113,
@@ -194,7 +194,7 @@ impl Connection {
         end_stream: bool,
     ) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
-        assert!(!entry.headers_sent, "a response begins once");
+        assert!(!entry.headers_sent, "response headers were already sent");
         entry.headers_sent = true;
         self.write_long_block(stream.id(), end_stream, |encoder, block| {
             encoder.headers(status, fields, block);
@@ -261,7 +261,7 @@ impl Connection {
         take: impl FnMut(usize) -> Bytes,
     ) -> Result<usize, StreamClosed> {
         let entry = self.streams.get(stream).ok_or(StreamClosed)?;
-        assert!(entry.headers_sent, "a response begins with headers");
+        assert!(entry.headers_sent, "response headers must be sent first");
         let window = usize::try_from(entry.send_window).unwrap_or_default();
         let accepted = length.min(window).min(self.share(entry));
         self.take_windows(stream, accepted);
@@ -272,10 +272,10 @@ impl Connection {
             take,
         );
         let Some(entry) = self.streams.get_mut(stream) else {
-            unreachable!("it was there above");
+            unreachable!("the entry was looked up above");
         };
         if accepted < length {
-            self.turns.wait(stream, entry);
+            self.scheduler.wait(stream, entry);
         } else if end_stream {
             self.finish_local(stream);
         }

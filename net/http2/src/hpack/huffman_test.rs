@@ -65,7 +65,7 @@ fn codes_are_those_of_the_rfc() {
 }
 
 #[test]
-fn every_pair_of_symbols_survives() {
+fn every_pair_of_symbols_round_trips() {
     for first in 0..256 {
         for second in 0..256 {
             let expected = [first as u8, second as u8];
@@ -75,7 +75,7 @@ fn every_pair_of_symbols_survives() {
 }
 
 #[test]
-fn long_texts_survive() {
+fn long_texts_round_trip() {
     let text: Vec<u16> = (0..5_000_u32).map(|at| (at * at % 256) as u16).collect();
     let expected: Vec<u8> = text.iter().map(|symbol| *symbol as u8).collect();
     for cut in 0..40 {
@@ -102,7 +102,7 @@ fn padding_is_less_than_a_byte_of_ones() {
 }
 
 #[test]
-fn end_of_string_is_no_symbol() {
+fn end_of_string_is_rejected_as_a_symbol() {
     assert_eq!(
         decoded(&encode(&[END_OF_STRING])),
         Err(HpackError::BadHuffman)

@@ -6,7 +6,7 @@
     reason = "each test binary includes it and uses its own part"
 )]
 
-use reeve_http2::{Config, Connection, ErrorCode, Event, Goodbye, StreamHandle};
+use reeve_http2::{Config, Connection, ConnectionError, ErrorCode, Event, StreamHandle};
 use std::time::Duration;
 
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -148,7 +148,7 @@ impl Client {
         Client::with(Config::default(), &[])
     }
 
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), Goodbye> {
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.input = bytes.to_vec();
         self.connection
             .receive(self.now, &self.input, &mut self.events)
@@ -162,15 +162,19 @@ impl Client {
 
     /// Sends what must end the connection; returns the code and takes the events.
     pub fn dies(&mut self, bytes: &[u8]) -> ErrorCode {
-        let goodbye = self.send(bytes).unwrap_err();
+        let error = self.send(bytes).unwrap_err();
         let frames = self.output();
         let last = frames.last().unwrap();
         assert_eq!(last.kind, GOAWAY);
-        assert_eq!(last.payload[4..8], goodbye.code.0.to_be_bytes());
-        assert_eq!(&last.payload[8..], goodbye.reason.as_bytes());
-        assert_eq!(self.send(&[0]), Err(goodbye.clone()), "it stays over");
+        assert_eq!(last.payload[4..8], error.code.0.to_be_bytes());
+        assert_eq!(&last.payload[8..], error.reason.as_bytes());
+        assert_eq!(
+            self.send(&[0]),
+            Err(error.clone()),
+            "the error must be sticky"
+        );
         self.events.clear();
-        goodbye.code
+        error.code
     }
 
     /// Sends what must reset a stream, and nothing else; returns the code.

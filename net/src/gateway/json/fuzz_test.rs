@@ -14,7 +14,7 @@ fn fuzz_json_request() {
         "{\"success\":null,\n\"failure\":[]} 1",
     ]
     .map(|text| text.as_bytes().to_vec());
-    let shape = &schema::ETCDSERVERPB_TXNREQUEST;
+    let descriptor = &schema::ETCDSERVERPB_TXNREQUEST;
     fuzz::run("json request", &seeds, |bytes| {
         let mut scanner = Scanner::new();
         for (at, byte) in bytes.iter().enumerate() {
@@ -25,18 +25,19 @@ fn fuzz_json_request() {
                 Ok(_) => continue,
             };
             let value = bytes[..end].trim_ascii_start();
-            return match to_protobuf(value, shape) {
+            return match to_protobuf(value, descriptor) {
                 Err(text) => 2_000 + text.len() as u64,
                 Ok(message) => {
-                    let decoded = TxnRequest::decode(&*message).expect("it is a message");
+                    let decoded = TxnRequest::decode(&*message).expect("valid protobuf");
                     assert_eq!(
                         decoded.encoded_len(),
                         message.len(),
-                        "it is the shortest form"
+                        "the encoding must be minimal"
                     );
-                    let text = to_json(&message, shape).expect("it has this shape");
+                    let text =
+                        to_json(&message, descriptor).expect("the message matches its descriptor");
                     // The fields may have come in another order.
-                    let again = to_protobuf(&text, shape).expect("it is its own text");
+                    let again = to_protobuf(&text, descriptor).expect("the generated JSON parses");
                     assert_eq!(TxnRequest::decode(&*again), Ok(decoded));
                     3_000 + message.len() as u64
                 }
@@ -47,7 +48,7 @@ fn fuzz_json_request() {
 }
 
 #[test]
-fn fuzz_json_answer() {
+fn fuzz_json_response() {
     let seeds = [
         b"\x0a\x03foo\x12\x03bar\x18\x01\x20\x01".to_vec(),
         b"\x12\x08\x0a\x01a\x2a\x03\xff\xfe\x00\x18\x01".to_vec(),
@@ -55,7 +56,7 @@ fn fuzz_json_answer() {
     fuzz::run("json answer", &seeds, |bytes| {
         match to_json(bytes, &schema::ETCDSERVERPB_RANGERESPONSE) {
             Ok(text) => {
-                serde_json::from_slice::<serde_json::Value>(&text).expect("it is JSON");
+                serde_json::from_slice::<serde_json::Value>(&text).expect("valid JSON");
                 1 + text.len() as u64
             }
             Err(_) => 0,

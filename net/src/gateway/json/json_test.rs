@@ -13,7 +13,10 @@ use reeve_api::{
 };
 
 /// What Go's two parsers make of a text: first `encoding/json`, then `protojson`.
-fn read<M: Message + Default>(text: &str, shape: &'static schema::Message) -> Result<M, String> {
+fn read<M: Message + Default>(
+    text: &str,
+    descriptor: &'static schema::Message,
+) -> Result<M, String> {
     let mut scanner = Scanner::new();
     let mut end = None;
     for (at, byte) in text.bytes().enumerate() {
@@ -25,7 +28,7 @@ fn read<M: Message + Default>(text: &str, shape: &'static schema::Message) -> Re
         break;
     }
     let value = text.get(..end.unwrap_or(text.len())).unwrap();
-    let bytes = to_protobuf(value.trim_start().as_bytes(), shape)?;
+    let bytes = to_protobuf(value.trim_start().as_bytes(), descriptor)?;
     Ok(M::decode(bytes.as_slice()).expect("it is a message"))
 }
 
@@ -58,7 +61,7 @@ fn requests_are_read_in_every_form() {
 }
 
 #[test]
-fn messages_within_messages_get_their_lengths() {
+fn nested_messages_get_their_lengths() {
     let text = r#"{"compare":[{"key":"YQ==","target":"VALUE","result":2,"value":""}],
         "success":[{"request_put":{"key":"YQ==","value":"Yg=="}},{"requestRange":{}}],"failure":[{}]}"#;
     let put = PutRequest {
@@ -83,10 +86,10 @@ fn messages_within_messages_get_their_lengths() {
         ],
         failure: vec![RequestOp::default()],
     };
-    let shape = &schema::ETCDSERVERPB_TXNREQUEST;
-    assert_eq!(read(text, shape), Ok(expected.clone()));
+    let descriptor = &schema::ETCDSERVERPB_TXNREQUEST;
+    assert_eq!(read(text, descriptor), Ok(expected.clone()));
     // Nor are the bytes more than they have to be.
-    let bytes = to_protobuf(text.as_bytes(), shape).unwrap();
+    let bytes = to_protobuf(text.as_bytes(), descriptor).unwrap();
     assert_eq!(bytes.len(), expected.encoded_len());
     let filters = r#"{"create_request":{"filters":["NOPUT",1,"UNKNOWN"],"watch_id":"-1"}}"#;
     let create = WatchCreateRequest {
@@ -104,7 +107,7 @@ fn messages_within_messages_get_their_lengths() {
 }
 
 #[test]
-fn what_is_wrong_is_said_in_gos_words() {
+fn error_messages_match_go() {
     for (text, expected) in [
         ("x", "invalid character 'x' looking for beginning of value"),
         (
@@ -170,9 +173,9 @@ fn depth_is_bounded() {
         let begin = r#"{"success":[{"request_txn":"#.repeat(levels);
         format!("{begin}{{}}{}", "}]}".repeat(levels))
     };
-    let shape = &schema::ETCDSERVERPB_TXNREQUEST;
-    assert!(read::<TxnRequest>(&nested(40), shape).is_ok());
-    let refused = read::<TxnRequest>(&nested(200), shape).unwrap_err();
+    let descriptor = &schema::ETCDSERVERPB_TXNREQUEST;
+    assert!(read::<TxnRequest>(&nested(40), descriptor).is_ok());
+    let refused = read::<TxnRequest>(&nested(200), descriptor).unwrap_err();
     assert_eq!(refused, "proto: exceeded max recursion depth");
     let lists = format!("{{\"x\":{}", "[".repeat(20_000));
     assert_eq!(put(&lists), Err("exceeded max depth".to_owned()));
@@ -199,8 +202,8 @@ fn range_response() -> RangeResponse {
 }
 
 #[test]
-fn answers_are_written_whole_and_in_pieces() {
-    let shape = &schema::ETCDSERVERPB_RANGERESPONSE;
+fn responses_are_written_whole_and_in_pieces() {
+    let descriptor = &schema::ETCDSERVERPB_RANGERESPONSE;
     let message = range_response().encode_to_vec();
     let expected = concat!(
         r#"{"header":{"cluster_id":"18446744073709551615"},"kvs":[{"key":"YQ==","create_revision":"2","#,
@@ -208,19 +211,19 @@ fn answers_are_written_whole_and_in_pieces() {
         r#""mod_revision":"9223372036854775807","version":"1","value":"//4=","lease":"-1"}],"more":true,"count":"2"}"#,
     );
     let text = |text: Vec<u8>| String::from_utf8(text).unwrap();
-    assert_eq!(text(to_json(&message, shape).unwrap()), expected);
+    assert_eq!(text(to_json(&message, descriptor).unwrap()), expected);
     // The server writes some answers with the header behind the rest.
     let (header, rest) = message.split_at(message[1] as usize + 2);
     let turned = [rest, header].concat();
-    assert_eq!(text(to_json(&turned, shape).unwrap()), expected);
+    assert_eq!(text(to_json(&turned, descriptor).unwrap()), expected);
     for size in [1, 2, 7, 64] {
-        let (mut writer, mut out) = (JsonWriter::new(shape), Vec::new());
+        let (mut writer, mut out) = (JsonWriter::new(descriptor), Vec::new());
         for piece in message.chunks(size) {
             writer.push(piece, &mut out).unwrap();
         }
         writer.finish(&mut out).unwrap();
         assert_eq!(text(out), expected);
     }
-    assert_eq!(text(to_json(&[], shape).unwrap()), "{}");
-    assert!(to_json(&message[..20], shape).is_err());
+    assert_eq!(text(to_json(&[], descriptor).unwrap()), "{}");
+    assert!(to_json(&message[..20], descriptor).is_err());
 }

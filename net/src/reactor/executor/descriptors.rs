@@ -17,13 +17,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// What one look can tell of.
-const EVENTS: usize = 1024;
+const MAX_EVENTS: usize = 1024;
 
 /// The data of the events of the bell.
-const BELL: u64 = u64::MAX;
+const WAKE_TOKEN: u64 = u64::MAX;
 
 /// What ends every wait: the one who waits finds out by reading or writing.
-const BROKEN: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
+const ERROR_EVENTS: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
 
 /// What is waited for.
 #[derive(Clone, Copy)]
@@ -34,24 +34,24 @@ enum Readiness {
 
 pub(super) struct Descriptors {
     epoll: Epoll,
-    places: RefCell<Places>,
+    slots: RefCell<Slots>,
     events: RefCell<Vec<EpollEvent>>,
 }
 
 #[derive(Default)]
-struct Places {
-    all: Vec<Place>,
+struct Slots {
+    all: Vec<Slot>,
     free: Vec<usize>,
 }
 
 /// A descriptor that may be waited for, or room for one.
 #[derive(Default)]
-struct Place {
+struct Slot {
     descriptor: Option<Rc<dyn AsFd>>,
     /// Counts the descriptors that were here, so that nobody is told of another one.
     generation: u32,
     /// What the kernel tells of; `None` if it does not know the descriptor.
-    asked: Option<EpollFlags>,
+    interest: Option<EpollFlags>,
     readable: Waiting,
     writable: Waiting,
 }
@@ -63,7 +63,7 @@ struct Waiting {
     times: u64,
 }
 
-impl Place {
+impl Slot {
     fn waiting(&mut self, readiness: Readiness) -> (&mut Waiting, EpollFlags) {
         match readiness {
             Readiness::Readable => (&mut self.readable, EpollFlags::EPOLLIN),
@@ -72,17 +72,17 @@ impl Place {
     }
 
     /// Has the kernel tell of this from now on; of nothing if it is empty.
-    fn ask(&mut self, epoll: &Epoll, at: usize, wanted: EpollFlags) -> io::Result<()> {
+    fn set_interest(&mut self, epoll: &Epoll, index: usize, wanted: EpollFlags) -> io::Result<()> {
         let Some(descriptor) = &self.descriptor else {
             return Ok(());
         };
         let descriptor = descriptor.as_fd();
-        let mut event = EpollEvent::new(wanted, data(at, self.generation));
-        match self.asked {
-            Some(asked) if asked == wanted => return Ok(()),
+        let mut event = EpollEvent::new(wanted, data(index, self.generation));
+        match self.interest {
+            Some(interest) if interest == wanted => return Ok(()),
             // Even when asked for nothing, the kernel would go on to tell of errors.
             Some(_) if wanted.is_empty() => {
-                self.asked = None;
+                self.interest = None;
                 epoll.delete(descriptor)?;
                 return Ok(());
             }
@@ -90,16 +90,22 @@ impl Place {
             None if wanted.is_empty() => return Ok(()),
             None => epoll.add(descriptor, event)?,
         }
-        self.asked = Some(wanted);
+        self.interest = Some(wanted);
         Ok(())
     }
 
     /// Takes in what the kernel tells of; who is to be woken goes into `woken`.
-    fn hear(&mut self, epoll: &Epoll, at: usize, told: EpollFlags, woken: &mut Vec<Waker>) {
-        let mut wanted = self.asked.unwrap_or(EpollFlags::empty());
+    fn handle_event(
+        &mut self,
+        epoll: &Epoll,
+        index: usize,
+        reported: EpollFlags,
+        woken: &mut Vec<Waker>,
+    ) {
+        let mut wanted = self.interest.unwrap_or(EpollFlags::empty());
         for readiness in [Readiness::Readable, Readiness::Writable] {
             let (waiting, flag) = self.waiting(readiness);
-            if !told.intersects(flag | BROKEN) {
+            if !reported.intersects(flag | ERROR_EVENTS) {
                 continue;
             }
             if waiting.wakers.is_empty() {
@@ -110,33 +116,36 @@ impl Place {
             }
         }
         // Fails only if the descriptor is unknown to it, and then it is silent anyway.
-        let _ = self.ask(epoll, at, wanted);
+        let _ = self.set_interest(epoll, index, wanted);
     }
 }
 
-fn data(at: usize, generation: u32) -> u64 {
-    (u64::from(generation) << 32) | at as u64
+fn data(index: usize, generation: u32) -> u64 {
+    (u64::from(generation) << 32) | index as u64
 }
 
 impl Descriptors {
     pub(super) fn new(remote: &Remote) -> io::Result<Self> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        let rings = EpollFlags::EPOLLIN | EpollFlags::EPOLLET;
-        epoll.add(remote.bell(), EpollEvent::new(rings, BELL))?;
+        let edge_triggered = EpollFlags::EPOLLIN | EpollFlags::EPOLLET;
+        epoll.add(
+            remote.event_fd(),
+            EpollEvent::new(edge_triggered, WAKE_TOKEN),
+        )?;
         Ok(Descriptors {
             epoll,
-            places: RefCell::default(),
-            events: RefCell::new(vec![EpollEvent::empty(); EVENTS]),
+            slots: RefCell::default(),
+            events: RefCell::new(vec![EpollEvent::empty(); MAX_EVENTS]),
         })
     }
 
     /// Wakes those whose descriptors are ready. Waits for so long if none is; `None` is for ever.
-    pub(super) fn look(&self, patience: Option<Duration>) {
-        let timeout = match patience {
+    pub(super) fn poll_events(&self, max_wait: Option<Duration>) {
+        let timeout = match max_wait {
             None => EpollTimeout::NONE,
             // Rounded up: to wake too early would be in vain.
-            Some(patience) => {
-                let milliseconds = patience.as_nanos().div_ceil(1_000_000);
+            Some(max_wait) => {
+                let milliseconds = max_wait.as_nanos().div_ceil(1_000_000);
                 u16::try_from(milliseconds).unwrap_or(u16::MAX).into()
             }
         };
@@ -144,20 +153,20 @@ impl Descriptors {
         let count = match self.epoll.wait(&mut events, timeout) {
             Ok(count) => count,
             Err(Errno::EINTR) => 0,
-            Err(error) => unreachable!("a valid epoll and room for events: {error}"),
+            Err(error) => unreachable!("epoll_wait failed despite valid arguments: {error}"),
         };
         if count == 0 {
             return;
         }
         let mut woken = Vec::new();
         {
-            let mut places = self.places.borrow_mut();
+            let mut slots = self.slots.borrow_mut();
             for event in events.iter().take(count) {
-                let at = (event.data() & u64::from(u32::MAX)) as usize;
-                if let Some(place) = places.all.get_mut(at)
-                    && data(at, place.generation) == event.data()
+                let index = (event.data() & u64::from(u32::MAX)) as usize;
+                if let Some(slot) = slots.all.get_mut(index)
+                    && data(index, slot.generation) == event.data()
                 {
-                    place.hear(&self.epoll, at, event.events(), &mut woken);
+                    slot.handle_event(&self.epoll, index, event.events(), &mut woken);
                 }
             }
         }
@@ -167,16 +176,16 @@ impl Descriptors {
     /// Whether it has become ready since `seen`, the number of times that it was before; if not, the task is woken when it is.
     fn poll(
         &self,
-        at: usize,
+        index: usize,
         readiness: Readiness,
         seen: &mut Option<u64>,
         context: &Context<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut places = self.places.borrow_mut();
-        let Some(place) = places.all.get_mut(at) else {
-            unreachable!("a place is kept as long as the descriptor is watched")
+        let mut slots = self.slots.borrow_mut();
+        let Some(slot) = slots.all.get_mut(index) else {
+            unreachable!("a slot exists while its descriptor is watched")
         };
-        let (waiting, flag) = place.waiting(readiness);
+        let (waiting, flag) = slot.waiting(readiness);
         if *seen.get_or_insert(waiting.times) != waiting.times {
             return Poll::Ready(Ok(()));
         }
@@ -184,39 +193,39 @@ impl Descriptors {
         if !waiting.wakers.iter().any(|known| known.will_wake(waker)) {
             waiting.wakers.push(waker.clone());
         }
-        let wanted = place.asked.unwrap_or(EpollFlags::empty()) | flag;
-        match place.ask(&self.epoll, at, wanted) {
+        let wanted = slot.interest.unwrap_or(EpollFlags::empty()) | flag;
+        match slot.set_interest(&self.epoll, index, wanted) {
             Ok(()) => Poll::Pending,
             Err(error) => Poll::Ready(Err(error)),
         }
     }
 
-    fn admit(&self, descriptor: Rc<dyn AsFd>) -> usize {
-        let mut places = self.places.borrow_mut();
-        let at = places.free.pop().unwrap_or_else(|| {
-            places.all.push(Place::default());
-            places.all.len() - 1
+    fn register(&self, descriptor: Rc<dyn AsFd>) -> usize {
+        let mut slots = self.slots.borrow_mut();
+        let index = slots.free.pop().unwrap_or_else(|| {
+            slots.all.push(Slot::default());
+            slots.all.len() - 1
         });
-        if let Some(place) = places.all.get_mut(at) {
-            place.descriptor = Some(descriptor);
+        if let Some(slot) = slots.all.get_mut(index) {
+            slot.descriptor = Some(descriptor);
         }
-        at
+        index
     }
 
-    fn dismiss(&self, at: usize) {
-        let mut places = self.places.borrow_mut();
-        let Some(place) = places.all.get_mut(at) else {
+    fn deregister(&self, index: usize) {
+        let mut slots = self.slots.borrow_mut();
+        let Some(slot) = slots.all.get_mut(index) else {
             return;
         };
         // It may live on as a copy, of which nobody here wants to hear.
-        let _ = place.ask(&self.epoll, at, EpollFlags::empty());
-        let empty = Place {
-            generation: place.generation.wrapping_add(1),
-            ..Place::default()
+        let _ = slot.set_interest(&self.epoll, index, EpollFlags::empty());
+        let empty = Slot {
+            generation: slot.generation.wrapping_add(1),
+            ..Slot::default()
         };
-        let before = std::mem::replace(place, empty);
-        places.free.push(at);
-        drop(places);
+        let before = std::mem::replace(slot, empty);
+        slots.free.push(index);
+        drop(slots);
         // To free a task may free others, which watch descriptors, too.
         drop(before);
     }
@@ -224,16 +233,20 @@ impl Descriptors {
     /// Descriptors of which the kernel tells.
     #[cfg(test)]
     pub(super) fn known(&self) -> usize {
-        let places = self.places.borrow();
-        places.all.iter().filter(|it| it.asked.is_some()).count()
+        let slots = self.slots.borrow();
+        slots
+            .all
+            .iter()
+            .filter(|slot| slot.interest.is_some())
+            .count()
     }
 
     pub(super) fn take_all(&self) -> Vec<Waker> {
-        let mut places = self.places.borrow_mut();
+        let mut slots = self.slots.borrow_mut();
         let mut all = Vec::new();
-        for place in &mut places.all {
-            all.append(&mut place.readable.wakers);
-            all.append(&mut place.writable.wakers);
+        for slot in &mut slots.all {
+            all.append(&mut slot.readable.wakers);
+            all.append(&mut slot.writable.wakers);
         }
         all
     }
@@ -242,16 +255,18 @@ impl Descriptors {
 /// A descriptor that tasks of this thread can wait for. It has to be in non-blocking mode.
 pub(crate) struct Watched<T> {
     descriptor: Rc<T>,
-    place: usize,
+    slot: usize,
     descriptors: Rc<Descriptors>,
 }
 
 impl<T: AsFd + 'static> Watched<T> {
     pub(crate) fn new(descriptor: T) -> Self {
-        let (descriptor, descriptors) =
-            (Rc::new(descriptor), Rc::clone(&super::here().descriptors));
+        let (descriptor, descriptors) = (
+            Rc::new(descriptor),
+            Rc::clone(&super::current().descriptors),
+        );
         Watched {
-            place: descriptors.admit(Rc::clone(&descriptor) as Rc<dyn AsFd>),
+            slot: descriptors.register(Rc::clone(&descriptor) as Rc<dyn AsFd>),
             descriptor,
             descriptors,
         }
@@ -277,14 +292,14 @@ impl<T> Watched<T> {
         let mut seen = None;
         poll_fn(move |context| {
             let descriptors = &self.descriptors;
-            descriptors.poll(self.place, readiness, &mut seen, context)
+            descriptors.poll(self.slot, readiness, &mut seen, context)
         })
     }
 }
 
 impl<T> Drop for Watched<T> {
     fn drop(&mut self) {
-        self.descriptors.dismiss(self.place);
+        self.descriptors.deregister(self.slot);
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::panic::AssertUnwindSafe;
 use std::sync::mpsc;
 
-const MOMENT: Duration = Duration::from_millis(2);
+const DELAY: Duration = Duration::from_millis(2);
 
 fn run<T: 'static>(future: impl Future<Output = T> + 'static) -> T {
     Executor::new(2).unwrap().run(future)
@@ -27,7 +27,7 @@ fn read(from: &Watched<UnixStream>) -> Option<u8> {
 }
 
 #[test]
-fn what_nobody_has_read_is_told_of_again() {
+fn unread_data_is_reported_again() {
     run(async {
         let (mut near, far) = sockets();
         assert!(poll_once(far.readable()).await.is_none());
@@ -35,11 +35,11 @@ fn what_nobody_has_read_is_told_of_again() {
         for expected in *b"ab" {
             far.readable().await.unwrap();
             // It is told of while nobody waits.
-            sleep(MOMENT).await;
+            sleep(DELAY).await;
             assert_eq!(read(&far), Some(expected));
         }
         let nothing = or(async { far.readable().await.is_ok() }, async {
-            sleep(MOMENT).await;
+            sleep(DELAY).await;
             false
         });
         assert!(!nothing.await);
@@ -52,9 +52,9 @@ fn what_nobody_has_read_is_told_of_again() {
 }
 
 #[test]
-fn what_nobody_waits_for_keeps_nobody_awake() {
+fn a_descriptor_without_waiters_leaves_epoll() {
     run(async {
-        let known = || here().descriptors.known();
+        let known = || current().descriptors.known();
         let (mut near, far) = sockets();
         let (broken, other) = sockets();
         assert_eq!(known(), 0);
@@ -65,7 +65,7 @@ fn what_nobody_waits_for_keeps_nobody_awake() {
         drop(broken);
         // The first look wakes those who have waited, though they have gone; the next finds nobody.
         for _ in 0..3 {
-            sleep(MOMENT).await;
+            sleep(DELAY).await;
         }
         assert_eq!(known(), 0);
         far.readable().await.unwrap();
@@ -75,24 +75,24 @@ fn what_nobody_waits_for_keeps_nobody_awake() {
 }
 
 #[test]
-fn waits_end_in_their_order() {
+fn timers_fire_in_deadline_order() {
     run(async {
         let ended = Rc::new(RefCell::new(Vec::new()));
         let waits = [3, 1, 2].map(|length| {
             let ended = Rc::clone(&ended);
             let wait = async move {
-                sleep(MOMENT * length).await;
+                sleep(DELAY * length).await;
                 ended.borrow_mut().push(length);
             };
             spawn(wait)
         });
         // One that was given up wakes nobody.
-        assert!(poll_once(sleep(MOMENT)).await.is_none());
+        assert!(poll_once(sleep(DELAY)).await.is_none());
         for wait in waits {
             wait.await;
         }
         assert_eq!(*ended.borrow(), [1, 2, 3]);
-        assert!(here().timers.until_next().is_none());
+        assert!(current().timers.until_next().is_none());
     });
 }
 
@@ -104,7 +104,7 @@ fn tasks_end_with_their_executor() {
     run(async move {
         let (near, far) = sockets();
         let [first, second, third] = [(); 3].map(|()| Rc::clone(&guard));
-        spawn(async move { (sleep(MOMENT * 10_000).await, first).0 }).detach();
+        spawn(async move { (sleep(DELAY * 10_000).await, first).0 }).detach();
         let reads = async move { (far.readable().await, second, near).0.unwrap() };
         spawn(reads).detach();
         let never = poll_fn(move |context| {
@@ -112,7 +112,7 @@ fn tasks_end_with_their_executor() {
             Poll::<()>::Pending
         });
         spawn(async move { (never.await, third).0 }).detach();
-        sleep(MOMENT).await;
+        sleep(DELAY).await;
     });
     assert_eq!(Rc::strong_count(&held), 2, "one is kept by its waker");
     // Its thread alone could free it, but has ended with it: whoever wakes it elsewhere does no harm.
@@ -122,7 +122,7 @@ fn tasks_end_with_their_executor() {
 }
 
 #[test]
-fn the_background_gets_its_part() {
+fn background_tasks_get_their_share() {
     let (others, background) = run(async {
         let turns = Rc::new([Cell::new(0), Cell::new(0)]);
         let queues = [QueueId::FOREGROUND, Background::new(100).0];
@@ -151,7 +151,7 @@ fn the_background_gets_its_part() {
 }
 
 #[test]
-fn long_work_lets_others_have_what_has_arrived() {
+fn long_work_does_not_starve_io() {
     run(async {
         let arrivals = Rc::new(Cell::new(0));
         let seen = Rc::clone(&arrivals);
@@ -163,21 +163,21 @@ fn long_work_lets_others_have_what_has_arrived() {
         });
         for _ in 0..20 {
             let begun = Instant::now();
-            while begun.elapsed() < SPELL {}
+            while begun.elapsed() < TIME_SLICE {}
             yield_if_needed().await;
         }
         Task::<()>::cancel(other).await;
-        assert!(arrivals.get() > 5, "{} in 20 spells", arrivals.get());
+        assert!(arrivals.get() > 5, "{} in 20 time slices", arrivals.get());
     });
 }
 
 #[test]
-fn what_blocks_is_done_elsewhere() {
+fn blocking_work_runs_on_another_thread() {
     run(async {
-        let here = std::thread::current().id();
+        let current = std::thread::current().id();
         let asked = [(); 5].map(|()| spawn_blocking(|| std::thread::current().id()));
         for asked in asked {
-            assert_ne!(asked.await, here);
+            assert_ne!(asked.await, current);
         }
         let failed = spawn_blocking(|| assert!(std::hint::black_box(false), "on purpose"));
         assert!(AssertUnwindSafe(failed).catch_unwind().await.is_err());

@@ -1,11 +1,11 @@
 //! The executor: it gives the tasks of one thread their turns, and asks epoll what has arrived for them.
 //!
 //! It sees what has arrived and which waits are over, then gives each task that is ready its turn, those too that become ready
-//! meanwhile, until nothing is or [`SPELL`] has passed. So much is done for each look at the sockets, and each of them writes
+//! meanwhile, until nothing is or [`TIME_SLICE`] has passed. So much is done for each look at the sockets, and each of them writes
 //! once.
 
+mod blocking_pool;
 mod descriptors;
-mod helpers;
 mod remote;
 mod run_queues;
 mod task;
@@ -14,8 +14,8 @@ mod timers;
 #[cfg(test)]
 mod executor_test;
 
+use self::blocking_pool::BlockingPool;
 use self::descriptors::Descriptors;
-use self::helpers::Helpers;
 use self::remote::Remote;
 use self::run_queues::{QueueId, RunQueues};
 use self::timers::Timers;
@@ -34,7 +34,7 @@ pub use self::task::{Detached, Task, spawn};
 pub use self::timers::sleep;
 
 /// Work between two looks at what has arrived.
-const SPELL: Duration = Duration::from_micros(500);
+const TIME_SLICE: Duration = Duration::from_micros(500);
 
 /// A reactor that has not polled its sockets for this long is overdue.
 const OVERDUE: Duration = Duration::from_millis(2);
@@ -44,9 +44,9 @@ const MAX_BULK_SLICE: Duration = Duration::from_millis(4);
 
 thread_local! {
     /// The executor that runs on this thread.
-    static HERE: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
     /// Its number; 0 if there is none. Readable until the thread is gone.
-    static NUMBER: Cell<u64> = const { Cell::new(0) };
+    static EXECUTOR_ID: Cell<u64> = const { Cell::new(0) };
 }
 
 /// What the tasks of an executor see of it.
@@ -55,7 +55,7 @@ struct Local {
     queues: RunQueues,
     timers: Rc<Timers>,
     descriptors: Rc<Descriptors>,
-    helpers: Helpers,
+    blocking_pool: BlockingPool,
     /// When the spell began that goes on.
     begun: Cell<Instant>,
     /// The running task has asked to continue as bulk work.
@@ -66,12 +66,12 @@ struct Local {
 ///
 /// # Panics
 /// If there is none: a task was begun, or something waited for, outside of the reactors.
-fn here() -> Rc<Local> {
-    let here = HERE.with_borrow(Clone::clone);
-    let Some(here) = here else {
+fn current() -> Rc<Local> {
+    let current = CURRENT.with_borrow(Clone::clone);
+    let Some(current) = current else {
         unreachable!("there is no reactor on this thread")
     };
-    here
+    current
 }
 
 /// An executor that is to run on the thread that has made it.
@@ -82,13 +82,13 @@ impl Executor {
     ///
     /// # Errors
     /// No file descriptor is free.
-    pub(super) fn new(helpers: usize) -> io::Result<Self> {
+    pub(super) fn new(blocking_threads: usize) -> io::Result<Self> {
         let remote = Remote::new()?;
         Ok(Executor(Rc::new(Local {
             queues: RunQueues::new(),
             timers: Rc::default(),
             descriptors: Rc::new(Descriptors::new(&remote)?),
-            helpers: Helpers::new(helpers),
+            blocking_pool: BlockingPool::new(blocking_threads),
             begun: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
             remote,
@@ -98,11 +98,11 @@ impl Executor {
     /// Runs until the future ends; what it has spawned ends with it.
     pub(super) fn run<T: 'static>(self, future: impl Future<Output = T> + 'static) -> T {
         let local = self.0;
-        let _presence = Presence::begin(&local);
-        let mut first = begin(future, QueueId::FOREGROUND);
+        let _guard = EnterGuard::enter(&local);
+        let mut first = spawn_in(future, QueueId::FOREGROUND);
         while !first.is_finished() {
-            local.look();
-            local.work();
+            local.poll_events();
+            local.run_ready();
         }
         let mut context = Context::from_waker(Waker::noop());
         match std::pin::Pin::new(&mut first).poll(&mut context) {
@@ -113,18 +113,18 @@ impl Executor {
 }
 
 /// This thread runs an executor, as long as this is there.
-struct Presence(Rc<Local>);
+struct EnterGuard(Rc<Local>);
 
-impl Presence {
-    fn begin(local: &Rc<Local>) -> Self {
-        assert_eq!(NUMBER.get(), 0, "one executor at a time");
-        NUMBER.set(local.remote.number());
-        HERE.set(Some(Rc::clone(local)));
-        Presence(Rc::clone(local))
+impl EnterGuard {
+    fn enter(local: &Rc<Local>) -> Self {
+        assert_eq!(EXECUTOR_ID.get(), 0, "one executor at a time");
+        EXECUTOR_ID.set(local.remote.number());
+        CURRENT.set(Some(Rc::clone(local)));
+        EnterGuard(Rc::clone(local))
     }
 }
 
-impl Drop for Presence {
+impl Drop for EnterGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             // What the tasks hold may be half changed. The process ends.
@@ -132,20 +132,21 @@ impl Drop for Presence {
         } else {
             self.0.end();
         }
-        NUMBER.set(0);
-        HERE.set(None);
+        EXECUTOR_ID.set(0);
+        CURRENT.set(None);
     }
 }
 
 impl Local {
     /// Sees what has arrived, and waits for it if there is nothing else to do.
-    fn look(&self) {
-        let may_sleep = self.queues.is_idle() && self.remote.fall_asleep();
-        let patience = match may_sleep {
-            true => self.timers.until_next(),
-            false => Some(Duration::ZERO),
+    fn poll_events(&self) {
+        let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
+        let max_wait = if may_sleep {
+            self.timers.until_next()
+        } else {
+            Some(Duration::ZERO)
         };
-        self.descriptors.look(patience);
+        self.descriptors.poll_events(max_wait);
         self.remote.awake();
         self.timers.wake_due(Instant::now());
         self.remote
@@ -153,7 +154,7 @@ impl Local {
     }
 
     /// Gives the tasks that are ready their turns.
-    fn work(&self) {
+    fn run_ready(&self) {
         let begun = Instant::now();
         self.begun.set(begun);
         // Whoever was found by the last look has had his turn before the next one: it would find him again.
@@ -162,19 +163,19 @@ impl Local {
             for task in (0..ready).map_while(|_| self.queues.next()) {
                 task.run();
             }
-            if ready == 0 || begun.elapsed() >= SPELL {
+            if ready == 0 || begun.elapsed() >= TIME_SLICE {
                 break;
             }
         }
         let worked = begun.elapsed();
-        self.queues.work_in_background(worked);
+        self.queues.run_background(worked);
         if self.queues.has_bulk() {
-            self.work_in_bulk(worked.clamp(SPELL, MAX_BULK_SLICE));
+            self.run_bulk(worked.clamp(TIME_SLICE, MAX_BULK_SLICE));
         }
     }
 
     /// Runs bulk work round-robin for about `slice`, however many tasks wait.
-    fn work_in_bulk(&self, slice: Duration) {
+    fn run_bulk(&self, slice: Duration) {
         let begun = Instant::now();
         while let Some(task) = self.queues.next_bulk() {
             self.begun.set(Instant::now());
@@ -200,11 +201,11 @@ impl Local {
 }
 
 /// Begins a task of this thread.
-fn begin<T: 'static>(
+fn spawn_in<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: QueueId,
 ) -> async_task::Task<T> {
-    let remote = Arc::clone(&here().remote);
+    let remote = Arc::clone(&current().remote);
     let schedule = move |task, info| schedule(&remote, queue, task, info);
     let (task, handle) = async_task::spawn_local(future, WithInfo(schedule));
     task.schedule();
@@ -213,20 +214,20 @@ fn begin<T: 'static>(
 
 /// A task is ready for another turn. On whichever thread that is found out, it runs on its own.
 fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo) {
-    if NUMBER.get() != remote.number() {
+    if EXECUTOR_ID.get() != remote.number() {
         remote.push(queue, task);
         return;
     }
-    HERE.with_borrow(|here| match here {
-        Some(here) => {
-            let is_bulk = info.woken_while_running && here.yields_to_requests.take();
+    CURRENT.with_borrow(|current| match current {
+        Some(current) => {
+            let is_bulk = info.woken_while_running && current.yields_to_requests.take();
             if is_bulk && queue == QueueId::FOREGROUND {
-                here.queues.push_bulk(task);
+                current.queues.push_bulk(task);
             } else {
-                here.queues.push(queue, task);
+                current.queues.push(queue, task);
             }
         }
-        None => unreachable!("an executor with a number is here"),
+        None => unreachable!("the executor ID is set only while an executor runs"),
     });
 }
 
@@ -245,7 +246,7 @@ pub async fn yield_now() {
 
 /// The same, if others have waited for a while. For the end of each slice of long work, too.
 pub async fn yield_if_needed() {
-    if here().begun.get().elapsed() >= SPELL {
+    if current().begun.get().elapsed() >= TIME_SLICE {
         yield_now().await;
     }
 }
@@ -253,15 +254,15 @@ pub async fn yield_if_needed() {
 /// [`yield_if_needed`] for long work that any number of clients can start. All such tasks together get one time slice between
 /// two polls of the sockets, so the latency of short requests does not grow with their number.
 pub(crate) async fn yield_to_requests() {
-    if here().begun.get().elapsed() >= SPELL {
-        here().yields_to_requests.set(true);
+    if current().begun.get().elapsed() >= TIME_SLICE {
+        current().yields_to_requests.set(true);
         yield_now().await;
     }
 }
 
 /// Whether the tasks have run for so long that work which can wait should.
 pub(crate) fn is_overdue() -> bool {
-    here().begun.get().elapsed() >= OVERDUE
+    current().begun.get().elapsed() >= OVERDUE
 }
 
 /// Lets `future` run for `slice` each time it is polled before [`yield_if_needed`] yields, regardless of how long other tasks ran
@@ -269,10 +270,10 @@ pub(crate) fn is_overdue() -> bool {
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     poll_fn(|context| {
-        let local = here();
+        let local = current();
         let begun = local
             .begun
-            .replace(Instant::now() + slice.saturating_sub(SPELL));
+            .replace(Instant::now() + slice.saturating_sub(TIME_SLICE));
         let outcome = future.as_mut().poll(context);
         local.begun.set(begun);
         outcome
@@ -284,5 +285,5 @@ pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Outp
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
-    here().helpers.ask(work)
+    current().blocking_pool.spawn(work)
 }

@@ -13,7 +13,7 @@ pub(super) struct Remote {
     number: u64,
     woken: Mutex<Woken>,
     is_asleep: AtomicBool,
-    bell: EventFd,
+    event_fd: EventFd,
 }
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Remote {
             number: NEXT.fetch_add(1, Ordering::Relaxed),
             woken: Mutex::default(),
             is_asleep: AtomicBool::new(false),
-            bell: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
+            event_fd: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
         }))
     }
 
@@ -38,8 +38,8 @@ impl Remote {
     }
 
     /// It rings for whoever watches its edges; nobody reads it.
-    pub(super) fn bell(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+    pub(super) fn event_fd(&self) -> BorrowedFd<'_> {
+        self.event_fd.as_fd()
     }
 
     fn lock(&self) -> MutexGuard<'_, Woken> {
@@ -58,13 +58,13 @@ impl Remote {
         drop(woken);
         if self.is_asleep.swap(false, Ordering::AcqRel) {
             // It would take centuries to fill the counter.
-            let _ = self.bell.write(1);
+            let _ = self.event_fd.write(1);
         }
     }
 
     /// From now on the bell rings; false if something has come already. Whoever pushes afterwards has seen under the lock that
     /// the executor is asleep.
-    pub(super) fn fall_asleep(&self) -> bool {
+    pub(super) fn prepare_sleep(&self) -> bool {
         self.is_asleep.store(true, Ordering::Release);
         self.lock().tasks.is_empty()
     }

@@ -15,10 +15,10 @@ impl QueueId {
 }
 
 /// Time that a queue may save up while it has nothing to do.
-const SAVINGS: Duration = Duration::from_millis(2);
+const MAX_BURST_CREDIT: Duration = Duration::from_millis(2);
 
 pub(super) struct RunQueues {
-    first: RefCell<VecDeque<Runnable>>,
+    foreground: RefCell<VecDeque<Runnable>>,
     /// Foreground tasks that are in the middle of long work for a client.
     bulk: RefCell<VecDeque<Runnable>>,
     background: RefCell<Vec<Background>>,
@@ -34,7 +34,7 @@ struct Background {
 impl RunQueues {
     pub(super) fn new() -> Self {
         RunQueues {
-            first: RefCell::default(),
+            foreground: RefCell::default(),
             bulk: RefCell::default(),
             background: RefCell::default(),
         }
@@ -52,7 +52,7 @@ impl RunQueues {
 
     pub(super) fn push(&self, queue: QueueId, task: Runnable) {
         match queue.0.checked_sub(1) {
-            None => self.first.borrow_mut().push_back(task),
+            None => self.foreground.borrow_mut().push_back(task),
             Some(at) => {
                 if let Some(queue) = self.background.borrow_mut().get_mut(at) {
                     queue.ready.push_back(task);
@@ -63,12 +63,12 @@ impl RunQueues {
 
     /// How many tasks are ready that are not in the background.
     pub(super) fn ready(&self) -> usize {
-        self.first.borrow().len()
+        self.foreground.borrow().len()
     }
 
     /// The next task that is not in the background.
     pub(super) fn next(&self) -> Option<Runnable> {
-        self.first.borrow_mut().pop_front()
+        self.foreground.borrow_mut().pop_front()
     }
 
     pub(super) fn push_bulk(&self, task: Runnable) {
@@ -85,23 +85,23 @@ impl RunQueues {
 
     pub(super) fn is_idle(&self) -> bool {
         let background = self.background.borrow();
-        self.first.borrow().is_empty()
+        self.foreground.borrow().is_empty()
             && !self.has_bulk()
             && background.iter().all(|queue| queue.ready.is_empty())
     }
 
-    fn background<T>(&self, at: usize, ask: impl FnOnce(&mut Background) -> T) -> Option<T> {
-        self.background.borrow_mut().get_mut(at).map(ask)
+    fn background<T>(&self, at: usize, visit: impl FnOnce(&mut Background) -> T) -> Option<T> {
+        self.background.borrow_mut().get_mut(at).map(visit)
     }
 
     /// Gives the queues in the background their part, after the others have worked for so long. If those have nothing to do, one
     /// task of each has a turn, after which it is time to see what has arrived.
-    pub(super) fn work_in_background(&self, others: Duration) {
+    pub(super) fn run_background(&self, others: Duration) {
         let count = self.background.borrow().len();
         for at in 0..count {
             self.background(at, |queue| queue.earn(others));
             loop {
-                let is_free = self.first.borrow().is_empty();
+                let is_free = self.foreground.borrow().is_empty();
                 let Some(task) = self.background(at, |queue| queue.next(is_free)).flatten() else {
                     break;
                 };
@@ -117,7 +117,7 @@ impl RunQueues {
 
     /// Takes out all that are ready.
     pub(super) fn take_all(&self) -> Vec<Runnable> {
-        let mut all: Vec<Runnable> = self.first.borrow_mut().drain(..).collect();
+        let mut all: Vec<Runnable> = self.foreground.borrow_mut().drain(..).collect();
         all.extend(self.bulk.borrow_mut().drain(..));
         for queue in self.background.borrow_mut().iter_mut() {
             all.extend(queue.ready.drain(..));
@@ -129,7 +129,7 @@ impl RunQueues {
 impl Background {
     fn earn(&mut self, others: Duration) {
         let earned = nanoseconds(others) * i64::from(self.thousandths) / 1000;
-        self.credit = (self.credit + earned).min(nanoseconds(SAVINGS));
+        self.credit = (self.credit + earned).min(nanoseconds(MAX_BURST_CREDIT));
     }
 
     /// The next task, if its time is paid for or nobody else needs it.

@@ -1,19 +1,19 @@
 //! What those who begin a task hold of it.
 
 use super::run_queues::QueueId;
-use super::{begin, here};
+use super::{current, spawn_in};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// A task of this reactor. It ends when this is dropped.
-#[must_use = "a task ends when it is dropped; `detach` lets it go on"]
+#[must_use = "dropping a task cancels it; call `detach` to let it run"]
 #[derive(Debug)]
 pub struct Task<T: 'static>(async_task::Task<T>);
 
 /// Begins a task on the reactor of this thread.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    Task(begin(future, QueueId::FOREGROUND))
+    Task(spawn_in(future, QueueId::FOREGROUND))
 }
 
 impl<T: 'static> Task<T> {
@@ -66,11 +66,11 @@ pub(crate) struct Background(pub(super) QueueId);
 impl Background {
     /// On the reactor of this thread, with so many thousandths of the time that the rest has.
     pub(crate) fn new(thousandths: usize) -> Self {
-        Background(here().queues.open(thousandths))
+        Background(current().queues.open(thousandths))
     }
 
     /// Begins a task there.
     pub(crate) fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> Task<T> {
-        Task(begin(future, self.0))
+        Task(spawn_in(future, self.0))
     }
 }

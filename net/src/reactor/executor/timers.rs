@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 /// A wait that is over so soon is not worth a sleep, which takes whole milliseconds.
-const SOON: Duration = Duration::from_micros(50);
+const MIN_SLEEP: Duration = Duration::from_micros(50);
 
 /// When, and which of those that end at the same time.
 type Key = (Instant, u64);
@@ -26,7 +26,11 @@ impl Timers {
         let waiting = self.waiting.borrow();
         let ((at, _), _) = waiting.first_key_value()?;
         let left = at.saturating_duration_since(Instant::now());
-        Some(if left < SOON { Duration::ZERO } else { left })
+        Some(if left < MIN_SLEEP {
+            Duration::ZERO
+        } else {
+            left
+        })
     }
 
     /// Wakes those whose time has come.
@@ -74,7 +78,7 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let Some((timers, key)) = &self.begun else {
-            let timers = Rc::clone(&super::here().timers);
+            let timers = Rc::clone(&super::current().timers);
             let key = timers.begin(self.wait, context.waker().clone());
             self.begun = Some((timers, key));
             return Poll::Pending;

@@ -134,7 +134,7 @@ async fn read<T>(
     read: impl Fn(&ReadView<'_>) -> Outcome<T>,
 ) -> Result<(pb::ResponseHeader, T), Status> {
     begin(gate, context).await?;
-    let look = |view: &ReadView<'_>| -> Outcome<Result<(i64, T), Refusal>> {
+    let authorized_read = |view: &ReadView<'_>| -> Outcome<Result<(i64, T), Refusal>> {
         if let Some(refusal) = gate.access.refusal(view, context, &[Need::Root])? {
             let identity = gate.access.identify(context, &AuthState::load(view)?);
             let is_concerned = match identity {
@@ -147,7 +147,9 @@ async fn read<T>(
         }
         Ok(Ok((State::load(view)?.revision, read(view)?)))
     };
-    let (revision, found) = gate.read(|reader| look(&reader.view())).await??;
+    let (revision, found) = gate
+        .read(|reader| authorized_read(&reader.view()))
+        .await??;
     Ok((gate.header(revision), found))
 }
 
@@ -172,11 +174,11 @@ async fn role(
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
     let name = request.role.as_bytes();
-    let has_it = |view: &ReadView<'_>, caller: &[u8]| {
+    let has_role = |view: &ReadView<'_>, caller: &[u8]| {
         let user = load_user(view, caller)?;
         Ok(user.is_some_and(|user| user.has_role(name)))
     };
-    let (header, role) = read(&gate, &context, has_it, |view| load_role(view, name)).await?;
+    let (header, role) = read(&gate, &context, has_role, |view| load_role(view, name)).await?;
     let mut permissions = role.ok_or(errors::role_not_found())?.permissions;
     if name == ROOT {
         // Whatever was granted to it, it may do everything.
@@ -186,13 +188,13 @@ async fn role(
             range_end: vec![0],
         }];
     }
-    let shown = |permission: Permission<Vec<u8>>| authpb::Permission {
+    let to_message = |permission: Permission<Vec<u8>>| authpb::Permission {
         perm_type: i32::from(permission.access.number()),
         key: permission.key.into(),
         range_end: permission.range_end.into(),
     };
     Ok(pb::AuthRoleGetResponse {
         header: Some(header),
-        perm: permissions.into_iter().map(shown).collect(),
+        perm: permissions.into_iter().map(to_message).collect(),
     })
 }

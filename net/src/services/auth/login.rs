@@ -1,6 +1,6 @@
 //! Logging in.
 
-use super::{errors, no_password_user, states, until_understood};
+use super::{errors, no_password_user, states, wait_for_format};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
@@ -47,9 +47,10 @@ async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> R
     let read = gate.read(|reader| {
         let view = reader.view();
         let state = AuthState::load(&view)?;
-        let user = match state.enabled {
-            true => load_user(&view, name.as_bytes())?,
-            false => None,
+        let user = if state.enabled {
+            load_user(&view, name.as_bytes())?
+        } else {
+            None
         };
         Ok((state, user))
     });
@@ -82,7 +83,7 @@ async fn issue(
     revision: u64,
     letters: &Secret<String>,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
-    until_understood(gate, AUTH_FORMAT, "tokens can be given out").await?;
+    wait_for_format(gate, AUTH_FORMAT, "tokens can be issued").await?;
     let body = Body::Auth(AuthCommand::Authenticate {
         user: name.as_bytes(),
         token: Secret(letters.0.as_bytes()),

@@ -6,7 +6,7 @@
 mod listing;
 mod login;
 
-use super::agreed_format::until_understood;
+use super::command_format::wait_for_format;
 use super::errors;
 use super::kv::{check_leader, unexpected};
 use crate::auth::{PasswordError, Proposer};
@@ -48,11 +48,11 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
 
 /// Registers a method that is one command, and answers with a header alone.
 macro_rules! change {
-    ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$it:ident| $command:expr) => {
+    ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
         let own = Rc::clone($gate);
         $router.unary_message(
             auth_methods::$path,
-            move |context: RequestContext, $it: pb::$request| {
+            move |context: RequestContext, $binding: pb::$request| {
                 let gate = Rc::clone(&own);
                 async move {
                     let command: Result<AuthCommand<'_>, Status> = $command;
@@ -87,8 +87,8 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_DELETE,
         AuthUserDeleteRequest,
         AuthUserDeleteResponse,
-        |it| Ok(AuthCommand::UserDelete {
-            user: it.name.as_bytes()
+        |request| Ok(AuthCommand::UserDelete {
+            user: request.name.as_bytes()
         })
     );
     change!(
@@ -97,9 +97,9 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_GRANT_ROLE,
         AuthUserGrantRoleRequest,
         AuthUserGrantRoleResponse,
-        |it| Ok(AuthCommand::UserGrantRole {
-            user: it.user.as_bytes(),
-            role: it.role.as_bytes(),
+        |request| Ok(AuthCommand::UserGrantRole {
+            user: request.user.as_bytes(),
+            role: request.role.as_bytes(),
         })
     );
     change!(
@@ -108,9 +108,9 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_REVOKE_ROLE,
         AuthUserRevokeRoleRequest,
         AuthUserRevokeRoleResponse,
-        |it| Ok(AuthCommand::UserRevokeRole {
-            user: it.name.as_bytes(),
-            role: it.role.as_bytes(),
+        |request| Ok(AuthCommand::UserRevokeRole {
+            user: request.name.as_bytes(),
+            role: request.role.as_bytes(),
         })
     );
 }
@@ -122,8 +122,8 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_ADD,
         AuthRoleAddRequest,
         AuthRoleAddResponse,
-        |it| Ok(AuthCommand::RoleAdd {
-            role: it.name.as_bytes()
+        |request| Ok(AuthCommand::RoleAdd {
+            role: request.name.as_bytes()
         })
     );
     change!(
@@ -132,8 +132,8 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_DELETE,
         AuthRoleDeleteRequest,
         AuthRoleDeleteResponse,
-        |it| Ok(AuthCommand::RoleDelete {
-            role: it.role.as_bytes()
+        |request| Ok(AuthCommand::RoleDelete {
+            role: request.role.as_bytes()
         })
     );
     change!(
@@ -142,7 +142,7 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_GRANT_PERMISSION,
         AuthRoleGrantPermissionRequest,
         AuthRoleGrantPermissionResponse,
-        |it| { grant(&it) }
+        |request| { grant(&request) }
     );
     change!(
         router,
@@ -150,10 +150,10 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_REVOKE_PERMISSION,
         AuthRoleRevokePermissionRequest,
         AuthRoleRevokePermissionResponse,
-        |it| Ok(AuthCommand::RoleRevokePermission {
-            role: it.role.as_bytes(),
-            key: &it.key,
-            range_end: &it.range_end,
+        |request| Ok(AuthCommand::RoleRevokePermission {
+            role: request.role.as_bytes(),
+            key: &request.key,
+            range_end: &request.range_end,
         })
     );
 }
@@ -183,7 +183,7 @@ async fn change(
 ) -> Result<pb::ResponseHeader, Status> {
     check_leader(gate, context)?;
     let what = "users and roles can be changed";
-    until_understood(gate, AUTH_FORMAT, what).await?;
+    wait_for_format(gate, AUTH_FORMAT, what).await?;
     let body = Body::Auth(command);
     let proposer = Proposer::Client(context);
     match gate.propose(proposer, &body, Priority::System).await {
@@ -206,9 +206,10 @@ async fn add_user(
     request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
     let no_password = request.options.is_some_and(|options| options.no_password);
-    let password = match no_password {
-        true => Secret(Vec::new()),
-        false => hash(&gate, request.password).await?,
+    let password = if no_password {
+        Secret(Vec::new())
+    } else {
+        hash(&gate, request.password).await?
     };
     let command = AuthCommand::UserAdd {
         user: request.name.as_bytes(),
@@ -224,14 +225,15 @@ async fn change_password(
     context: RequestContext,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    let password = match request.password.is_empty() {
-        false => hash(&gate, request.password).await?,
+    let password = if request.password.is_empty() {
         // A client may have hashed it.
-        true => Secret(
+        Secret(
             BASE64
                 .decode(&request.hashed_password)
                 .map_err(|_| no_password_user())?,
-        ),
+        )
+    } else {
+        hash(&gate, request.password).await?
     };
     let command = AuthCommand::UserChangePassword {
         user: request.name.as_bytes(),

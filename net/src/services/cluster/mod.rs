@@ -20,7 +20,7 @@ use crate::reactor;
 use crate::sequencer::{Failure, Gate};
 use crate::tls::Credentials;
 use promotion::{Forwarded, promote_at};
-use reconfiguration::Safety;
+use reconfiguration::ReconfigCheck;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 use reeve_engine::auth::Need;
 use reeve_engine::members::{MemberRecord, MemberTable};
@@ -33,10 +33,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const IN_SYNC_PERCENT: u64 = 90;
 
 /// How long a change waits before it is tried again while another is under way.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The same for a question to the leader that it has not answered, which occupies a thread each time.
-const ASKING_PAUSE: Duration = Duration::from_millis(100);
+const FORWARD_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What the service needs of the configuration.
 #[derive(Clone, Debug)]
@@ -209,7 +209,7 @@ impl Cluster {
     pub(crate) async fn promote_anywhere(&self, id: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.gate.settings.patience;
         // Each reason once, however often it is asked again.
-        let complaints = RepeatedLines::every(Duration::MAX);
+        let warnings = RepeatedLines::every(Duration::MAX);
         loop {
             match self.promote_here(id).await {
                 Err(status) if status == errors::not_leader() => {}
@@ -224,7 +224,7 @@ impl Cluster {
                 };
                 let check_only = self.gate.published.auth().enabled;
                 let path = forwarded_promotion(id, check_only);
-                if let Some(outcome) = promote_at(client, leader, &path, &complaints).await {
+                if let Some(outcome) = promote_at(client, leader, &path, &warnings).await {
                     return match outcome? {
                         Forwarded::Promoted => self.await_vote(id, deadline).await,
                         Forwarded::Ready => {
@@ -236,7 +236,7 @@ impl Cluster {
             if Instant::now() >= deadline {
                 return Err(errors::timed_out());
             }
-            reactor::sleep(ASKING_PAUSE).await;
+            reactor::sleep(FORWARD_RETRY_DELAY).await;
         }
     }
 
@@ -247,12 +247,12 @@ impl Cluster {
             .await?
             .members
             .get(&id)
-            .is_some_and(|it| it.learner)
+            .is_some_and(|member| member.learner)
         {
             if Instant::now() >= deadline {
                 return Err(errors::timed_out());
             }
-            reactor::sleep(PAUSE).await;
+            reactor::sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -287,7 +287,7 @@ impl Cluster {
             match self.gate.change_member(member, action.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(Failure::Busy) if Instant::now() < deadline => {
-                    reactor::sleep(PAUSE).await;
+                    reactor::sleep(RETRY_DELAY).await;
                 }
                 Err(Failure::Busy) => return Err(errors::timed_out()),
                 Err(failure) => return Err(failure.into()),
@@ -295,19 +295,22 @@ impl Cluster {
         }
     }
 
-    fn check(&self, rule: impl FnOnce(&Safety<'_>) -> Result<(), Status>) -> Result<(), Status> {
+    fn check(
+        &self,
+        rule: impl FnOnce(&ReconfigCheck<'_>) -> Result<(), Status>,
+    ) -> Result<(), Status> {
         if !self.options.strict {
             return Ok(());
         }
-        let judged = rule(&Safety {
+        let judged = rule(&ReconfigCheck {
             own: self.gate.identity.member,
             active_since: &|peer| self.gate.published.activity.active_since(peer),
             now: Instant::now(),
         });
         if judged == Err(errors::unhealthy()) {
             crate::warn!(
-                "refused a change of the members that could leave the cluster without a quorum: a member counts as connected \
-                 after five seconds, also one that has just been promoted or started. Try again then"
+                "rejected a membership change that could cause loss of quorum: a member counts as connected \
+                 after five seconds, even if it was just promoted or started; retry later"
             );
         }
         judged

@@ -52,12 +52,12 @@ pub(super) enum Forwarded {
 }
 
 /// Forwards a promotion to the leader. `None` if it cannot be told what became of it: the leader may have changed, so it
-/// is worth while to ask again. `complaints` are for this promotion alone.
+/// is worth while to ask again. `warnings` are for this promotion alone.
 pub(super) async fn promote_at(
     client: PeerClient,
     leader: &MemberRecord,
     path: &str,
-    complaints: &RepeatedLines,
+    warnings: &RepeatedLines,
 ) -> Option<Result<Forwarded, Status>> {
     let urls = leader
         .peer_urls
@@ -75,7 +75,7 @@ pub(super) async fn promote_at(
             }
             Err(error) => {
                 let error = error.to_string();
-                if complaints.tell(error.clone()).is_some() {
+                if warnings.tell(error.clone()).is_some() {
                     crate::warn!(
                         "failed to forward the promotion of a member to the leader",
                         "leader" => format!("{:x}", leader.id),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_leader_refuses_arrives_as_it_was() {
+    fn the_leaders_errors_survive_forwarding() {
         let statuses = [
             errors::member_not_found(),
             errors::member_not_learner(),

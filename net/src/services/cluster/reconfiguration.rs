@@ -8,10 +8,10 @@ use reeve_engine::members::{MemberRecord, MemberTable};
 use std::time::{Duration, Instant};
 
 /// How long a peer has to have been connected to count (etcd's number).
-const HEALTHY: Duration = Duration::from_secs(5);
+const MIN_CONNECTED_TIME: Duration = Duration::from_secs(5);
 
 /// What the rules go by besides the members.
-pub(super) struct Safety<'a> {
+pub(super) struct ReconfigCheck<'a> {
     /// This member.
     pub(super) own: u64,
     /// Since when a peer has been connected without interruption; `None` if it is not.
@@ -19,7 +19,7 @@ pub(super) struct Safety<'a> {
     pub(super) now: Instant,
 }
 
-impl Safety<'_> {
+impl ReconfigCheck<'_> {
     /// Whether one more member may be added.
     pub(super) fn check_addition(&self, table: &MemberTable, learner: bool) -> Result<(), Status> {
         let voters: Vec<&MemberRecord> = voters(table).collect();
@@ -39,7 +39,11 @@ impl Safety<'_> {
 
     /// Whether this member may be removed.
     pub(super) fn check_removal(&self, table: &MemberTable, member: u64) -> Result<(), Status> {
-        if table.members.get(&member).is_some_and(|it| it.learner) {
+        if table
+            .members
+            .get(&member)
+            .is_some_and(|entry| entry.learner)
+        {
             return Ok(());
         }
         let voters: Vec<&MemberRecord> = voters(table).collect();
@@ -73,7 +77,8 @@ impl Safety<'_> {
     }
 
     fn connected(&self, voters: &[&MemberRecord]) -> usize {
-        let long_enough = |since: Instant| self.now.saturating_duration_since(since) > HEALTHY;
+        let long_enough =
+            |since: Instant| self.now.saturating_duration_since(since) > MIN_CONNECTED_TIME;
         let counts = |voter: &&&MemberRecord| {
             voter.id == self.own || (self.active_since)(voter.id).is_some_and(long_enough)
         };
@@ -105,20 +110,23 @@ mod tests {
             ..MemberRecord::bare(id)
         };
         MemberTable {
-            members: members.iter().map(|it| (it.0, record(it))).collect(),
+            members: members
+                .iter()
+                .map(|entry| (entry.0, record(entry)))
+                .collect(),
             ..MemberTable::default()
         }
     }
 
     /// Judges as member 1, six seconds after the peers named first and one second after those named last were connected.
-    fn judge<T>(long: &[u64], short: &[u64], rule: impl FnOnce(&Safety<'_>) -> T) -> T {
+    fn check<T>(long: &[u64], short: &[u64], rule: impl FnOnce(&ReconfigCheck<'_>) -> T) -> T {
         let begin = Instant::now();
         let active_since = |peer| {
             let later = begin + Duration::from_secs(5);
             let since = short.contains(&peer).then_some(later);
             long.contains(&peer).then_some(begin).or(since)
         };
-        rule(&Safety {
+        rule(&ReconfigCheck {
             own: 1,
             active_since: &active_since,
             now: begin + Duration::from_secs(6),
@@ -126,19 +134,19 @@ mod tests {
     }
 
     #[test]
-    fn a_member_alone_may_always_get_company() {
+    fn a_single_member_cluster_may_always_grow() {
         let alone = table(&[(1, "a")]);
-        judge(&[], &[], |safety| {
+        check(&[], &[], |safety| {
             assert_eq!(safety.check_addition(&alone, false), Ok(()));
             assert_eq!(safety.check_addition(&alone, true), Ok(()));
         });
     }
 
     #[test]
-    fn a_second_member_has_to_start_before_a_third_comes() {
+    fn the_second_member_must_start_before_a_third_is_added() {
         let waiting = table(&[(1, "a"), (2, "")]);
         let refused = Err(errors::not_enough_started());
-        judge(&[], &[], |safety| {
+        check(&[], &[], |safety| {
             assert_eq!(safety.check_addition(&waiting, false), refused);
             // A learner changes no quorum, but the member is not connected to one.
             assert_eq!(
@@ -147,31 +155,31 @@ mod tests {
             );
         });
         let both = table(&[(1, "a"), (2, "b")]);
-        let add = |safety: &Safety<'_>| safety.check_addition(&both, false);
-        assert_eq!(judge(&[2], &[], add), Ok(()));
-        assert_eq!(judge(&[], &[2], add), Err(errors::unhealthy()));
-        assert_eq!(judge(&[], &[], add), Err(errors::unhealthy()));
+        let add = |safety: &ReconfigCheck<'_>| safety.check_addition(&both, false);
+        assert_eq!(check(&[2], &[], add), Ok(()));
+        assert_eq!(check(&[], &[2], add), Err(errors::unhealthy()));
+        assert_eq!(check(&[], &[], add), Err(errors::unhealthy()));
     }
 
     #[test]
-    fn who_is_down_may_go_and_who_is_needed_may_not() {
+    fn removal_is_allowed_unless_it_breaks_the_active_quorum() {
         let three = table(&[(1, "a"), (2, "b"), (3, "c"), (4, "learner")]);
         let remove =
-            |member| move |safety: &Safety<'_>| safety.check_removal(&three.clone(), member);
-        assert_eq!(judge(&[2], &[], remove.clone()(3)), Ok(()), "3 is down");
+            |member| move |safety: &ReconfigCheck<'_>| safety.check_removal(&three.clone(), member);
+        assert_eq!(check(&[2], &[], remove.clone()(3)), Ok(()), "3 is down");
         assert_eq!(
-            judge(&[2], &[], remove.clone()(2)),
+            check(&[2], &[], remove.clone()(2)),
             Err(errors::unhealthy())
         );
         assert_eq!(
-            judge(&[2], &[3], remove.clone()(3)),
+            check(&[2], &[3], remove.clone()(3)),
             Err(errors::unhealthy())
         );
-        assert_eq!(judge(&[2, 3], &[], remove.clone()(3)), Ok(()));
-        assert_eq!(judge(&[2, 3], &[], remove.clone()(1)), Ok(()));
-        assert_eq!(judge(&[], &[], remove.clone()(4)), Ok(()), "a learner");
+        assert_eq!(check(&[2, 3], &[], remove.clone()(3)), Ok(()));
+        assert_eq!(check(&[2, 3], &[], remove.clone()(1)), Ok(()));
+        assert_eq!(check(&[], &[], remove.clone()(4)), Ok(()), "a learner");
         assert_eq!(
-            judge(&[2, 3], &[], remove(9)),
+            check(&[2, 3], &[], remove(9)),
             Ok(()),
             "refused when applied"
         );
@@ -181,12 +189,12 @@ mod tests {
     fn started_members_have_to_keep_the_quorum() {
         let fresh = table(&[(1, "a"), (2, "b"), (3, "")]);
         let refused = Err(errors::not_enough_started());
-        judge(&[2, 3], &[], |safety| {
+        check(&[2, 3], &[], |safety| {
             assert_eq!(safety.check_removal(&fresh, 2), refused);
             assert_eq!(safety.check_removal(&fresh, 3), Ok(()));
         });
         let alone = table(&[(1, "a")]);
-        judge(&[], &[], |safety| {
+        check(&[], &[], |safety| {
             assert_eq!(safety.check_removal(&alone, 1), refused);
             assert_eq!(safety.check_promotion(&alone), Ok(()));
             let unstarted = table(&[(1, "a"), (2, ""), (3, "")]);

@@ -18,9 +18,9 @@ pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
 }
 
 /// Counts a request that has ended, also one whose client has gone.
-struct Ended;
+struct InProgress;
 
-impl Drop for Ended {
+impl Drop for InProgress {
     fn drop(&mut self) {
         shift(Level::Defragmentations, -1);
     }
@@ -34,7 +34,7 @@ async fn defragment(
     check_leader(&gate, &context)?;
     let begun = Instant::now();
     shift(Level::Defragmentations, 1);
-    let _ended = Ended;
+    let _in_progress = InProgress;
     gate.defragment().await?;
     observe(Time::Defragmentation, begun.elapsed());
     Ok(pb::DefragmentResponse::default())

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// How often it is looked whether one of them has ended.
-const PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Counts the reads of one kind that go on.
 pub(super) type Counter = fn(&Published) -> &AtomicU32;
@@ -21,14 +21,14 @@ pub(super) struct Permit {
 }
 
 impl Permit {
-    /// Waits until fewer than `most` go on, or the caller has gone.
+    /// Waits until fewer than `limit` go on, or the caller has gone.
     pub(super) async fn take(
         published: &Arc<Published>,
         counter: Counter,
-        most: u32,
+        limit: u32,
         is_gone: impl Fn() -> bool,
     ) -> Result<Self, Status> {
-        let one_more = |taken| (taken < most).then_some(taken + 1);
+        let one_more = |taken| (taken < limit).then_some(taken + 1);
         while counter(published)
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, one_more)
             .is_err()
@@ -37,7 +37,7 @@ impl Permit {
             if is_gone() {
                 return Err(Status::canceled());
             }
-            reactor::sleep(PAUSE).await;
+            reactor::sleep(POLL_INTERVAL).await;
         }
         Ok(Permit {
             published: Arc::clone(published),
@@ -58,11 +58,17 @@ mod tests {
     use futures_lite::future::poll_once;
 
     #[test]
-    fn whoever_comes_when_enough_go_on_waits() {
+    fn callers_beyond_the_limit_wait() {
         reactor::run_here(async {
             let published = Arc::new(Published::new(0));
-            let take =
-                |is_gone: bool| Permit::take(&published, |it| &it.hashes, 2, move || is_gone);
+            let take = |is_gone: bool| {
+                Permit::take(
+                    &published,
+                    |published| &published.hashes,
+                    2,
+                    move || is_gone,
+                )
+            };
             let first = take(false).await.unwrap();
             let _second = take(false).await.unwrap();
             let mut third = std::pin::pin!(take(false));

@@ -42,7 +42,7 @@ async fn measure_txn<'r>(
     if !txn.is_serializable() {
         gate.linearizable().await.map_err(Status::from)?;
     }
-    let _room = responder.room().await;
+    let _slot = responder.response_slot().await;
     yield_to_requests().await;
     let read = PinnedRead::new(gate);
     authorize(gate, context, &read, &Need::of_txn(txn)).await?;

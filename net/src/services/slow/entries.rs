@@ -7,22 +7,22 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 /// Tells of an entry that was being applied for longer than `--warning-apply-duration`.
-pub(crate) fn tell_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
+pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
     if took <= limit {
         return;
     }
     metrics::count(Count::SlowApplies, 1);
-    let mut shown = String::new();
+    let mut text = String::new();
     if let Ok(command) = Command::parse(command) {
-        body(&command.body, &mut shown);
+        body(&command.body, &mut text);
     }
-    shown.truncate(shown.floor_char_boundary(CONTENT_BYTES));
+    text.truncate(text.floor_char_boundary(CONTENT_BYTES));
     crate::warn!(
         "apply request took too long",
         "took" => took,
         "expected-duration" => limit,
         "prefix" => "",
-        "request" => shown.trim_end(),
+        "request" => text.trim_end(),
         "response" => "",
     );
 }
@@ -30,16 +30,20 @@ pub(crate) fn tell_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
 /// The text of a command. Of users and roles it says nothing.
 fn body(body: &Body<'_>, to: &mut String) {
     match body {
-        Body::Put(it) => within("put", it, put, to),
-        Body::DeleteRange(it) => within("delete_range", it, delete, to),
-        Body::Txn(it) => within("txn", it, txn, to),
-        Body::Compact(it) => within("compaction", &it.revision, revision, to),
-        Body::LeaseGrant(it) => {
+        Body::Put(request) => within("put", request, put, to),
+        Body::DeleteRange(request) => within("delete_range", request, delete, to),
+        Body::Txn(request) => within("txn", request, txn, to),
+        Body::Compact(request) => within("compaction", &request.revision, revision, to),
+        Body::LeaseGrant(request) => {
             // Writing to a string cannot fail.
-            let _ = write!(to, "lease_grant:<ttl:{}-second id:{:016x}> ", it.ttl, it.id);
+            let _ = write!(
+                to,
+                "lease_grant:<ttl:{}-second id:{:016x}> ",
+                request.ttl, request.id
+            );
         }
-        Body::LeaseRevoke(it) => {
-            let _ = write!(to, "lease_revoke:<id:{:016x}> ", it.id);
+        Body::LeaseRevoke(request) => {
+            let _ = write!(to, "lease_revoke:<id:{:016x}> ", request.id);
         }
         Body::Auth(_) => to.push_str("auth"),
         Body::Alarm(_) => to.push_str("alarm"),
@@ -88,17 +92,17 @@ fn txn(txn: &Txn<'_>, to: &mut String) {
             if to.len() > CONTENT_BYTES {
                 return;
             }
-            within(name, operation, one, to);
+            within(name, operation, write_operation, to);
         }
     }
 }
 
-fn one(operation: &Operation<'_>, to: &mut String) {
+fn write_operation(operation: &Operation<'_>, to: &mut String) {
     match operation {
-        Operation::Range(it) => within("request_range", it, range, to),
-        Operation::Put(it) => within("request_put", it, put, to),
-        Operation::DeleteRange(it) => within("request_delete_range", it, delete, to),
-        Operation::Txn(it) => within("request_txn", it, txn, to),
+        Operation::Range(request) => within("request_range", request, range, to),
+        Operation::Put(request) => within("request_put", request, put, to),
+        Operation::DeleteRange(request) => within("request_delete_range", request, delete, to),
+        Operation::Txn(request) => within("request_txn", request, txn, to),
         Operation::Unset => {}
     }
 }
@@ -128,11 +132,11 @@ mod tests {
             failure: vec![Operation::DeleteRange(delete)],
             ..Txn::default()
         };
-        let mut shown = String::new();
-        body(&Body::Txn(outer), &mut shown);
+        let mut text = String::new();
+        body(&Body::Txn(outer), &mut text);
         let inner = "request_txn:<success:<request_put:<key:\"k\" value_size:6>>>";
         let other = "request_delete_range:<key:\"a\" range_end:\"\\x00\">";
         let expected = format!("txn:<success:<{inner}> failure:<{other}>> ");
-        assert_eq!(shown, expected);
+        assert_eq!(text, expected);
     }
 }

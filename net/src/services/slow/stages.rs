@@ -19,7 +19,7 @@ fn steps(
 ) -> Option<(&'static str, Vec<String>)> {
     // What its stages do not say of the time: a write waits for a quorum, a read for its turn.
     let (operation, rest) = match path {
-        kv_methods::RANGE => ("range", "wait for a turn, and send"),
+        kv_methods::RANGE => ("range", "queue and send the response"),
         kv_methods::PUT => ("put", "agreement among raft nodes"),
         kv_methods::DELETE_RANGE => ("delete_range", "agreement among raft nodes"),
         kv_methods::TXN => ("transaction", "agreement among raft nodes"),
@@ -33,7 +33,7 @@ fn steps(
 }
 
 /// Tells where the time of a request went, if it is one for keys.
-pub(super) fn tell(call: &SlowCall<'_>, stats: &Stats) {
+pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats) {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
     let Some((operation, steps)) = steps(call.context.path(), call.took, call.stages) else {
         return;
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_is_told_by_stages() {
+    fn the_duration_is_split_into_stages() {
         let took = Duration::from_millis(150);
         let stages = [("apply the request", Duration::from_millis(30))];
         let (operation, steps) = steps(kv_methods::PUT, took, &stages).unwrap();

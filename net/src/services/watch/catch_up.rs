@@ -54,7 +54,7 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
                 deliveries: &mut deliveries,
                 view,
                 lacks_previous: &mut lacks_previous,
-                concerned: Vec::new(),
+                matched: Vec::new(),
                 previous: Vec::new(),
                 cost: 0,
             };
@@ -105,7 +105,7 @@ struct Gatherer<'a, 'v> {
     view: &'a ReadView<'v>,
     /// The event whose previous value needs pages.
     lacks_previous: &'a mut Option<Revision>,
-    concerned: Vec<&'a Member>,
+    matched: Vec<&'a Member>,
     previous: Vec<u8>,
     cost: usize,
 }
@@ -117,22 +117,22 @@ impl Observer for Gatherer<'_, '_> {
 
     fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
         let catch_up = self.catch_up;
-        self.concerned.clear();
+        self.matched.clear();
         catch_up.index.find(event.key, |place| {
             let member = &catch_up.members[place];
             self.cost += DELIVERY_COST;
             if event.revision.main >= member.next_revision && member.options.passes(event) {
-                self.concerned.push(member);
+                self.matched.push(member);
             }
         });
         // Read before any watcher has the event: if pages are missing, the event comes again.
         self.previous.clear();
-        if self.concerned.iter().any(|member| member.options.prev_kv) {
+        if self.matched.iter().any(|member| member.options.prev_kv) {
             read_previous(self.view, event, &mut self.previous)
                 .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
         }
         self.cost += event.message.len() + self.previous.len();
-        for member in &self.concerned {
+        for member in &self.matched {
             self.deliveries
                 .add(member.number, member.options, event, &self.previous);
         }

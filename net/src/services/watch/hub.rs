@@ -95,7 +95,7 @@ pub(crate) struct Hub {
     /// The memory of the watchers.
     charge: RefCell<Charge>,
     /// The ring has new events, or a watcher starts in the past.
-    news: Signal,
+    wakeup: Signal,
     progress_interval: Duration,
     fragment_bytes: usize,
 }
@@ -108,7 +108,7 @@ impl Hub {
             gate,
             state: RefCell::default(),
             charge: RefCell::new(budget().watchers.charge()),
-            news: Signal::default(),
+            wakeup: Signal::default(),
             progress_interval,
             fragment_bytes,
         })
@@ -143,7 +143,7 @@ impl Hub {
         state.closed.push(stream.watchers.into_values());
         drop(state);
         if self.remove_closed() {
-            self.news.raise();
+            self.wakeup.raise();
         }
     }
 
@@ -183,9 +183,9 @@ impl Hub {
         if is_client && budget().watchers.is_exhausted() {
             return Ok(Creation::TooMany);
         }
-        let current = self.count_in(state)?;
+        let current = self.register_watcher(state)?;
         let Some(open) = state.streams.get_mut(&stream) else {
-            unreachable!("it was there just now");
+            unreachable!("the stream was looked up above");
         };
         let id = if id == 0 { free_id(open) } else { id };
         let next_revision = if start <= 0 { current + 1 } else { start };
@@ -201,7 +201,7 @@ impl Hub {
             state.lagging.insert(stream, number);
         }
         if !live || options.progress_notify {
-            self.news.raise();
+            self.wakeup.raise();
         }
         let response = pb::WatchResponse {
             header: Some(self.gate.header(current)),
@@ -219,7 +219,7 @@ impl Hub {
             start,
             next_revision,
             live,
-            told: begun,
+            last_sent: begun,
         };
         state.watchers.insert(number, Box::new(watcher));
         self.count_memory(state);
@@ -228,7 +228,7 @@ impl Hub {
     }
 
     /// Has the ring keep events for one more watcher, and answers the revision after which it begins if it begins now.
-    fn count_in(&self, state: &mut HubState) -> Result<i64, Stop> {
+    fn register_watcher(&self, state: &mut HubState) -> Result<i64, Stop> {
         let begins = state.watchers.is_empty();
         self.gate.events.add_watcher();
         if begins {
@@ -280,7 +280,7 @@ impl Hub {
                 cursor: self.gate.events.next(),
                 answered: Rc::clone(&answered),
             });
-        self.news.raise();
+        self.wakeup.raise();
         answered.wait().await;
     }
 
@@ -364,13 +364,14 @@ impl Hub {
             let Some(watcher) = state.watchers.get_mut(number) else {
                 continue;
             };
-            let is_quiet = now.saturating_duration_since(watcher.told) >= self.progress_interval;
+            let is_quiet =
+                now.saturating_duration_since(watcher.last_sent) >= self.progress_interval;
             if is_quiet
                 && watcher.is_at(state.revision)
                 && let Some(stream) = state.streams.get(&watcher.stream)
                 && !stream.sink.is_full()
             {
-                watcher.told = now;
+                watcher.last_sent = now;
                 has_notified = true;
                 send(&stream.sink, &self.progress(watcher.id, state.revision));
             }
@@ -382,8 +383,8 @@ impl Hub {
     }
 
     /// How the hub is woken.
-    pub(crate) fn news(&self) -> &Signal {
-        &self.news
+    pub(crate) fn wakeup(&self) -> &Signal {
+        &self.wakeup
     }
 
     /// Whether time alone may give the hub something to do.
@@ -400,7 +401,7 @@ impl Hub {
     /// A stream accepts events again.
     pub(super) fn resume(&self, stream: u64) {
         if self.state.borrow().lagging.has_stream(stream) {
-            self.news.raise();
+            self.wakeup.raise();
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 const REVISION: i64 = 1234;
 
 /// A store at a revision, none of whose pages are in memory.
-fn store_at_rest(disk: &mut FileDisk, path: &Path) -> Store {
+fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
     create_page_file(disk, path, [1, 2]).unwrap();
     let source = MappedSource::open(path, 64 << 20).unwrap();
     let options = StoreOptions {
@@ -85,18 +85,21 @@ fn hub(store: &Store) -> Rc<Hub> {
 /// After a checkpoint the page that names the revision may not be in memory. A watch of what comes from now on must not
 /// begin in the past then.
 #[test]
-fn a_watch_waits_for_the_page_that_says_where_now_is() {
+fn a_new_watch_waits_for_the_page_with_the_current_revision() {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::for_this_host().unwrap();
-    let store = store_at_rest(&mut disk, &folder.path().join("pages"));
+    let store = cold_store(&mut disk, &folder.path().join("pages"));
     let hub = hub(&store);
     let mut state = hub.state.borrow_mut();
-    let Err(Stop::NeedPages(faults)) = hub.count_in(&mut state) else {
-        panic!("the page is in memory");
+    let Err(Stop::NeedPages(faults)) = hub.register_watcher(&mut state) else {
+        panic!("the page must not be in memory");
     };
-    assert!(!hub.gate.events.is_watched(), "nobody watches yet");
+    assert!(
+        !hub.gate.events.is_watched(),
+        "no watcher may be registered yet"
+    );
     store.space().bring_in(&faults).unwrap();
-    assert_eq!(hub.count_in(&mut state).unwrap(), REVISION);
+    assert_eq!(hub.register_watcher(&mut state).unwrap(), REVISION);
     assert_eq!(state.revision, REVISION);
     assert!(hub.gate.events.is_watched());
 }

@@ -2,21 +2,21 @@
 
 mod catch_up;
 mod deliveries;
-mod following;
-mod hand_over;
 mod hub;
 mod index;
+mod internal;
 mod lagging;
 mod numbered;
 mod outbox;
 mod previous;
 mod response;
+mod send_timer;
 mod streamed;
 mod watcher;
 
-pub(crate) use following::Following;
 pub(crate) use hub::Hub;
 pub(crate) use index::Watched;
+pub(crate) use internal::InternalWatch;
 
 use super::kv::{check_leader, with_leader};
 use super::watch_guard::WatchGuard;
@@ -50,10 +50,10 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
     router.streaming(watch_methods::WATCH, move |context, requests, sink| {
         let hub = Rc::clone(&hub);
         async move {
-            let (watching, asks) = (Rc::clone(&hub), context.clone());
+            let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
             let guard = WatchGuard::new(hub.gate(), &context);
             let stream = guard.protect(serve(hub, context, &guard, requests, sink));
-            with_leader(watching.gate(), &asks, stream).await
+            with_leader(guard_hub.gate(), &guard_context, stream).await
         }
     });
 }
@@ -81,10 +81,10 @@ async fn deliver(hub: &Hub) {
             let tick = async {
                 reactor::sleep(TICK).await;
             };
-            future::or(hub.news().wait(), tick).await;
+            future::or(hub.wakeup().wait(), tick).await;
         } else {
             // An idle server sleeps.
-            hub.news().wait().await;
+            hub.wakeup().wait().await;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Where the messages of a watch stream go.
 
-use super::following::Inbox;
+use super::internal::Inbox;
 use super::response::Head;
 use super::streamed::StreamedEvents;
 use crate::budget::budget;

@@ -41,7 +41,7 @@ pub(super) struct Watcher {
     /// It is given events as they come.
     pub(super) live: bool,
     /// When it last was told something.
-    pub(super) told: Instant,
+    pub(super) last_sent: Instant,
 }
 
 impl Watcher {

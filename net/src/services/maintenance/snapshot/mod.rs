@@ -30,10 +30,10 @@ const SLICE: u32 = 512;
 const PIECE_BYTES: usize = 32 * 1024;
 
 /// A client that takes nothing for so long is gone: the pages of its snapshot cannot be used again meanwhile.
-const PATIENCE: Duration = Duration::from_secs(120);
+const SEND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Snapshots that are taken at the same time, for that reason too. Further ones wait.
-const AT_ONCE: u32 = 3;
+const MAX_CONCURRENT: u32 = 3;
 
 /// Registers the method.
 pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
@@ -54,8 +54,8 @@ async fn snapshot(
     let _: pb::SnapshotRequest = decode(requests.single().await?)?;
     let _permit = Permit::take(
         &gate.published,
-        |it| &it.snapshots,
-        AT_ONCE,
+        |published| &published.snapshots,
+        MAX_CONCURRENT,
         || sink.is_closed(),
     )
     .await?;
@@ -66,25 +66,25 @@ async fn snapshot(
     let version = version.unwrap_or(Version::NEWEST);
     let mut source = Source::new(gate.store());
     let layout = source.measure(&sink, version).await?;
-    let mut sending = Sending::new(sink, layout.bytes(), version);
+    let mut sender = Sender::new(sink, layout.bytes(), version);
     let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));
     loop {
-        let is_whole = source.go_on(&mut contents, &mut writer).await?;
-        if is_whole {
-            writer.finish().map_err(broken)?;
+        let is_complete = source.step(&mut contents, &mut writer).await?;
+        if is_complete {
+            writer.finish().map_err(internal_error)?;
         }
-        if is_whole || writer.ready() >= PIECE_BYTES {
-            sending.send(writer.take(), is_whole).await?;
+        if is_complete || writer.ready() >= PIECE_BYTES {
+            sender.send(writer.take(), is_complete).await?;
         }
-        if is_whole {
-            sending.finish().await?;
+        if is_complete {
+            sender.finish().await?;
             observe(Time::Snapshot, begun.elapsed());
             return Ok(());
         }
     }
 }
 
-fn broken(error: reeve_bbolt::WriteError) -> Status {
+fn internal_error(error: reeve_bbolt::WriteError) -> Status {
     Status::internal(error.to_string())
 }
 
@@ -103,16 +103,16 @@ impl Source {
     /// The first pass, over lengths alone.
     async fn measure(&mut self, sink: &ResponseSink, version: Version) -> Result<Layout, Status> {
         let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false, version));
-        while !self.go_on(&mut contents, &mut writer).await? {
+        while !self.step(&mut contents, &mut writer).await? {
             if sink.is_closed() {
                 return Err(Status::canceled());
             }
         }
-        writer.finish().map_err(broken)
+        writer.finish().map_err(internal_error)
     }
 
     /// One slice; true at the end.
-    async fn go_on(
+    async fn step(
         &mut self,
         contents: &mut Contents,
         writer: &mut FileWriter,
@@ -121,7 +121,7 @@ impl Source {
             Some(view) => contents.step(&view, writer, &mut Budget::new(SLICE), PIECE_BYTES),
             None => {
                 return Err(Status::internal(
-                    "the snapshot took too long: its pages were given up",
+                    "the snapshot took too long: its pinned pages were released",
                 ));
             }
         };
@@ -135,13 +135,13 @@ impl Source {
                 self.store.resolve(stop).await?;
                 Ok(false)
             }
-            Err(Halt::Write(error)) => Err(broken(error)),
+            Err(Halt::Write(error)) => Err(internal_error(error)),
         }
     }
 }
 
 /// The messages on their way.
-struct Sending {
+struct Sender {
     sink: ResponseSink,
     digest: Context,
     /// Bytes of the file that no message has yet.
@@ -150,9 +150,9 @@ struct Sending {
     version: Version,
 }
 
-impl Sending {
+impl Sender {
     fn new(sink: ResponseSink, bytes: u64, version: Version) -> Self {
-        Sending {
+        Sender {
             version,
             sink,
             digest: Context::new(&SHA256),
@@ -189,17 +189,17 @@ impl Sending {
             version: self.version.to_string(),
         };
         let message = Bytes::from(message.encode_to_vec());
-        let taken = async {
+        let sent = async {
             self.sink
                 .send(message)
                 .await
                 .map_err(|_| Status::canceled())
         };
-        let patience = async {
-            reactor::sleep(PATIENCE).await;
-            let text = "the client takes nothing of the snapshot";
+        let timeout = async {
+            reactor::sleep(SEND_TIMEOUT).await;
+            let text = "timed out waiting for the client to read the snapshot";
             Err(Status::new(Code::DeadlineExceeded, text))
         };
-        taken.or(patience).await
+        sent.or(timeout).await
     }
 }

@@ -4,10 +4,10 @@ use super::{Hub, HubState, Stream, WATCHERS_PER_SLICE, send};
 use crate::reactor::yield_if_needed;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::watch::deliveries::{Batch, Deliveries};
-use crate::services::watch::hand_over::HandOver;
 use crate::services::watch::index::{WatcherIndex, WatcherNumber};
 use crate::services::watch::outbox::Sink;
 use crate::services::watch::response::Head;
+use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::streamed::StreamedEvents;
 use crate::services::watch::watcher::WatchOptions;
 use reeve_api::etcdserverpb as pb;
@@ -93,13 +93,13 @@ impl Hub {
         let revision = self.state.borrow().revision.max(scanned.next - 1);
         let head = Rc::new(Head::new(self.gate.header(revision)));
         for members in catch_up.members.chunks(WATCHERS_PER_SLICE) {
-            let mut hand_over = HandOver::begin();
+            let mut send_timer = SendTimer::begin();
             for member in members {
                 let batch = batches.remove(&member.number);
                 let state = &mut *self.state.borrow_mut();
-                state.advance(member.number, batch, &scanned, &head, &mut hand_over);
+                state.advance(member.number, batch, &scanned, &head, &mut send_timer);
             }
-            hand_over.end();
+            send_timer.end();
             yield_if_needed().await;
         }
     }
@@ -155,7 +155,7 @@ impl HubState {
         batch: Option<Batch>,
         scanned: &Scanned,
         head: &Rc<Head>,
-        hand_over: &mut HandOver,
+        send_timer: &mut SendTimer,
     ) {
         let Some(watcher) = self.watchers.get_mut(&number) else {
             return;
@@ -164,8 +164,8 @@ impl HubState {
             return;
         };
         if let Some(batch) = batch {
-            hand_over.note(batch.count);
-            watcher.told = hand_over.begun;
+            send_timer.note(batch.count);
+            watcher.last_sent = send_timer.begun;
             match sink {
                 Sink::Client(outbox) if scanned.deliveries.has_overflowed() => {
                     outbox.stream(StreamedEvents {

@@ -9,11 +9,11 @@ use crate::budget::budget;
 use crate::reactor::yield_if_needed;
 use crate::sequencer::{EventBatch, Failure};
 use crate::services::watch::deliveries::STRICT_BYTES;
-use crate::services::watch::hand_over::HandOver;
 use crate::services::watch::index::WatcherNumber;
 use crate::services::watch::outbox::Sink;
 use crate::services::watch::previous::{Prefetcher, read_previous};
 use crate::services::watch::response::{Head, event_length, put_event};
+use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
 use reeve_engine::mvcc::Event;
 
@@ -25,7 +25,7 @@ const BATCHES_AT_ONCE: usize = 64;
 pub(in super::super) struct Scratch {
     pub(in super::super) prefetcher: Prefetcher,
     /// The live watchers that want the present event.
-    concerned: Vec<(WatcherNumber, WatchOptions)>,
+    matched: Vec<(WatcherNumber, WatchOptions)>,
     /// Its encoded `prev_kv` field, if one of them wants that.
     previous: Vec<u8>,
 }
@@ -53,8 +53,8 @@ impl Hub {
             self.answer_progress_requests(state);
         }
         self.answer_progress_requests(&mut self.state.borrow_mut());
-        scratch.concerned.clear();
-        scratch.concerned.shrink_to(WATCHERS_PER_SLICE);
+        scratch.matched.clear();
+        scratch.matched.shrink_to(WATCHERS_PER_SLICE);
         scratch.previous.clear();
         scratch.previous.shrink_to(STRICT_BYTES);
         is_full
@@ -96,12 +96,12 @@ impl Hub {
     /// Finds the watchers of an event, and reads its previous value if one of them wants that.
     async fn prepare(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Undeliverable> {
         yield_if_needed().await;
-        scratch.concerned.clear();
+        scratch.matched.clear();
         scratch.previous.clear();
-        let add = |state: &HubState, concerned: &mut Vec<_>, number| {
+        let add = |state: &HubState, matched: &mut Vec<_>, number| {
             let watcher = state.watchers.get(&number);
             let watcher = watcher.filter(|watcher| watcher.live && watcher.wants(event));
-            concerned.extend(watcher.map(|watcher| (number, watcher.options)));
+            matched.extend(watcher.map(|watcher| (number, watcher.options)));
         };
         let (mut found, mut later) = (0, Vec::new());
         {
@@ -109,7 +109,7 @@ impl Hub {
             state.index.find(event.key, |number| {
                 found += 1;
                 if found <= WATCHERS_PER_SLICE {
-                    add(&state, &mut scratch.concerned, number);
+                    add(&state, &mut scratch.matched, number);
                 } else {
                     later.push(number);
                 }
@@ -117,11 +117,11 @@ impl Hub {
         }
         for numbers in later.chunks(WATCHERS_PER_SLICE) {
             for &number in numbers {
-                add(&self.state.borrow(), &mut scratch.concerned, number);
+                add(&self.state.borrow(), &mut scratch.matched, number);
             }
             yield_if_needed().await;
         }
-        if scratch.concerned.iter().any(|(_, options)| options.prev_kv) {
+        if scratch.matched.iter().any(|(_, options)| options.prev_kv) {
             self.read_previous(event, scratch)
                 .await
                 .map_err(|_| Undeliverable)?;
@@ -151,7 +151,7 @@ impl Hub {
         scratch: &mut Scratch,
     ) -> Result<(), Undeliverable> {
         self.prepare(event, scratch).await?;
-        if scratch.concerned.is_empty() {
+        if scratch.matched.is_empty() {
             return Ok(());
         }
         let pool = &budget().responses;
@@ -161,17 +161,17 @@ impl Hub {
         let head = Head::new(self.gate.header(revision));
         // Without and with `prev_kv`.
         let mut encoded = [None, None];
-        for (slice, watchers) in scratch.concerned.chunks(WATCHERS_PER_SLICE).enumerate() {
+        for (slice, watchers) in scratch.matched.chunks(WATCHERS_PER_SLICE).enumerate() {
             if slice > 0 {
                 yield_if_needed().await;
             }
             let state = &mut *self.state.borrow_mut();
-            let mut hand_over = HandOver::begin();
+            let mut send_timer = SendTimer::begin();
             for &(number, options) in watchers {
                 if !fits {
                     state.lag(number, revision);
                 } else if let Some((watcher, sink)) =
-                    state.accept_live(number, revision, 1, &mut hand_over)
+                    state.accept_live(number, revision, 1, &mut send_timer)
                 {
                     let shared = encoded[usize::from(options.prev_kv)].get_or_insert_with(|| {
                         let previous = if options.prev_kv {
@@ -186,7 +186,7 @@ impl Hub {
                     sink.push_events(&head, watcher.id, false, std::slice::from_ref(shared));
                 }
             }
-            hand_over.end();
+            send_timer.end();
         }
         Ok(())
     }
@@ -200,10 +200,10 @@ impl Hub {
         let mut deliveries = self.deliveries();
         for event in events {
             self.prepare(&event, scratch).await?;
-            if scratch.concerned.len().max(deliveries.watchers()) > WATCHERS_PER_SCAN {
+            if scratch.matched.len().max(deliveries.watchers()) > WATCHERS_PER_SCAN {
                 return Err(Undeliverable);
             }
-            for &(number, options) in &scratch.concerned {
+            for &(number, options) in &scratch.matched {
                 deliveries.add(number, options, &event, &scratch.previous);
             }
             deliveries.check_budget();
@@ -214,18 +214,18 @@ impl Hub {
         let head = Head::new(self.gate.header(revision));
         let mut batches = deliveries.finish().into_iter().peekable();
         while batches.peek().is_some() {
-            let mut hand_over = HandOver::begin();
+            let mut send_timer = SendTimer::begin();
             for (number, batch) in batches.by_ref().take(WATCHERS_PER_SLICE) {
                 let state = &mut *self.state.borrow_mut();
                 if let Some((watcher, sink)) =
-                    state.accept_live(number, revision, batch.count, &mut hand_over)
+                    state.accept_live(number, revision, batch.count, &mut send_timer)
                 {
                     deliveries.messages(batch, |part, events| {
                         sink.push_events(&head, watcher.id, part.is_fragment, events)
                     });
                 }
             }
-            hand_over.end();
+            send_timer.end();
             yield_if_needed().await;
         }
         Ok(())
@@ -251,7 +251,7 @@ impl HubState {
         number: WatcherNumber,
         revision: i64,
         count: u64,
-        hand_over: &mut HandOver,
+        send_timer: &mut SendTimer,
     ) -> Option<(&Watcher, &Sink)> {
         let watcher = self.watchers.get_mut(&number)?;
         let sink = &self.streams.get(&watcher.stream)?.sink;
@@ -261,9 +261,9 @@ impl HubState {
             sink.wake_hub_when_read();
             return None;
         }
-        hand_over.note(count);
+        send_timer.note(count);
         watcher.next_revision = revision + 1;
-        watcher.told = hand_over.begun;
+        watcher.last_sent = send_timer.begun;
         Some((&**watcher, sink))
     }
 

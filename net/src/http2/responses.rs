@@ -29,7 +29,7 @@ impl Calls {
         }
         if matches!(call.purpose, Purpose::Plain { .. }) {
             // What ends a call of gRPC would look like a success here.
-            return self.break_off(id);
+            return self.reset_stream(id);
         }
         match outcome {
             Ok(None) => call.outgoing.end = Some(End::Success),
@@ -60,7 +60,7 @@ impl Calls {
         };
         if matches!(call.purpose, Purpose::Plain { .. }) {
             // It has no trailers that could say so.
-            return self.break_off(id);
+            return self.reset_stream(id);
         }
         let rest = call.outgoing.rest_of_message();
         let is_late = status.code == Code::DeadlineExceeded;
@@ -75,7 +75,7 @@ impl Calls {
             let _ = self.connection.reset(id, code);
             return self.remove(id);
         }
-        call.outgoing.drop_unbegun();
+        call.outgoing.drop_unstarted();
         call.outgoing.end = Some(End::Failure(status));
         self.pump(id);
     }
@@ -101,7 +101,7 @@ impl Calls {
     }
 
     /// Answers a request that is not gRPC, once it is complete.
-    pub(super) fn answer_refused(&mut self, id: CallId) {
+    pub(super) fn send_refusal(&mut self, id: CallId) {
         let Some(call) = self.table.get(id) else {
             return;
         };
@@ -188,7 +188,7 @@ impl Calls {
     /// It is the turn of a call that had to wait.
     pub(super) fn continue_sending(&mut self, id: CallId) {
         if let Some(call) = self.table.get(id) {
-            call.outgoing.in_line = false;
+            call.outgoing.is_queued = false;
             call.wake_space();
             self.pump(id);
         }
@@ -199,7 +199,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if call.outgoing.unsent > 0 && !call.outgoing.in_line {
+        if call.outgoing.unsent > 0 && !call.outgoing.is_queued {
             if send_queued(&mut self.connection, call).is_err() {
                 return self.remove(id);
             }
@@ -291,6 +291,6 @@ fn send_queued(
     let plain = matches!(outgoing.end, Some(End::Plain));
     let sent = connection.send_pieces(call.id, &mut outgoing.queue, plain)?;
     outgoing.note_sent(sent);
-    outgoing.in_line = outgoing.unsent > 0;
+    outgoing.is_queued = outgoing.unsent > 0;
     Ok(())
 }

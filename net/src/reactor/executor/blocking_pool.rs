@@ -11,10 +11,10 @@ use std::thread::Builder;
 type Work = Box<dyn FnOnce() + Send>;
 
 /// They begin when they are needed, and end with the executor.
-pub(super) struct Helpers {
+pub(super) struct BlockingPool {
     shared: Arc<Shared>,
     limit: usize,
-    begun: Cell<usize>,
+    started: Cell<usize>,
 }
 
 #[derive(Default)]
@@ -27,51 +27,51 @@ struct Shared {
 struct Queue {
     waiting: VecDeque<Work>,
     idle: usize,
-    is_over: bool,
+    is_stopped: bool,
 }
 
-impl Helpers {
+impl BlockingPool {
     pub(super) fn new(limit: usize) -> Self {
-        Helpers {
+        BlockingPool {
             shared: Arc::default(),
             limit,
-            begun: Cell::new(0),
+            started: Cell::new(0),
         }
     }
 
     /// Has one of them do this. It is done even if nobody waits for it any more.
-    pub(super) fn ask<T, W>(&self, work: W) -> impl Future<Output = T> + use<T, W>
+    pub(super) fn spawn<T, W>(&self, work: W) -> impl Future<Output = T> + use<T, W>
     where
         T: Send + 'static,
         W: FnOnce() -> T + Send + 'static,
     {
         let reply = Arc::new(ThreadReply::default());
         let theirs = Arc::clone(&reply);
-        self.give(Box::new(move || {
+        self.submit(Box::new(move || {
             theirs.give(catch_unwind(AssertUnwindSafe(work)));
         }));
         async move {
             match reply.wait().await {
                 Ok(done) => done,
                 // A panic of this thread, too: what ends the process looks at those of reactors.
-                Err(_) => panic!("what was done in place of this reactor has panicked"),
+                Err(_) => panic!("a blocking task of this reactor has panicked"),
             }
         }
     }
 
-    fn give(&self, work: Work) {
+    fn submit(&self, work: Work) {
         let mut queue = guard(&self.shared.queue);
         queue.waiting.push_back(work);
-        let is_short = queue.waiting.len() > queue.idle;
+        let needs_thread = queue.waiting.len() > queue.idle;
         drop(queue);
         self.shared.work.notify_one();
-        if is_short && self.begun.get() < self.limit {
+        if needs_thread && self.started.get() < self.limit {
             let shared = Arc::clone(&self.shared);
             let thread = Builder::new().name("blocking".to_owned());
             match thread.spawn(move || shared.serve()) {
-                Ok(_) => self.begun.set(self.begun.get() + 1),
+                Ok(_) => self.started.set(self.started.get() + 1),
                 // Better late than never.
-                Err(_) if self.begun.get() == 0 => self.shared.serve_once(),
+                Err(_) if self.started.get() == 0 => self.shared.serve_once(),
                 Err(_) => {}
             }
         }
@@ -81,7 +81,7 @@ impl Helpers {
 impl Shared {
     fn serve(&self) {
         let mut queue = guard(&self.queue);
-        while !queue.is_over {
+        while !queue.is_stopped {
             match queue.waiting.pop_front() {
                 Some(work) => {
                     drop(queue);
@@ -108,10 +108,10 @@ impl Shared {
     }
 }
 
-impl Drop for Helpers {
+impl Drop for BlockingPool {
     /// What one of them does at this moment may take any time.
     fn drop(&mut self) {
-        guard(&self.shared.queue).is_over = true;
+        guard(&self.shared.queue).is_stopped = true;
         self.shared.work.notify_all();
     }
 }

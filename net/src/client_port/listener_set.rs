@@ -16,24 +16,24 @@ const RESERVED_DESCRIPTORS: u64 = 150;
 /// The listeners and the mailboxes of the reactors that serve clients, made before the reactors start; each reactor takes
 /// its part.
 #[derive(Debug)]
-pub struct Reception {
-    parts: Mutex<Vec<Option<ReceptionPart>>>,
+pub struct ListenerSet {
+    parts: Mutex<Vec<Option<ReactorListeners>>>,
 }
 
 /// What one reactor does for the reception.
 #[derive(Debug, Default)]
-pub struct ReceptionPart {
+pub struct ReactorListeners {
     arrivals: Option<MailboxReceiver<Arrival>>,
     listeners: Vec<(UrlListener, Placement)>,
 }
 
-impl Reception {
+impl ListenerSet {
     /// A reception for `reactors` reactors in a process that may open `descriptors` files. The first reactor that serves
     /// clients accepts for all of them.
-    pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> Reception {
+    pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> ListenerSet {
         let serving = client_reactors(reactors);
-        let mut parts: Vec<ReceptionPart> = Vec::new();
-        parts.resize_with(reactors, ReceptionPart::default);
+        let mut parts: Vec<ReactorListeners> = Vec::new();
+        parts.resize_with(reactors, ReactorListeners::default);
         let mut senders = Vec::new();
         for part in &mut parts[serving.clone()] {
             let (sender, receiver) = mailbox(Capacity {
@@ -50,13 +50,13 @@ impl Reception {
             .into_iter()
             .map(|listener| (listener, placement.clone()))
             .collect();
-        Reception {
+        ListenerSet {
             parts: Mutex::new(parts.into_iter().map(Some).collect()),
         }
     }
 
     /// The part of a reactor; once only.
-    pub fn take(&self, reactor: usize) -> Option<ReceptionPart> {
+    pub fn take(&self, reactor: usize) -> Option<ReactorListeners> {
         // A thread that panicked cannot have left the list half changed.
         let mut parts = self
             .parts
@@ -68,11 +68,11 @@ impl Reception {
 
 /// The accepting tasks and the serving task of one reactor. They end when this is dropped.
 #[derive(Debug)]
-pub struct Receiving {
+pub struct ListenerTasks {
     tasks: Vec<reactor::Task<()>>,
 }
 
-impl Receiving {
+impl ListenerTasks {
     /// Takes no more connections: closes the listeners of this reactor.
     pub async fn close(self) {
         for task in self.tasks {
@@ -81,14 +81,14 @@ impl Receiving {
     }
 }
 
-impl ReceptionPart {
+impl ReactorListeners {
     /// Whether this reactor serves clients.
     pub fn serves_clients(&self) -> bool {
         self.arrivals.is_some()
     }
 
     /// Begins to accept and to serve, on the executor of this thread.
-    pub fn start(self, server: &Rc<Server>) -> Receiving {
+    pub fn start(self, server: &Rc<Server>) -> ListenerTasks {
         let mut tasks = Vec::new();
         let addresses = self
             .listeners
@@ -109,6 +109,6 @@ impl ReceptionPart {
         if let Some(arrivals) = self.arrivals {
             tasks.push(reactor::spawn(Rc::clone(server).run(arrivals)));
         }
-        Receiving { tasks }
+        ListenerTasks { tasks }
     }
 }

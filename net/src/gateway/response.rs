@@ -1,9 +1,9 @@
 //! What the client gets: messages as JSON, failures as a code and a text with an HTTP status.
 
-use super::call::{Answer, AnswerReceiver};
+use super::call::{ResponseEvent, ResponseReceiver};
 use super::json::{JsonWriter, to_json, write_text};
 use crate::grpc::{Code, Status};
-use crate::http::{BrokenOff, Response};
+use crate::http::{BodyAborted, Response};
 use futures_lite::Stream;
 use reeve_api::schema::Message;
 use std::future::poll_fn;
@@ -16,19 +16,23 @@ const JSON: &str = "application/json";
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The answer of a method with one response.
-pub(super) async fn single(taker: AnswerReceiver, shape: &'static Message) -> Response {
-    let length = match poll_fn(|cx| taker.poll_next(cx)).await {
-        Answer::Begin(length) => length,
-        Answer::End(Err(status)) => return failure(&status),
-        other => return failure(&Status::internal(format!("no answer, but {other:?}"))),
+pub(super) async fn single(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
+    let length = match poll_fn(|cx| receiver.poll_next(cx)).await {
+        ResponseEvent::Begin(length) => length,
+        ResponseEvent::End(Err(status)) => return failure(&status),
+        other => {
+            return failure(&Status::internal(format!(
+                "expected a response, got {other:?}"
+            )));
+        }
     };
-    if let Some(message) = taker.take_last(length) {
-        return match to_json(&message, shape) {
+    if let Some(message) = receiver.take_last(length) {
+        return match to_json(&message, descriptor) {
             Ok(text) => success(Response::new(200, JSON, text)),
             Err(error) => failure(&Status::internal(error.to_string())),
         };
     }
-    let pieces = Messages::new(taker, shape, length, false);
+    let pieces = Messages::new(receiver, descriptor, length, false);
     success(Response::stream(200, JSON, Box::pin(pieces)))
 }
 
@@ -38,13 +42,13 @@ fn success(response: Response) -> Response {
 }
 
 /// The answer of a method with any number of responses, each on a line of its own.
-pub(super) async fn stream(taker: AnswerReceiver, shape: &'static Message) -> Response {
-    match poll_fn(|cx| taker.poll_next(cx)).await {
-        Answer::Begin(length) => {
-            let pieces = Messages::new(taker, shape, length, true);
+pub(super) async fn stream(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
+    match poll_fn(|cx| receiver.poll_next(cx)).await {
+        ResponseEvent::Begin(length) => {
+            let pieces = Messages::new(receiver, descriptor, length, true);
             success(Response::endless(JSON, Box::pin(pieces)))
         }
-        Answer::End(Err(status)) => {
+        ResponseEvent::End(Err(status)) => {
             Response::new(http_status(status.code), JSON, last_line(&status))
         }
         _ => Response::new(200, JSON, ""),
@@ -91,8 +95,8 @@ fn http_status(code: Code) -> u16 {
 
 /// Responses as they come, as JSON.
 struct Messages {
-    taker: AnswerReceiver,
-    shape: &'static Message,
+    receiver: ResponseReceiver,
+    descriptor: &'static Message,
     /// The message that is being written, and the bytes that it still lacks.
     current: Option<(JsonWriter, usize)>,
     /// Each message is a line with a `result`.
@@ -102,17 +106,22 @@ struct Messages {
 }
 
 impl Messages {
-    fn new(taker: AnswerReceiver, shape: &'static Message, length: usize, lines: bool) -> Self {
+    fn new(
+        receiver: ResponseReceiver,
+        descriptor: &'static Message,
+        length: usize,
+        lines: bool,
+    ) -> Self {
         let mut messages = Messages {
-            taker,
-            shape,
+            receiver,
+            descriptor,
             current: None,
             lines,
             has_ended: false,
             text: Vec::new(),
         };
         // What begins is not broken yet.
-        let _ = messages.take(Answer::Begin(length));
+        let _ = messages.take(ResponseEvent::Begin(length));
         messages
     }
 
@@ -120,19 +129,19 @@ impl Messages {
         if self.lines {
             self.text.extend_from_slice(b"{\"result\":");
         }
-        self.current = Some((JsonWriter::new(self.shape), length));
+        self.current = Some((JsonWriter::new(self.descriptor), length));
     }
 
-    fn take(&mut self, answer: Answer) -> Result<(), BrokenOff> {
-        match answer {
-            Answer::Begin(length) => self.begin(length),
-            Answer::More(piece) => {
-                let (writer, missing) = self.current.as_mut().ok_or(BrokenOff)?;
-                *missing = missing.checked_sub(piece.len()).ok_or(BrokenOff)?;
+    fn take(&mut self, event: ResponseEvent) -> Result<(), BodyAborted> {
+        match event {
+            ResponseEvent::Begin(length) => self.begin(length),
+            ResponseEvent::More(piece) => {
+                let (writer, missing) = self.current.as_mut().ok_or(BodyAborted)?;
+                *missing = missing.checked_sub(piece.len()).ok_or(BodyAborted)?;
                 let written = writer.push(&piece, &mut self.text);
-                written.map_err(|_| BrokenOff)?;
+                written.map_err(|_| BodyAborted)?;
             }
-            Answer::End(outcome) => {
+            ResponseEvent::End(outcome) => {
                 self.has_ended = true;
                 return match outcome {
                     Ok(()) if self.current.is_none() => Ok(()),
@@ -140,12 +149,12 @@ impl Messages {
                         self.text.extend(last_line(&status));
                         Ok(())
                     }
-                    _ => Err(BrokenOff),
+                    _ => Err(BodyAborted),
                 };
             }
         }
         if let Some((writer, _)) = self.current.take_if(|(_, missing)| *missing == 0) {
-            writer.finish(&mut self.text).map_err(|_| BrokenOff)?;
+            writer.finish(&mut self.text).map_err(|_| BodyAborted)?;
             if self.lines {
                 self.text.extend_from_slice(b"}\n");
             }
@@ -155,17 +164,17 @@ impl Messages {
 }
 
 impl Stream for Messages {
-    type Item = Result<Vec<u8>, BrokenOff>;
+    type Item = Result<Vec<u8>, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while !self.has_ended && self.text.len() < PIECE_BYTES {
-            let Poll::Ready(answer) = self.taker.poll_next(cx) else {
+            let Poll::Ready(event) = self.receiver.poll_next(cx) else {
                 if self.text.is_empty() {
                     return Poll::Pending;
                 }
                 break;
             };
-            if let Err(error) = self.take(answer) {
+            if let Err(error) = self.take(event) {
                 self.has_ended = true;
                 return Poll::Ready(Some(Err(error)));
             }

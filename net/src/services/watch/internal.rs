@@ -46,18 +46,18 @@ impl Inbox {
 }
 
 /// A watch of one service: like a Watch call, but without a client. It ends when it is dropped.
-pub(crate) struct Following {
+pub(crate) struct InternalWatch {
     stream: OpenStream,
     inbox: Rc<Inbox>,
 }
 
-impl Following {
+impl InternalWatch {
     /// Follows nothing yet.
     pub(crate) fn new(hub: &Rc<Hub>) -> Self {
         let inbox = Rc::<Inbox>::default();
         let number = hub.open_stream(Sink::Service(Rc::clone(&inbox)));
         let hub = Rc::clone(hub);
-        Following {
+        InternalWatch {
             stream: OpenStream { hub, number },
             inbox,
         }

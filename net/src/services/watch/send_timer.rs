@@ -4,15 +4,15 @@ use crate::metrics::{Count, Time, count, observe_all};
 use std::time::Instant;
 
 /// Watchers that are given their events one after the other. The clock is read once for all of them.
-pub(super) struct HandOver {
+pub(super) struct SendTimer {
     pub(super) begun: Instant,
     watchers: u64,
     events: u64,
 }
 
-impl HandOver {
+impl SendTimer {
     pub(super) fn begin() -> Self {
-        HandOver {
+        SendTimer {
             begun: Instant::now(),
             watchers: 0,
             events: 0,

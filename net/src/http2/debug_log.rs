@@ -6,9 +6,9 @@ use std::io::Write as _;
 use std::sync::OnceLock;
 
 /// Prints method, authority and path of a request, if that is wanted. Other fields may hold secrets.
-pub(super) fn show(head: &RequestHead) {
+pub(super) fn log_request(head: &RequestHead) {
     static IS_WANTED: OnceLock<bool> = OnceLock::new();
-    if !IS_WANTED.get_or_init(|| std::env::var("GODEBUG").is_ok_and(|text| asks_for_it(&text))) {
+    if !IS_WANTED.get_or_init(|| std::env::var("GODEBUG").is_ok_and(|text| is_enabled(&text))) {
         return;
     }
     let fields = [
@@ -25,7 +25,7 @@ pub(super) fn show(head: &RequestHead) {
 }
 
 /// Whether one of the settings in the text is `http2debug`, at 1 or 2.
-fn asks_for_it(text: &str) -> bool {
+fn is_enabled(text: &str) -> bool {
     let mut settings = text.split(',').map(str::trim);
     settings.any(|setting| matches!(setting, "http2debug=1" | "http2debug=2"))
 }

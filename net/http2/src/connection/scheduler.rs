@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 /// The queue of streams that wait, and what is reserved for those whose turn it is.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct Scheduler {
     queue: VecDeque<StreamHandle>,
     /// Places in the queue whose streams have ended.
     vacated: usize,
@@ -23,7 +23,7 @@ pub(super) struct Turns {
     progress: u64,
 }
 
-impl Turns {
+impl Scheduler {
     /// The window of a stream has changed: if the stream waits for that alone, it may queue now.
     #[inline]
     pub(super) fn window_changed(&mut self, handle: StreamHandle, stream: &mut Stream) {
@@ -77,7 +77,7 @@ impl Turns {
         self.queue.len() == self.vacated
     }
 
-    pub(super) fn anyone_waits(&self) -> bool {
+    pub(super) fn has_waiters(&self) -> bool {
         self.starved > 0 || !self.is_idle()
     }
 
@@ -98,23 +98,26 @@ impl Connection {
     /// To be called after output was written, and again after the events were handled, until it says nothing.
     #[inline]
     pub fn resume(&mut self, events: &mut Vec<Event>) {
-        if !self.turns.granted.is_empty() {
-            self.lapse();
+        if !self.scheduler.granted.is_empty() {
+            self.reclaim_grants();
         }
-        if !self.turns.queue.is_empty() {
+        if !self.scheduler.queue.is_empty() {
             self.distribute(events);
         }
     }
 
     /// Takes back what was granted and not used.
-    fn lapse(&mut self) {
-        for handle in self.turns.granted.drain(..) {
+    fn reclaim_grants(&mut self) {
+        for handle in self.scheduler.granted.drain(..) {
             if let Some(stream) = self.streams.get_mut(handle) {
-                self.turns.reserved -= stream.grant;
+                self.scheduler.reserved -= stream.grant;
                 stream.grant = 0;
             }
         }
-        assert_eq!(self.turns.reserved, 0, "nothing is reserved between turns");
+        assert_eq!(
+            self.scheduler.reserved, 0,
+            "nothing is reserved between turns"
+        );
     }
 
     /// Bytes that may be sent over all streams and are not reserved.
@@ -122,18 +125,18 @@ impl Connection {
     pub(super) fn free_bytes(&self) -> usize {
         let window = usize::try_from(self.send_window).unwrap_or_default();
         let room = OUTPUT_ROOM_BYTES.saturating_sub(self.output.len());
-        window.min(room).saturating_sub(self.turns.reserved)
+        window.min(room).saturating_sub(self.scheduler.reserved)
     }
 
     fn distribute(&mut self, events: &mut Vec<Event>) {
         let mut free = self.free_bytes();
-        let share = (free / self.turns.queue.len()).max(TURN_BYTES);
+        let share = (free / self.scheduler.queue.len()).max(TURN_BYTES);
         while free > 0 {
-            let Some(handle) = self.turns.queue.pop_front() else {
+            let Some(handle) = self.scheduler.queue.pop_front() else {
                 break;
             };
             let Some(stream) = self.streams.get_mut(handle) else {
-                self.turns.vacated -= 1;
+                self.scheduler.vacated -= 1;
                 continue;
             };
             stream.queued = false;
@@ -141,13 +144,13 @@ impl Connection {
             let grant = window.min(share).min(free);
             if grant == 0 {
                 // SETTINGS have taken the window away since it queued.
-                self.turns.wait(handle, stream);
+                self.scheduler.wait(handle, stream);
                 continue;
             }
             stream.grant = grant;
             free -= grant;
-            self.turns.reserved += grant;
-            self.turns.granted.push(handle);
+            self.scheduler.reserved += grant;
+            self.scheduler.granted.push(handle);
             events.push(Event::WindowOpened { stream: handle });
         }
     }

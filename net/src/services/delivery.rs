@@ -13,11 +13,7 @@ const MESSAGES_PER_TURN: usize = 1024;
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Begins to, on the executor of this thread; and to look for what is abandoned.
-pub(crate) fn hand_out_answers(
-    gate: &Rc<Gate>,
-    receiver: MailboxReceiver<ToReactor>,
-    hub: &Rc<Hub>,
-) {
+pub(crate) fn spawn_delivery(gate: &Rc<Gate>, receiver: MailboxReceiver<ToReactor>, hub: &Rc<Hub>) {
     reactor::spawn(receive(Rc::clone(gate), receiver, Rc::clone(hub))).detach();
     reactor::spawn(look_after(Rc::clone(gate))).detach();
 }
@@ -30,7 +26,7 @@ async fn receive(gate: Rc<Gate>, mut receiver: MailboxReceiver<ToReactor>, hub: 
                 answers.into_iter().for_each(|answer| gate.deliver(answer))
             }
             ToReactor::Readable(ids) => gate.readable(&ids),
-            ToReactor::News => hub.news().raise(),
+            ToReactor::News => hub.wakeup().raise(),
         });
         reactor::yield_if_needed().await;
     }
