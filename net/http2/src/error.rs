@@ -1,17 +1,17 @@
-//! Why a stream or a connection ends.
+//! Stream and connection errors.
 
 use std::fmt;
 
-/// An error code of RFC 9113, section 7; unknown ones are kept as they came.
+/// An error code of RFC 9113, section 7. Unknown codes are preserved.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ErrorCode(pub u32);
 
 impl ErrorCode {
-    /// No error: a graceful end, or "the rest of the request is not needed".
+    /// A graceful shutdown, or a reset because the rest of the request is not needed.
     pub const NO_ERROR: ErrorCode = ErrorCode(0x0);
-    /// The peer broke the protocol in a way without a better code.
+    /// A protocol violation without a more specific code.
     pub const PROTOCOL_ERROR: ErrorCode = ErrorCode(0x1);
-    /// An own fault.
+    /// An internal error of the sender.
     pub const INTERNAL_ERROR: ErrorCode = ErrorCode(0x2);
     /// The peer ignored a flow-control window.
     pub const FLOW_CONTROL_ERROR: ErrorCode = ErrorCode(0x3);
@@ -19,15 +19,15 @@ impl ErrorCode {
     pub const SETTINGS_TIMEOUT: ErrorCode = ErrorCode(0x4);
     /// A frame on a stream that is half or fully closed.
     pub const STREAM_CLOSED: ErrorCode = ErrorCode(0x5);
-    /// A frame of a forbidden size.
+    /// A frame has an invalid size.
     pub const FRAME_SIZE_ERROR: ErrorCode = ErrorCode(0x6);
-    /// Not processed at all; safe to try again.
+    /// The stream was not processed, so it is safe to retry.
     pub const REFUSED_STREAM: ErrorCode = ErrorCode(0x7);
-    /// No longer wanted.
+    /// The stream is no longer needed.
     pub const CANCEL: ErrorCode = ErrorCode(0x8);
     /// The header compression state is lost.
     pub const COMPRESSION_ERROR: ErrorCode = ErrorCode(0x9);
-    /// The peer causes more load than it may.
+    /// The peer causes excessive load.
     pub const ENHANCE_YOUR_CALM: ErrorCode = ErrorCode(0xb);
 
     /// The name in RFC 9113, or None for an unknown code.
@@ -67,14 +67,14 @@ impl fmt::Debug for ErrorCode {
     }
 }
 
-/// The connection is over.
+/// The reason why a connection was closed.
 ///
-/// The GOAWAY frame that tells the peer is already in the output: the host writes what it can without waiting long, and
-/// closes the socket. All streams are gone; sending functions answer that the stream is closed.
+/// The GOAWAY frame is already in the output. The host should write what it can without waiting long, and then close the socket.
+/// All streams are dropped, and the sending functions return `StreamClosed`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {reason}")]
 pub struct ConnectionError {
-    /// The code that the peer is told.
+    /// The error code in the GOAWAY frame.
     pub code: ErrorCode,
     /// What happened; sent to the peer as debug data.
     pub reason: &'static str,

@@ -1,9 +1,9 @@
-//! Header fields, classified once when they are made.
+//! Header fields, which are classified once when they are decoded.
 
 use std::{fmt, rc::Rc};
 
-/// What a field means to this server. Found when a field is decoded; a field in the client's HPACK table keeps it, so
-/// that the same field in a thousand requests is compared with names once.
+/// The meaning of a field to this server. A field in the HPACK dynamic table keeps its kind, so its name is matched only once,
+/// however many requests use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FieldKind {
     /// `:method`
@@ -32,14 +32,14 @@ pub enum FieldKind {
     HasLeader,
     /// `client-api-version`
     ClientApiVersion,
-    /// Anything else that is valid.
+    /// Any other valid field.
     Other,
     /// Makes the request malformed (RFC 9113, section 8.2): an invalid name or value, an upper-case letter, an unknown
-    /// pseudo-header, a field of HTTP/1.1's connection management.
+    /// pseudo-header, or a connection-specific field of HTTP/1.1.
     Malformed,
 }
 
-/// One header field: a lower-case name and its value, as they came.
+/// One header field: a lower-case name and its raw value.
 #[derive(PartialEq, Eq)]
 pub struct Field {
     kind: FieldKind,
@@ -56,7 +56,7 @@ impl Field {
         }
     }
 
-    /// What the field means.
+    /// The field's classification.
     #[inline]
     pub fn kind(&self) -> FieldKind {
         self.kind
@@ -78,13 +78,13 @@ impl Field {
         Rc::clone(&self.name)
     }
 
-    /// The size by which RFC 7541 counts it (section 4.1).
+    /// The field's size as defined in RFC 7541, section 4.1.
     pub(crate) fn table_bytes(&self) -> usize {
         table_bytes(self.name.len(), self.value.len())
     }
 }
 
-/// The size by which RFC 7541 counts a field with these lengths (section 4.1).
+/// The size of a field with these lengths, as defined in RFC 7541, section 4.1.
 pub(crate) fn table_bytes(name_bytes: usize, value_bytes: usize) -> usize {
     name_bytes + value_bytes + 32
 }
@@ -100,7 +100,7 @@ impl fmt::Debug for Field {
 }
 
 fn classify(name: &[u8], value: &[u8]) -> FieldKind {
-    // RFC 9113 forbids NUL, CR and LF, Go every control character but the tab.
+    // RFC 9113 forbids NUL, CR and LF. Go forbids every control character except tab.
     let control = |byte: &u8| matches!(byte, 0..=8 | b'\n'..=0x1f | 0x7f);
     if value.iter().any(control) {
         return FieldKind::Malformed;
@@ -126,8 +126,8 @@ fn classify(name: &[u8], value: &[u8]) -> FieldKind {
     }
 }
 
-/// RFC 9113, section 8.2.1: no control characters, no space, no upper case, nothing beyond ASCII; and no colon, for all
-/// pseudo-headers of a request are known.
+/// RFC 9113, section 8.2.1: no control characters, spaces, upper case or non-ASCII bytes. Colons are invalid too, because all
+/// request pseudo-headers have already been matched.
 fn is_valid_name(name: &[u8]) -> bool {
     !name.is_empty()
         && name

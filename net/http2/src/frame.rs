@@ -1,9 +1,9 @@
-//! The frame layer of RFC 9113, section 4: nine bytes, then the payload.
+//! The frame layer of RFC 9113, section 4: a nine-byte header, then the payload.
 
 /// Length of a frame header.
 pub(crate) const HEADER_BYTES: usize = 9;
 
-/// What a client sends first.
+/// The client connection preface.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Largest flow-control window.

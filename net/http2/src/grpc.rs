@@ -3,31 +3,31 @@
 use crate::limits::MAX_STATUS_MESSAGE_BYTES;
 use bytes::{Bytes, BytesMut};
 
-/// The codes of gRPC, with their numbers on the wire.
+/// The gRPC status codes, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Code {
     /// Success; never part of an error.
     Ok = 0,
-    /// The caller gave up.
+    /// The caller cancelled the call.
     Canceled = 1,
-    /// An error without a better code.
+    /// An error without a more specific code.
     Unknown = 2,
-    /// The request makes no sense, whatever the state.
+    /// The request is invalid, regardless of the server's state.
     InvalidArgument = 3,
-    /// The time the caller allowed has passed.
+    /// The deadline has passed.
     DeadlineExceeded = 4,
-    /// What was asked for does not exist.
+    /// The requested entity does not exist.
     NotFound = 5,
-    /// What should be made exists already.
+    /// The entity to be created already exists.
     AlreadyExists = 6,
-    /// The caller may not do this.
+    /// The caller lacks a permission.
     PermissionDenied = 7,
     /// A quota or limit is reached.
     ResourceExhausted = 8,
-    /// The state does not allow it now.
+    /// The current state does not allow the operation.
     FailedPrecondition = 9,
-    /// A conflict ended it; it may be tried again.
+    /// A conflict aborted the operation; it may be retried.
     Aborted = 10,
     /// Beyond the valid range, such as a compacted revision.
     OutOfRange = 11,
@@ -35,9 +35,9 @@ pub enum Code {
     Unimplemented = 12,
     /// An invariant is broken.
     Internal = 13,
-    /// Not possible at the moment; try again.
+    /// The service is temporarily unavailable; the call may be retried.
     Unavailable = 14,
-    /// Data is damaged.
+    /// Data is lost or corrupt.
     DataLoss = 15,
     /// No valid credentials.
     Unauthenticated = 16,
@@ -46,11 +46,11 @@ pub enum Code {
 /// Length of the prefix before each message: a compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
 
-/// A message grows towards its announced length in steps of at most this size, so that an announcement alone costs
-/// nothing.
+/// The minimum step by which a message buffer grows towards the announced length. It grows only when data arrives, so a length
+/// prefix alone allocates nothing.
 const GROWTH_BYTES: usize = 64 * 1024;
 
-/// A message that begins with at most this many bytes gets no spare capacity yet: thousands may wait for a window.
+/// A message whose first piece is at most this large gets no spare capacity yet, because thousands may be waiting for a window.
 const SMALL_START_BYTES: usize = 2 * 1024;
 
 /// The prefix of an uncompressed message of `length` bytes.
@@ -66,7 +66,7 @@ pub fn compressed_prefix(length: u32) -> [u8; PREFIX_BYTES] {
     [1, a, b, c, d]
 }
 
-/// Why the messages of a stream cannot be read; final for the stream.
+/// A framing error. No further messages can be read from the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// Larger than the limit.
@@ -82,12 +82,12 @@ pub enum MessageError {
     BadFlag(u8),
 }
 
-/// A message: within the input, or gathered from several pieces.
+/// A message that is borrowed from the input or reassembled from several pieces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Message<'a> {
-    /// It lies in one piece of input.
+    /// The message is contained in one piece of input.
     Whole(&'a [u8]),
-    /// It came in several pieces.
+    /// The message arrived in several pieces.
     Gathered(Bytes),
 }
 
@@ -100,7 +100,7 @@ impl Message<'_> {
         }
     }
 
-    /// The bytes as an owned value: a copy if the message lies in the input.
+    /// The bytes as an owned value. A borrowed message is copied.
     pub fn into_bytes(self) -> Bytes {
         match self {
             Message::Whole(bytes) => Bytes::copy_from_slice(bytes),
@@ -109,25 +109,26 @@ impl Message<'_> {
     }
 }
 
-/// Cuts the body of one stream into messages.
+/// Splits the body of one stream into messages.
 ///
-/// A message that lies in one piece of the input is not copied. Of others no more memory is held than bytes have come.
+/// A message within one piece of input is not copied. For other messages, memory grows with the bytes received rather than with the
+/// announced length.
 #[derive(Debug, Default)]
 pub struct Messages {
     prefix: [u8; PREFIX_BYTES],
     prefix_filled: u8,
     announced: u32,
     partial: BytesMut,
-    /// The compression flag of the message that came last.
+    /// The compression flag of the most recent message.
     compressed: bool,
 }
 
 impl Messages {
-    /// The next whole message of `input`, which is advanced past what was taken; None if more input is needed. `limit` is
-    /// the largest message allowed, in bytes.
+    /// The next complete message in `input`, which is advanced past the consumed bytes; `None` if more input is needed. `limit` is
+    /// the maximum message size in bytes.
     ///
     /// # Errors
-    /// Final for the stream.
+    /// The prefix is invalid or exceeds the limit. No further messages can be read.
     #[inline]
     pub fn next<'a>(
         &mut self,
@@ -188,18 +189,18 @@ impl Messages {
         )))
     }
 
-    /// Whether the message that [`Messages::next`] gave last is compressed, as the stream's `grpc-encoding` says.
+    /// Whether the message last returned by [`Messages::next`] is compressed with the stream's `grpc-encoding`.
     pub fn is_compressed(&self) -> bool {
         self.compressed
     }
 
-    /// Whether the body may end here: not inside a message.
+    /// Whether the input so far ends at a message boundary.
     pub fn at_boundary(&self) -> bool {
         self.prefix_filled == 0
     }
 
-    /// Bytes of the message under way that have still to come, as far as its prefix is known: what a host has to
-    /// [`grant`](crate::Connection::grant) beyond the window.
+    /// The bytes still missing from the current message, or 0 if its prefix is incomplete. A host may have to
+    /// [`grant`](crate::Connection::grant) these beyond the window.
     pub fn missing_bytes(&self) -> usize {
         match usize::from(self.prefix_filled) {
             PREFIX_BYTES => self.announced as usize - self.partial.len(),
@@ -207,7 +208,7 @@ impl Messages {
         }
     }
 
-    /// Memory held for the message under way, in bytes.
+    /// The bytes of memory held for the current message.
     pub fn held_bytes(&self) -> usize {
         self.partial.capacity()
     }
@@ -229,8 +230,8 @@ fn check_prefix(prefix: [u8; PREFIX_BYTES], limit: usize) -> Result<u32, Message
     }
 }
 
-/// Appends `message` as a `grpc-message` value: all but printable ASCII, and `%`, become `%XX`. What would be longer than
-/// clients take is cut after a whole character.
+/// Appends `message` as a `grpc-message` value, in which `%` and all bytes other than printable ASCII become `%XX`. A message
+/// longer than clients accept is truncated at a character boundary.
 pub fn percent_encode(message: &str, into: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let is_plain = |byte: u8| (0x20..=0x7e).contains(&byte) && byte != b'%';

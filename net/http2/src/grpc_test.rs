@@ -77,7 +77,7 @@ fn bad_messages_are_refused() {
         "grpc: received message larger than max (101 vs. 100)"
     );
     assert_eq!(error(&[2, 0, 0, 0, 5]), MessageError::BadFlag(2));
-    // The same when the prefix comes in two pieces.
+    // The same applies when the prefix arrives in two pieces.
     let mut splitter = Messages::default();
     assert_eq!(splitter.next(&mut &[0, 0][..], 100), Ok(None));
     assert_eq!(splitter.next(&mut &[0, 0, 101][..], 100), Err(too_large));

@@ -1,4 +1,4 @@
-//! Request heads: the fields of a header block, checked and put in order.
+//! Request heads: the validated fields of a header block, and a cache for repeated blocks.
 
 use crate::{
     field::{Field, FieldKind},
@@ -6,7 +6,7 @@ use crate::{
 };
 use std::{cell::Cell, fmt, rc::Rc};
 
-/// Blocks that are remembered with their heads per connection: as many as a client calls methods in turns.
+/// Header blocks cached per connection. This is about the number of methods that a client alternates between.
 const CACHED_HEADS: usize = 4;
 /// Longer blocks are not worth comparing.
 const CACHED_BLOCK_BYTES: usize = 512;
@@ -28,7 +28,7 @@ pub enum Method {
     Other,
 }
 
-/// What the body claims to be.
+/// The kind of body that the `content-type` declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContentKind {
     /// There is no `content-type`.
@@ -39,9 +39,9 @@ pub enum ContentKind {
     Other,
 }
 
-/// The head of a request, valid by the rules of RFC 9113, section 8.
+/// The head of a request, validated according to RFC 9113, section 8.
 ///
-/// Requests of a connection that differ in nothing but `grpc-timeout` share one head.
+/// Requests on a connection that differ only in `grpc-timeout` share one head.
 pub struct RequestHead {
     method: Method,
     content_kind: ContentKind,
@@ -63,12 +63,12 @@ impl RequestHead {
         self.method
     }
 
-    /// The method as the client wrote it.
+    /// The raw `:method` value.
     pub fn method_name(&self) -> &[u8] {
         self.method_field.value()
     }
 
-    /// `http` or `https`, as the client says.
+    /// The `:scheme` value, normally `http` or `https`.
     pub fn scheme(&self) -> &[u8] {
         self.scheme.value()
     }
@@ -79,7 +79,7 @@ impl RequestHead {
         self.path.value()
     }
 
-    /// The host and port that the client asked for: `:authority`, else `host`.
+    /// The requested host and port: `:authority`, or else `host`.
     pub fn authority(&self) -> Option<&[u8]> {
         match &self.authority {
             Some(field) => Some(field.value()),
@@ -91,7 +91,7 @@ impl RequestHead {
         }
     }
 
-    /// What the body claims to be.
+    /// The kind of body that the `content-type` declares.
     #[inline]
     pub fn content_kind(&self) -> ContentKind {
         self.content_kind
@@ -102,7 +102,7 @@ impl RequestHead {
         self.content_type.as_ref().map(|field| field.value())
     }
 
-    /// Whether `te: trailers` is there, as gRPC demands.
+    /// Whether `te: trailers` is present, as gRPC requires.
     pub fn te_trailers(&self) -> bool {
         self.te_trailers
     }
@@ -126,8 +126,8 @@ impl RequestHead {
             .map(|field| &**field)
     }
 
-    /// A number that the host keeps with the head, 0 at first: such as the handler found for the path, which all
-    /// requests with this head share.
+    /// A number that the host can cache with the head, initially 0. All requests with this head share it, so it can hold the
+    /// handler for the path, for example.
     #[inline]
     pub fn memo(&self) -> u32 {
         self.memo.get()
@@ -139,7 +139,7 @@ impl RequestHead {
         self.memo.set(memo);
     }
 
-    /// Checks `list` and puts it in order; says as well how much memory the head alone holds, about.
+    /// Validates `list` and builds a head. Also returns the approximate memory that only this head holds.
     fn assemble(list: &FieldList) -> Result<(RequestHead, usize), Malformed> {
         let mut parts = Parts::default();
         for field in &list.fields {
@@ -162,11 +162,11 @@ impl fmt::Debug for RequestHead {
     }
 }
 
-/// The request breaks the rules.
+/// The request is malformed (RFC 9113, section 8.1.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// A head while it is being read.
+/// A head under construction.
 #[derive(Default)]
 struct Parts {
     method: Option<Rc<Field>>,
@@ -280,23 +280,23 @@ fn parse_decimal(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// What a header block turned out to be.
+/// The result of decoding a request's header block.
 #[derive(Debug)]
 pub(crate) enum Block {
     /// A valid request.
     Request {
         head: Rc<RequestHead>,
         timeout: Option<Rc<Field>>,
-        /// Memory that is held for this request alone, about.
+        /// The approximate memory that is held for this request alone.
         own_bytes: usize,
     },
-    /// Over a limit of the header list.
+    /// The header list exceeds a limit.
     TooLarge,
-    /// Against the rules for requests.
+    /// The request is malformed.
     Malformed,
 }
 
-/// A block whose meaning is known as long as the table does not change.
+/// A decoded header block, valid until the HPACK dynamic table changes.
 #[derive(Debug)]
 struct Cached {
     generation: u64,
@@ -310,7 +310,7 @@ struct Cached {
 pub(crate) struct HeadReader {
     decoder: Decoder,
     list: FieldList,
-    /// The head read last, and the fields it was made of.
+    /// The most recent head, and the fields that it was built from.
     last: Option<(Rc<RequestHead>, Vec<Rc<Field>>)>,
     cache: Vec<Cached>,
     replace_next: usize,
@@ -344,7 +344,7 @@ impl HeadReader {
         self.decode_request(block)
     }
 
-    /// Reads a block whose fields are not wanted, because the compression state has to follow it.
+    /// Decodes and discards a block, which keeps the HPACK state in sync.
     pub(crate) fn skip(&mut self, block: &[u8]) -> Result<(), HpackError> {
         self.list.clear();
         self.decoder.decode(block, &mut self.list)?;
@@ -352,7 +352,7 @@ impl HeadReader {
         Ok(())
     }
 
-    /// Reads the trailers of a request, and says whether they are valid.
+    /// Decodes the trailers of a request, and returns whether they are valid.
     pub(crate) fn trailers(&mut self, block: &[u8]) -> Result<bool, HpackError> {
         self.list.clear();
         self.decoder.decode(block, &mut self.list)?;

@@ -1,8 +1,9 @@
-//! The server side of HTTP/2 (RFC 9113, RFC 7541), made for gRPC, as a state machine without I/O.
+//! The server side of HTTP/2 (RFC 9113, RFC 7541), designed for gRPC, as a state machine without I/O.
 //!
-//! One [`Connection`] stands for one connection of a client. The host reads bytes, passes them to
-//! [`Connection::receive`] together with the time, acts on the [`Event`]s, answers through the sending functions, writes
-//! [`Connection::output`] to the socket once per turn, and then asks [`Connection::resume`] whose turn it is to send more:
+//! A [`Connection`] represents one client connection. The host, which is the code that owns the socket, passes the bytes that it
+//! reads and the current time to [`Connection::receive`]. It handles the [`Event`]s, responds through the sending functions, and
+//! writes [`Connection::output`] to the socket once per turn. Then it calls [`Connection::resume`] to learn which streams may send
+//! more:
 //!
 //! ```text
 //!            bytes, time                    events
@@ -11,13 +12,12 @@
 //!      '------ output (one vectored write) <---------'
 //! ```
 //!
-//! The crate opens no socket, reads no clock, starts no task and owns no thread, so that it runs the same under a
-//! reactor, in a simulator and in a fuzzer. What it holds in memory for one connection is bounded by [`Config`] and the
-//! constants of [`limits`], whatever the client sends.
+//! The crate uses no sockets, clocks, tasks or threads, so it behaves the same on a reactor, in a simulator and in a fuzzer. Its
+//! memory per connection is bounded by [`Config`] and the constants in [`limits`], whatever the client sends.
 //!
-//! What makes it cheap: every frame of a read is parsed at once; DATA is handed on as a range of the caller's own read
-//! buffer; a header block that repeats an earlier one costs one comparison ([`RequestHead`] is shared); responses are
-//! encoded with one-byte HPACK indexes; and nothing is locked, spawned or woken.
+//! For speed, all frames of a read are parsed at once, and DATA is passed on as a range of the caller's read buffer. A repeated
+//! header block costs one comparison and shares its [`RequestHead`]. Responses use one-byte HPACK indexes. There are no locks or
+//! wakeups.
 #![forbid(unsafe_code)]
 
 mod connection;

@@ -1,12 +1,12 @@
-//! Every limit by which one connection is kept from costing more than its share, with the attack that it answers.
+//! The limits on the resources that one connection can use, each with the attack that it prevents.
 //!
-//! Rates are token buckets: a burst, and a refill per second of the time that the host passes in. Useful work earns
-//! tokens back, so a busy honest client never meets them.
+//! Rates are token buckets, with a burst size and a refill per second of the time that the host passes in. Useful work earns tokens
+//! back, so a busy but well-behaved client never reaches them.
 
 use std::time::Duration;
 
-/// Largest frame payload that is accepted, in bytes: the smallest value RFC 9113 allows a receiver to announce. Larger
-/// frames would gain nothing, for DATA is handed on in pieces as it arrives.
+/// Largest frame payload that is accepted, in bytes: the smallest value RFC 9113 allows a receiver to announce. Larger frames would
+/// gain nothing, because DATA is passed on in pieces as it arrives.
 pub const MAX_FRAME_BYTES: usize = 16_384;
 
 /// Size of the HPACK table that a client may fill, in bytes as RFC 7541 counts them: the protocol's default.
@@ -17,7 +17,7 @@ pub const HEADER_TABLE_BYTES: usize = 4_096;
 /// table entry never copies the entry.
 pub const MAX_HEADER_LIST_BYTES: usize = 64 * 1024;
 
-/// Most fields in one header list, so that fields of two bytes on the wire do not add up either.
+/// Most fields in one header list. This bounds the cost of many tiny fields.
 pub const MAX_HEADER_FIELDS: usize = 256;
 
 /// Largest compressed header block over all its frames, in bytes.
@@ -26,24 +26,25 @@ pub const MAX_HEADER_BLOCK_BYTES: usize = 64 * 1024;
 /// Most CONTINUATION frames of one header block, empty ones included (CONTINUATION flood, RUSTSEC-2024-0332).
 pub const MAX_CONTINUATION_FRAMES: u32 = 16;
 
-/// Data that waits for the socket: at this level streams have to wait, in bytes.
+/// Streams must wait while this many bytes of output are waiting for the socket.
 pub const OUTPUT_ROOM_BYTES: usize = 256 * 1024;
 
-/// Output beyond which the connection is given up: the client sends what has to be answered and does not read.
+/// The connection is closed above this many bytes of output, which means that the client keeps provoking responses without reading
+/// them.
 pub const OUTPUT_LIMIT_BYTES: usize = 1024 * 1024;
 
-/// Smallest turn of a stream that waits for window or output room, in bytes.
+/// The smallest grant, in bytes, for a stream that waits for window or output space.
 pub const TURN_BYTES: usize = 16 * 1024;
 
 /// A DATA frame with less payload than a gRPC message prefix, and without END_STREAM, counts as a control frame (empty
 /// DATA, RUSTSEC-2026-0258; floods of small DATA).
 pub const MIN_DATA_BYTES: usize = 5;
 
-/// Slices up to this size are copied into the output; larger ones are written from where they lie, in bytes.
+/// Slices up to this many bytes are copied into the output; larger ones are written without copying.
 pub const COPY_BYTES: usize = 2 * 1024;
 
-/// Longest `grpc-message` as it is sent, in bytes; longer texts are cut. grpc-java resets a call whose trailers have more
-/// than 8 KiB together.
+/// Longest encoded `grpc-message`, in bytes; longer texts are truncated. grpc-java resets a call whose trailers exceed 8 KiB in
+/// total.
 pub const MAX_STATUS_MESSAGE_BYTES: usize = 7 * 1024;
 
 /// How long a header block may take from its first byte to its last (slowloris).
@@ -52,29 +53,30 @@ pub const HEADER_BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Violations of the ping policy before the connection ends, as in grpc-go.
 pub const MAX_PING_STRIKES: u32 = 2;
 
-/// A ping on a connection without streams has to keep this distance from the one before, as in grpc-go.
+/// The minimum interval between pings on a connection without streams, as in grpc-go.
 pub const IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// Tokens: what may happen at once, and how many come back per second.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// Tokens of a full bucket.
+    /// The capacity of the bucket.
     pub burst: u32,
-    /// Tokens that come back per second.
+    /// Tokens added per second.
     pub per_second: u32,
-    /// What the client is told when it runs out.
+    /// The GOAWAY debug data that is sent when the bucket is empty.
     pub reason: &'static str,
 }
 
-/// Frames that carry nothing: PING, PRIORITY, WINDOW_UPDATE, unknown types, tiny DATA, frames on ended streams, refused
-/// streams (CVE-2019-9511 to 9518). Each frame of a response earns [`CONTROL_CREDIT`] back.
+/// Frames without useful payload: PING, PRIORITY, WINDOW_UPDATE, unknown types, tiny DATA, frames on closed streams, refused
+/// streams (CVE-2019-9511 to 9518). Each response frame earns [`CONTROL_CREDIT`] tokens back.
 pub const CONTROL_FRAMES: Rate = Rate {
     burst: 4_000,
     per_second: 2_000,
     reason: "too_many_control_frames",
 };
 
-/// Tokens of [`CONTROL_FRAMES`] that each DATA or HEADERS frame sent earns: window updates for it and acknowledgements.
+/// Tokens of [`CONTROL_FRAMES`] earned by each DATA or HEADERS frame sent. They pay for the client's window updates and
+/// acknowledgements.
 pub const CONTROL_CREDIT: u32 = 4;
 
 /// SETTINGS frames (CVE-2019-9515); each costs work in proportion to the open streams.
@@ -84,16 +86,16 @@ pub const SETTINGS_FRAMES: Rate = Rate {
     reason: "too_many_settings",
 };
 
-/// Streams that the client resets before they have had any answer (rapid reset, CVE-2023-44487). A stream that ends well
-/// earns one back, so a client may cancel as many calls as it completes; the burst is for one that gives up everything it
-/// has under way at once, at a server that is late.
+/// Streams that the client resets before their response has started (rapid reset, CVE-2023-44487). Each completed stream earns one
+/// token back, so a client may cancel as many calls as it completes. The burst allows a client to cancel all its calls at once when
+/// the server is slow.
 pub const PEER_RESETS: Rate = Rate {
     burst: 10_000,
     per_second: 1_000,
     reason: "too_many_resets",
 };
 
-/// Streams that the client makes the server reset by its own faults (MadeYouReset, CVE-2025-8671).
+/// Streams that the server resets because of client errors (MadeYouReset, CVE-2025-8671).
 pub const PROVOKED_RESETS: Rate = Rate {
     burst: 200,
     per_second: 10,
@@ -128,7 +130,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// Gives `tokens` back for useful work.
+    /// Returns `tokens` to the bucket as credit for useful work.
     #[inline]
     pub(crate) fn earn(&mut self, tokens: u32) {
         self.tokens = self.tokens.saturating_add(tokens).min(self.rate.burst);

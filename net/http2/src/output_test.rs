@@ -1,6 +1,6 @@
 use super::*;
 
-/// What is in an output, by its slices.
+/// The contents of an output, concatenated from its slices.
 fn gathered(output: &Output) -> Vec<u8> {
     let mut slices = [IoSlice::new(&[]); 200];
     let count = output.slices(&mut slices);

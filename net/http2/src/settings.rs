@@ -13,14 +13,14 @@ const INITIAL_WINDOW_SIZE: u16 = 0x4;
 const MAX_FRAME_SIZE: u16 = 0x5;
 const MAX_HEADER_LIST_SIZE: u16 = 0x6;
 
-/// What the client has announced.
+/// The client's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerSettings {
-    /// Bytes of response table that the client offers.
+    /// The size of the client's HPACK table for response headers.
     pub(crate) header_table_bytes: u32,
     /// Send window of a new stream.
     pub(crate) initial_window: i64,
-    /// Largest frame payload that the client takes.
+    /// The largest frame payload that the client accepts.
     pub(crate) max_frame_bytes: usize,
 }
 
@@ -34,13 +34,13 @@ impl Default for PeerSettings {
     }
 }
 
-/// One announced value that matters to a server.
+/// A change to a setting that affects the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     HeaderTable(u32),
     InitialWindow(i64),
     MaxFrame(usize),
-    /// Unknown, or of no meaning to a server.
+    /// An unknown setting, or one that does not affect a server.
     Nothing,
 }
 

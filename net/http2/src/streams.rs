@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-/// Names one stream of a connection.
+/// Identifies one stream of a connection.
 ///
-/// The slot is small and reused, fit as an index into the host's own table; the id is never used twice, so a handle that
-/// outlives its stream is recognised.
+/// The slot is small and reused, so the host can use it to index its own table. The ID is never reused, so a handle that outlives
+/// its stream is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StreamHandle {
     slot: u32,
@@ -13,47 +13,47 @@ pub struct StreamHandle {
 }
 
 impl StreamHandle {
-    /// A handle for a host that has calls which no connection of HTTP/2 carries, one on each carrier.
+    /// A placeholder handle for a call on another transport, which has only one call at a time.
     pub const fn of_single_call() -> Self {
         StreamHandle { slot: 0, id: 0 }
     }
 
-    /// Place in the table of open streams: from 0, below the number of streams that were ever open at once.
+    /// The index in the table of open streams. It is less than the peak number of concurrent streams.
     #[inline]
     pub fn slot(self) -> usize {
         self.slot as usize
     }
 
-    /// The number of the stream on the wire.
+    /// The stream ID on the wire.
     #[inline]
     pub fn id(self) -> u32 {
         self.id
     }
 }
 
-/// The state of one stream. It exists from the request's headers until both sides have ended or one has reset it; "half
-/// closed (remote)" is `remote_ended`; a stream whose local side has ended does not stay.
+/// The state of one stream. It exists from the request's headers until the response ends or either side resets the stream.
+/// `remote_ended` corresponds to "half-closed (remote)". There is no "half-closed (local)" state.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// Number on the wire; 0 in a vacant slot.
+    /// The stream ID; 0 in a vacant slot.
     pub(crate) id: u32,
     /// The client has sent END_STREAM.
     pub(crate) remote_ended: bool,
     /// Response headers are written.
     pub(crate) headers_sent: bool,
-    /// In the queue of streams that wait for their turn.
+    /// The stream is in the scheduler's queue.
     pub(crate) queued: bool,
-    /// Has more to send and no window of its own.
+    /// The stream has more to send, but its own window is exhausted.
     pub(crate) starved: bool,
-    /// Bytes that the client allows to be sent.
+    /// The bytes that the server may still send.
     pub(crate) send_window: i64,
     /// Bytes that the client may still send.
     pub(crate) receive_window: i64,
-    /// Consumed bytes that are not yet given back to the client.
+    /// Consumed bytes for which no WINDOW_UPDATE has been sent yet.
     pub(crate) receive_owed: u32,
-    /// Bytes of connection window and output room that are reserved until the next turn.
+    /// The bytes of connection window and output space that are reserved for it until the next turn.
     pub(crate) grant: usize,
-    /// Bytes of the body that `content-length` still promises.
+    /// The body bytes still expected according to `content-length`.
     pub(crate) content_left: Option<u64>,
     /// Memory that is held for the head of this stream alone.
     pub(crate) head_bytes: usize,
@@ -73,7 +73,7 @@ const VACANT: Stream = Stream {
     head_bytes: 0,
 };
 
-/// Where a stream lies; `slot` is [`REMOVED`] once it is removed.
+/// Maps a stream ID to its slot. `slot` is [`REMOVED`] once the stream has closed.
 #[derive(Clone, Copy, Debug)]
 struct IndexEntry {
     id: u32,
@@ -82,8 +82,8 @@ struct IndexEntry {
 
 const REMOVED: u32 = u32::MAX;
 
-/// All open streams. Clients number streams in ascending order, so the index is a sorted list: new ones are appended,
-/// ended ones are marked and swept when they are the majority.
+/// All open streams. Stream IDs only increase, so the index is a sorted list. New streams are appended. Closed ones leave
+/// tombstones, which are purged once they are the majority.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     slots: Vec<Stream>,
@@ -111,7 +111,7 @@ impl Streams {
             .filter(|stream| stream.id == handle.id)
     }
 
-    /// The open stream with this number.
+    /// The open stream with this ID.
     #[inline]
     pub(crate) fn find(&self, id: u32) -> Option<StreamHandle> {
         let entry = match self.index.last() {
@@ -128,7 +128,7 @@ impl Streams {
         self.index.binary_search_by_key(&id, |entry| entry.id).ok()
     }
 
-    /// Adds a stream; its id must be larger than all before.
+    /// Adds a stream. Its ID must be larger than all earlier ones.
     pub(crate) fn open(&mut self, stream: Stream) -> StreamHandle {
         let id = stream.id;
         assert!(
@@ -199,21 +199,21 @@ impl Streams {
     }
 }
 
-/// How a stream came to its end.
+/// How a stream was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// Both sides have sent END_STREAM.
     Complete,
     /// The client has reset it.
     PeerReset,
-    /// This side has reset it; frames sent before the client knew are no fault.
+    /// The server has reset it. Frames that the client sent before it saw the reset are not errors.
     OwnReset,
 }
 
-/// Ended streams that are remembered, to tell late frames from wrong ones.
+/// The number of closed streams that are remembered, to distinguish late frames from invalid ones.
 const REMEMBERED: usize = 128;
 
-/// The streams that ended last.
+/// The most recently closed streams.
 #[derive(Debug, Default)]
 pub(crate) struct Ended {
     streams: VecDeque<(u32, Ending)>,

@@ -1,4 +1,4 @@
-//! Known attacks on HTTP/2 servers: each ends at its limit, and what honest clients do does not reach it.
+//! Known attacks on HTTP/2 servers. Each is stopped at its limit, and well-behaved clients do not reach that limit.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::support::*;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reeve_http2::{Config, ConnectionError, ErrorCode, Event, limits};
 use std::time::Duration;
 
-/// Repeats `attack` until the connection ends; answers after how many times, and why. Output is read all the time.
+/// Repeats `attack`, reading all output, until the connection closes. Returns the number of rounds and the reason.
 fn until_closed(
     client: &mut Client,
     most: u32,
@@ -30,7 +30,7 @@ fn until_closed(
     panic!("not closed after {most} rounds");
 }
 
-/// The same `attack` at a rate that is allowed, for an hour.
+/// Checks that `attack` is tolerated for an hour at this rate.
 fn is_tolerated(per_second: u32, mut attack: impl FnMut(u32) -> Vec<u8>) {
     let mut client = Client::new();
     for round in 0..3_600 * per_second.min(5) {
@@ -72,7 +72,7 @@ fn clients_may_cancel_as_many_calls_as_they_complete() {
 
 #[test]
 fn resetting_many_answered_calls_at_once_is_allowed() {
-    // Every watch a stream of its own, and all of them given up together.
+    // Each watch has its own stream, and all of them are cancelled together.
     let config = Config {
         max_concurrent_streams: 20_000,
         ..Config::default()
@@ -250,7 +250,7 @@ fn small_messages_are_not_a_flood() {
 
 #[test]
 fn hpack_bomb() {
-    // A field of nearly the whole table, then blocks that name it once per byte.
+    // Add a field that almost fills the table, then send blocks in which every byte references it.
     let value = "v".repeat(3_900);
     let mut first = block(&CALL);
     first.extend([0x40, 1, b'x', 127]);
@@ -380,7 +380,7 @@ fn zero_windows_hold_no_output_and_are_reported() {
         client.connection.stalled_since(),
         Some(start + Duration::from_secs(1))
     );
-    // A trickle is progress: the host sees it by what it still holds.
+    // A trickle counts as progress. The host can detect it by the memory that it still holds.
     client.ok(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1]));
     assert_eq!(
         client.connection.stalled_since(),

@@ -1,7 +1,7 @@
-//! Random exchanges with a client of another make, Rust's `h2`, over a connection in memory.
+//! Random exchanges with an independent client, Rust's `h2`, over an in-memory connection.
 //!
-//! Each seed chooses the client's settings, the sizes of everything, and what the server does with each call. Both sides
-//! check every byte and every header of the other.
+//! Each seed chooses the client's settings, all sizes, and how the server handles each call. Both sides check every byte and header
+//! that they receive.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::random::Random;
@@ -22,12 +22,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 const MESSAGE_LIMIT: usize = 4 << 20;
 
-/// What the server does with a call; the client puts it into the path.
+/// How the server handles a call. The client encodes it in the path.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
-    /// One message back, the same.
+    /// Echoes the message once.
     Echo,
-    /// The message several times.
+    /// Echoes the message several times.
     Repeat,
     /// A status without a message.
     Fail,
@@ -53,7 +53,7 @@ fn path(kind: Kind) -> String {
     format!("/test.Service/{kind:?}")
 }
 
-/// Requests in order of their ids: the headers that the server has to see.
+/// The headers that the server must see, by request ID.
 type Expected = Rc<RefCell<HashMap<String, Vec<(String, Vec<u8>)>>>>;
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ struct Call {
     kind: Option<Kind>,
     messages: Messages,
     request: Vec<Bytes>,
-    /// What is left of the response.
+    /// The unsent part of the response.
     unsent: Bytes,
     responding: bool,
 }
@@ -159,7 +159,7 @@ impl Server {
 
     fn progress(&mut self, stream: StreamHandle, end_stream: bool) {
         if !self.connection.is_open(stream) {
-            // The client has reset it within the same read; that event is still to come.
+            // The client reset the stream in the same read, and that event has not been handled yet.
             return;
         }
         let Some(call) = self.calls.get_mut(&stream) else {
@@ -454,7 +454,7 @@ async fn exchange(seed: u64) {
     assert!(server.calls.is_empty(), "seed {seed}");
 }
 
-/// Seeds of one run; `REEVE_SEEDS=from..to` chooses others.
+/// The seeds to run. `REEVE_SEEDS=from..to` overrides them.
 fn seeds() -> std::ops::Range<u64> {
     let text = std::env::var("REEVE_SEEDS").unwrap_or_default();
     let range = text

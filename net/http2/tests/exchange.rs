@@ -1,4 +1,4 @@
-//! Requests and responses that follow the rules.
+//! Valid requests and responses.
 
 use crate::support::*;
 use bytes::Bytes;
@@ -165,7 +165,7 @@ fn a_long_status_message_is_truncated() {
         (frames[0].kind, frames[0].flags),
         (HEADERS, END_STREAM | END_HEADERS)
     );
-    // Each character takes six bytes, and is whole.
+    // Each character is encoded as six bytes, and none is split.
     let text = frames[0].payload.escape_ascii().to_string();
     assert_eq!(text.matches("%C3%A4").count(), 7 * 1024 / 6);
     assert!(frames[0].payload.len() < 8 * 1024);
@@ -242,7 +242,7 @@ fn an_early_response_resets_the_request() {
     client.connection.send_trailers(handle, 3, "no").unwrap();
     let frames = client.output();
     assert_eq!((frames[1].kind, frames[1].number()), (RST_STREAM, 0));
-    // What was on its way is no fault, neither data nor trailers.
+    // Data and trailers that were already in flight are not errors.
     assert!(client.ok(&frame(DATA, 0, 1, &[0; 100])).is_empty());
     let trailers = block(&[("x", "y")]);
     assert!(

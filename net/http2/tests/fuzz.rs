@@ -1,9 +1,8 @@
-//! Arbitrary bytes: the layer never panics, takes all input until it says goodbye, writes only whole frames, and holds
-//! no more memory than four times the input and 64 KiB.
+//! Fuzzes the connection with arbitrary bytes. It must never panic, must consume all input until it closes, must write only
+//! complete frames, and must hold at most four times the input plus 64 KiB of memory.
 //!
-//! The driver mutates exchanges that follow the rules: flipped bytes, cut, repeated and swapped frames, headers of one
-//! frame on the payload of another. Runs for `REEVE_FUZZ_SECONDS` (1 unless set) from `REEVE_FUZZ_SEED`; a failure names
-//! its seed.
+//! The driver mutates valid exchanges: it flips bytes, truncates, repeats and swaps frames, and puts the header of one frame on the
+//! payload of another. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a failure prints its seed.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod random;
@@ -21,7 +20,7 @@ static ALLOCATOR: PeakAlloc = PeakAlloc;
 
 const FIXED_BYTES: usize = 64 * 1024;
 
-/// A host that does a bit of everything, as the bytes decide.
+/// A host whose actions are chosen by the input.
 struct Host {
     connection: Connection,
     open: Vec<StreamHandle>,
@@ -60,7 +59,7 @@ impl Host {
         if sent.is_err() {
             assert!(!connection.is_open(stream));
         }
-        // A response begins once: the fast way is over for this stream.
+        // Headers can be sent only once, so `respond_unary` is no longer allowed on this stream.
         if matches!(choice % 11, 2 | 3 | 9) && connection.is_open(stream) {
             let _ = connection.send_trailers(stream, 0, "");
         }
@@ -117,7 +116,7 @@ impl Host {
     }
 }
 
-/// The fuzz target: one connection that receives `input` in pieces. Answers how far it came.
+/// The fuzz target: feeds `input` to one connection in pieces. Returns the number of bytes consumed.
 fn drive(input: &[u8], seed: u64) -> usize {
     let mut random = Random::new(seed);
     let config = Config {
@@ -154,7 +153,7 @@ fn drive(input: &[u8], seed: u64) -> usize {
     }
     host.write(usize::MAX);
     assert!(host.unchecked.is_empty(), "output ends inside a frame");
-    // What the host puts into the output, and copies out of it, is its own.
+    // The output that the host produces and copies does not count against the connection.
     let allowed = 4 * input.len() + FIXED_BYTES + 3 * host.written;
     let held = ALLOCATOR.peak_usage() - before;
     assert!(
@@ -165,7 +164,7 @@ fn drive(input: &[u8], seed: u64) -> usize {
     at
 }
 
-/// The beginning of every exchange that shall come past the handshake.
+/// The preface and SETTINGS that complete the handshake.
 fn hello() -> Vec<u8> {
     [
         PREFACE,
@@ -175,7 +174,7 @@ fn hello() -> Vec<u8> {
     .concat()
 }
 
-/// Frames that mostly follow the rules.
+/// Frames that are mostly valid.
 fn frames(random: &mut Random) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let mut next = 1;

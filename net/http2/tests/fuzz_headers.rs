@@ -1,8 +1,9 @@
-//! Arbitrary header blocks in frames that are right: the decoder never panics, holds no more than its table and the list
-//! it reads, and whatever it accepts, another decoder has understood the same way.
+//! Fuzzes header blocks inside valid frames. The decoder must never panic, must hold no more than its table and the current header
+//! list, and must agree with another decoder on every block that it accepts.
 //!
-//! Blocks are made by another encoder, then damaged: bits flipped, pieces cut, doubled and moved, telling bytes written
-//! over others. Runs for `REEVE_FUZZ_SECONDS` (1 unless set) from `REEVE_FUZZ_SEED`; a failure names its seed.
+//! Blocks come from another encoder and are then corrupted: bits are flipped, pieces are removed, duplicated or moved, and bytes
+//! are overwritten with special values. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a failure prints its
+//! seed.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod random;
@@ -18,10 +19,10 @@ use support::*;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// What one connection may hold for headers: the table twice over, the list, the heads that it remembers.
+/// The memory that one connection may hold for headers: twice the table, the header list and the cached heads.
 const HELD_BYTES: usize = 4 * limits::MAX_HEADER_LIST_BYTES;
 
-/// A block as a client makes it, with fields that it repeats and fields that it does not.
+/// A valid block with both repeated and unique fields.
 fn valid_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
     let mut block = Vec::new();
     let mut put = |name: &str, value: &[u8], flags: u8| {
@@ -63,7 +64,7 @@ fn corrupt(random: &mut Random, block: &mut Vec<u8>) {
     }
 }
 
-/// What the other decoder reads. It is not made for damage, so it gets only what was taken for a whole block.
+/// Decodes a block with the reference decoder. That decoder does not tolerate corrupt input, so it gets only accepted blocks.
 fn decode_with_reference(decoder: &mut Decoder<'_>, block: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut fields = Vec::new();
     decoder.decode(&mut block.to_vec(), &mut fields).unwrap();
@@ -71,7 +72,7 @@ fn decode_with_reference(decoder: &mut Decoder<'_>, block: &[u8]) -> Vec<(Vec<u8
     plain.collect()
 }
 
-/// The fields of a request that the head shows one by one.
+/// Whether the fields that the head exposes match those of the reference decoder.
 fn agrees(head: &RequestHead, timeout: Option<&Field>, fields: &[(Vec<u8>, Vec<u8>)]) -> bool {
     let has = |name: &[u8], value: &[u8]| {
         fields
@@ -88,7 +89,7 @@ fn agrees(head: &RequestHead, timeout: Option<&Field>, fields: &[(Vec<u8>, Vec<u
             .all(|field| has(field.name(), field.value()))
 }
 
-/// One connection and its blocks, until it is over. Answers how many requests were accepted.
+/// Sends blocks on one connection until it closes. Returns the number of accepted requests.
 fn drive(seed: u64) -> u64 {
     let mut random = Random::new(seed);
     let config = Config {

@@ -1,4 +1,4 @@
-//! Time: the handshake, pings of both sides.
+//! Handshake timeouts and keepalive pings in both directions.
 
 use crate::support::*;
 use reeve_http2::{Config, ErrorCode};

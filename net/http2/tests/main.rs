@@ -1,4 +1,5 @@
-//! The tests of whole connections, as one program. The fuzz tests have their own: they count all memory of their process.
+//! The connection tests, as one binary. The fuzz tests have their own binaries, because they measure the memory of the whole
+//! process.
 
 mod attacks;
 mod differential;

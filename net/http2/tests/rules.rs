@@ -1,4 +1,4 @@
-//! What breaks RFC 9113 ends the stream or the connection with the code that the RFC names.
+//! Each violation of RFC 9113 closes the stream or the connection with the error code that the RFC specifies.
 
 use crate::support::*;
 use reeve_http2::{Config, ErrorCode, Event};
@@ -377,7 +377,7 @@ fn padding_and_priority_of_headers_are_stripped() {
     let mut client = Client::new();
     let events = client.ok(&frame(HEADERS, flags, 1, &payload));
     assert!(matches!(events[..], [Event::Request { .. }]), "{events:?}");
-    // The same on a stream that depends on itself.
+    // The same frame on a stream that depends on itself.
     assert_eq!(
         client.resets(&frame(HEADERS, flags, 11, &payload)),
         PROTOCOL
@@ -578,13 +578,13 @@ fn a_client_that_shrinks_its_table_is_obeyed() {
     let mut client = Client::new();
     sizes_after(&mut client, 1);
     assert_eq!(sizes_after(&mut client, 3), [0x88, 0xbf]);
-    // Zero: a size update, and literals that are not to be remembered.
+    // Size zero: expect a size update, and literals without indexing.
     client.ok(&frame(SETTINGS, 0, 0, &setting(1, 0)));
     client.output();
     let block = sizes_after(&mut client, 5);
     assert_eq!(block[..4], [0x20, 0x88, 0x0f, 31 - 15]);
     assert_eq!(sizes_after(&mut client, 7)[..3], [0x88, 0x0f, 31 - 15]);
-    // Down and up within one turn: both sizes, then everything anew.
+    // Shrinking and growing within one turn: expect both size updates, and the fields indexed again.
     client.ok(&frame(
         SETTINGS,
         0,

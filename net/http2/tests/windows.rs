@@ -1,4 +1,4 @@
-//! Flow control in both directions, turns of streams that have to wait, and the output.
+//! Flow control in both directions, the scheduling of waiting streams, and the output buffer.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::support::*;
@@ -54,7 +54,7 @@ fn data_is_sent_as_windows_allow() {
     assert!(matches!(events[..], [Event::WindowOpened { stream }] if stream == handle));
     let mut data = data;
     assert_eq!(client.connection.send_data(handle, &mut data, true), Ok(4));
-    // A larger initial window reaches open streams.
+    // A larger initial window also applies to open streams.
     let events = client.ok(&frame(SETTINGS, 0, 0, &setting(4, 16)));
     assert!(
         matches!(events[..], [Event::WindowOpened { .. }]),
@@ -62,7 +62,7 @@ fn data_is_sent_as_windows_allow() {
     );
     assert_eq!(client.connection.send_data(handle, &mut data, true), Ok(6));
     client.output();
-    // A smaller one makes the window negative; it has to be filled up first.
+    // A smaller one makes the window negative, and it must become positive before more is sent.
     assert!(client.ok(&frame(SETTINGS, 0, 0, &setting(4, 1))).is_empty());
     assert!(client.ok(&window_update(1, 15)).is_empty());
     let events = client.ok(&window_update(1, 100));
@@ -131,7 +131,7 @@ fn a_huge_response_takes_turns_with_small_ones() {
         65_535,
         "the whole connection window"
     );
-    // A small one comes later: it has to wait, but not for the end of the huge one.
+    // A small response comes later. It must wait, but not until the huge one is complete.
     let handle = client.call(3, true);
     assert_eq!(
         client.connection.respond_unary(handle, &[b"small"]),
@@ -195,7 +195,7 @@ fn an_unused_turn_goes_to_the_next() {
     let second = begin(&mut client, 3, 1 << 20);
     let events = client.ok(&window_update(0, 10_000));
     assert!(matches!(events[..], [Event::WindowOpened { stream }] if stream == first.0));
-    // The host does nothing with it.
+    // The host does not use the grant.
     let events = client.turn();
     assert!(matches!(events[..], [Event::WindowOpened { stream }] if stream == second.0));
     let mut data = second.1;
@@ -204,7 +204,7 @@ fn an_unused_turn_goes_to_the_next() {
         Ok(10_000)
     );
     assert!(client.turn().is_empty());
-    // The first asks again and is served again.
+    // The first stream sends again and is scheduled again.
     let mut data = first.1;
     assert_eq!(client.connection.send_data(first.0, &mut data, true), Ok(0));
     let events = client.ok(&window_update(0, 40_000));
@@ -213,7 +213,7 @@ fn an_unused_turn_goes_to_the_next() {
         .filter(|event| matches!(event, Event::WindowOpened { .. }))
         .count();
     assert_eq!(turns, 2);
-    // A turn ends with its stream.
+    // Resetting a stream releases its grant.
     client.ok(&frame(RST_STREAM, 0, 3, &[0; 4]));
     assert_eq!(client.turn().len(), 0);
     assert_eq!(
@@ -434,7 +434,7 @@ fn the_host_grants_stream_windows() {
         client.connection.receive_window(handle),
         Ok(65_536 - 16_000)
     );
-    // Consumption is told in batches, a grant at once, with what was owed.
+    // Consumed bytes are acknowledged in batches. A grant is sent immediately and includes them.
     client.connection.consumed(handle, 16_000).unwrap();
     assert!(client.output().is_empty());
     client.connection.grant(handle, 1_000_000).unwrap();
@@ -442,7 +442,7 @@ fn the_host_grants_stream_windows() {
     assert_eq!((frames[0].stream, frames[0].number()), (1, 1_016_000));
     client.connection.consumed(handle, 32_768).unwrap();
     assert_eq!(client.output()[0].number(), 32_768);
-    // Never beyond what the protocol allows, and not after the end.
+    // A window never exceeds the protocol's maximum, and is not updated after END_STREAM.
     client.connection.grant(handle, u32::MAX).unwrap();
     assert_eq!(client.connection.receive_window(handle), Ok((1 << 31) - 1));
     client.output();

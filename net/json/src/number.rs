@@ -1,13 +1,13 @@
-//! Whole numbers as `protojson` takes them: as JSON numbers or in quotes, also with a fraction or an exponent that leave them
-//! whole.
+//! Parses integers as `protojson` does: from JSON numbers or strings, which may have a fraction or an exponent as long as the value
+//! is integral.
 
 use super::{scan::Scanner, token::Token};
 use std::str::FromStr;
 
-/// More digits than the largest number has.
+/// No 64-bit integer has more digits than this.
 const MAX_DIGITS: usize = 20;
 
-/// The number of a token; `None` if it is none, not whole, or out of range.
+/// The integer value of a token; `None` if it is not a number, not integral, or out of range.
 pub(super) fn integer<T: FromStr>(token: &Token<'_>) -> Option<T> {
     match token {
         Token::Number(text) => whole(text)?.parse().ok(),
@@ -16,7 +16,7 @@ pub(super) fn integer<T: FromStr>(token: &Token<'_>) -> Option<T> {
     }
 }
 
-/// Whether a text is a JSON number and nothing else.
+/// Whether the text is exactly one JSON number.
 fn is_number(text: &str) -> bool {
     let mut scanner = Scanner::new();
     let begins = text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
@@ -24,7 +24,7 @@ fn is_number(text: &str) -> bool {
     begins && text.bytes().all(goes_on) && scanner.is_complete_number()
 }
 
-/// The digits of a JSON number without fraction and exponent.
+/// Rewrites a JSON number as plain digits; `None` if it is not integral or is too long.
 fn whole(text: &str) -> Option<String> {
     let (sign, text) = match text.strip_prefix('-') {
         Some(rest) => ("-", rest),

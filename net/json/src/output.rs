@@ -1,43 +1,43 @@
-//! Writes protobuf in one pass: the lengths of messages, which stand before them, are put in at the end.
+//! A single-pass protobuf writer. The length prefixes of nested messages are inserted at the end.
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 /// A message that is being written.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    /// Everything but the lengths of messages.
+    /// The encoding without the length prefixes of nested messages.
     bytes: Vec<u8>,
-    /// The messages within, in the order in which they begin.
+    /// The length prefixes of the nested messages, in the order in which the messages start.
     lengths: Vec<Length>,
-    /// Those that have begun and not ended, by their places in `lengths`.
+    /// The indexes in `lengths` of the messages that are still open.
     open: Vec<usize>,
-    /// Bytes that the known lengths will take.
+    /// The total size of the length prefixes that are known so far.
     length_bytes: usize,
 }
 
 #[derive(Debug)]
 struct Length {
-    /// Where it stands in `bytes`.
+    /// Its position in `bytes`.
     at: usize,
-    /// What it says; until its message has ended, the `length_bytes` of its beginning.
+    /// The message's length. While the message is open, this holds `length_bytes` as of its start.
     value: usize,
 }
 
 impl Output {
-    /// A field with a number.
+    /// Writes a varint field.
     pub(super) fn number(&mut self, field: u32, value: u64) {
         encode_key(field, WireType::Varint, &mut self.bytes);
         encode_varint(value, &mut self.bytes);
     }
 
-    /// A field with text or bytes.
+    /// Writes a string or bytes field.
     pub(super) fn bytes(&mut self, field: u32, value: &[u8]) {
         encode_key(field, WireType::LengthDelimited, &mut self.bytes);
         encode_varint(value.len() as u64, &mut self.bytes);
         self.bytes.extend_from_slice(value);
     }
 
-    /// A field with a message begins.
+    /// Starts a nested message.
     pub(super) fn begin_message(&mut self, field: u32) {
         encode_key(field, WireType::LengthDelimited, &mut self.bytes);
         self.open.push(self.lengths.len());
@@ -47,7 +47,7 @@ impl Output {
         });
     }
 
-    /// The message that began last ends.
+    /// Ends the innermost open message.
     pub(super) fn end_message(&mut self) {
         let length = self.open.pop().and_then(|at| self.lengths.get_mut(at));
         let Some(length) = length else {
@@ -58,7 +58,7 @@ impl Output {
         self.length_bytes += encoded_len_varint(length.value as u64);
     }
 
-    /// The whole message.
+    /// Inserts the length prefixes and returns the encoded message.
     pub(super) fn finish(self) -> Vec<u8> {
         if self.lengths.is_empty() {
             return self.bytes;

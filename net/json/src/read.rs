@@ -1,4 +1,4 @@
-//! A JSON value becomes the protobuf message that it describes, by the rules and with the texts of Go's `protojson`.
+//! Converts JSON to protobuf, with the rules and error messages of Go's `protojson`.
 
 use super::{
     number,
@@ -12,10 +12,10 @@ use base64::{
 };
 use reeve_api::schema::{Field, Kind, Message};
 
-/// Messages within each other: as many as the decoder of requests takes.
+/// The nesting limit for messages, which equals that of the request decoder.
 const MAX_DEPTH: usize = 100;
 
-/// Translates a whole JSON value that [`Scanner`](super::Scanner) has found to be well formed.
+/// Converts a complete JSON value that [`Scanner`](super::Scanner) has found to be well-formed.
 pub fn to_protobuf(text: &[u8], descriptor: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader = Reader {
         tokens: Tokens::new(text),
@@ -109,9 +109,9 @@ impl Reader<'_> {
         }
     }
 
-    /// Writes a value; `None` if the token is none for this field.
+    /// Writes a scalar value. Returns `None` if the token is not valid for the field.
     fn scalar(&mut self, field: &'static Field, token: &Token) -> Option<()> {
-        // What is absent reads as zero, except where it matters that something stands there.
+        // Default values are omitted, except in lists and oneofs, where their presence matters.
         let keeps_default = field.is_list || field.oneof.is_some();
         let number = match (field.kind, token) {
             (Kind::Bool, Token::Bool(value)) => u64::from(*value),
@@ -122,7 +122,7 @@ impl Reader<'_> {
             (Kind::Enum(names), Token::Text(name)) => {
                 let mut values = names.values.iter();
                 let Some((_, value)) = values.find(|(known, _)| known == name) else {
-                    // An unknown name is passed over like an unknown field.
+                    // An unknown enum name is ignored, like an unknown field.
                     return Some(());
                 };
                 i64::from(*value) as u64
@@ -164,7 +164,7 @@ fn kind_name(kind: Kind) -> &'static str {
     }
 }
 
-/// Either alphabet, with padding or without; Go passes over line ends as well.
+/// Accepts both alphabets, with or without padding. Like Go, it also ignores line breaks.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let alphabet = if text.contains(['-', '_']) {
         &URL_SAFE

@@ -1,23 +1,23 @@
-//! Finds JSON values in a stream of bytes, and what is wrong with them. The texts are those of Go's `encoding/json`, which
-//! looks at a request first in etcd.
+//! Finds the boundaries and syntax errors of JSON values in a byte stream. The messages are those of Go's `encoding/json`, which is
+//! the first parser that a request meets in etcd.
 
-/// Objects and lists within each other.
+/// The nesting limit for objects and arrays.
 const MAX_DEPTH: usize = 10_000;
 
-/// What a byte means for the value.
+/// The position of a byte relative to the current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The value has not begun.
+    /// Whitespace before the value.
     Space,
-    /// It goes on.
+    /// The value continues after this byte.
     Within,
-    /// This byte is its last.
+    /// This byte is the last of the value.
     Last,
-    /// The byte before was its last: a number at the top ends with what follows it.
+    /// The value ended before this byte. A top-level number ends only when another byte follows.
     Before,
 }
 
-/// What a position is within.
+/// The part of an enclosing object or array that is being scanned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Context {
     Key,
@@ -27,13 +27,13 @@ enum Context {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// A value has to come; `true` where a list may end instead.
+    /// Expects a value. The flag is true if the array may end instead.
     Value(bool),
-    /// A key has to come; `true` where an object may end instead.
+    /// Expects a key. The flag is true if the object may end instead.
     Key(bool),
     Text,
     Escape,
-    /// So many hexadecimal digits are left.
+    /// This many hexadecimal digits remain.
     Hex(u8),
     Negative,
     Zero,
@@ -43,13 +43,13 @@ enum State {
     Exponent,
     SignedExponent,
     ExponentDigits,
-    /// A word, and how many of its letters have come.
+    /// Inside `true`, `false` or `null`, with the number of letters seen.
     Word(&'static str, u8),
-    /// A value has ended within something.
+    /// After a value inside an object or array.
     Ended,
 }
 
-/// Looks at one value after the other, byte by byte.
+/// Scans consecutive JSON values, one byte at a time.
 #[derive(Debug)]
 pub struct Scanner {
     state: State,
@@ -79,8 +79,8 @@ impl Scanner {
         self.begun
     }
 
-    /// Takes the next byte; the error says what is wrong with it. After [`Progress::Last`] and [`Progress::Before`] the
-    /// next value may begin.
+    /// Scans the next byte, or returns the syntax error. After [`Progress::Last`] or [`Progress::Before`], the next value may
+    /// begin.
     pub fn step(&mut self, byte: u8) -> Result<Progress, String> {
         if !self.begun && is_space(byte) {
             return Ok(Progress::Space);
@@ -93,7 +93,7 @@ impl Scanner {
         Ok(progress)
     }
 
-    /// The value that has begun is at its end if it is a number at the top.
+    /// Whether the input so far is a complete top-level number.
     pub fn is_complete_number(&self) -> bool {
         self.stack.is_empty() && self.begun && self.state.is_whole_number()
     }
@@ -191,7 +191,7 @@ impl Scanner {
         self.ended()
     }
 
-    /// This byte is the last of a value.
+    /// Handles the last byte of a value.
     fn ended(&mut self) -> Result<Progress, String> {
         self.state = State::Ended;
         if self.stack.is_empty() {
@@ -201,7 +201,7 @@ impl Scanner {
         }
     }
 
-    /// A byte after a value within something.
+    /// Handles a byte that follows a value inside an object or array.
     fn after_value(&mut self, byte: u8) -> Result<Progress, String> {
         self.state = State::Ended;
         if is_space(byte) {
@@ -239,7 +239,7 @@ impl State {
         )
     }
 
-    /// The next byte within a number; `None` if the number was whole and has ended before.
+    /// The state after the next byte of a number; `None` if the number ended before that byte.
     fn in_number(self, byte: u8) -> Result<Option<State>, String> {
         let next = match (self, byte) {
             (State::Negative, b'0') => State::Zero,

@@ -1,33 +1,33 @@
-//! The tokens of a JSON value that is known to be well formed. What is left to refuse are texts that are no Unicode.
+//! Tokenizes a JSON value that is known to be well-formed. The only remaining errors are strings that are not valid Unicode.
 
 use super::scan::is_space;
 use std::borrow::Cow;
 
-/// One token; commas and colons are passed over.
+/// A token. Commas and colons are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {
     ObjectOpen,
     ObjectClose,
     ListOpen,
     ListClose,
-    /// The name of a member.
+    /// The key of an object member.
     Name(Cow<'a, str>),
     Text(Cow<'a, str>),
-    /// As it stands there.
+    /// The number's source text.
     Number(&'a str),
     Bool(bool),
     Null,
     End,
 }
 
-/// Reads token after token.
+/// A tokenizer.
 #[derive(Clone, Debug)]
 pub(super) struct Tokens<'a> {
     text: &'a [u8],
-    /// Where the last token lies.
+    /// The byte range of the last token.
     start: usize,
     end: usize,
-    /// Where the next one is looked for.
+    /// The position at which the next token is searched.
     at: usize,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The last token as it stands there.
+    /// The source text of the last token.
     pub(super) fn raw(&self) -> Cow<'a, str> {
         String::from_utf8_lossy(self.text.get(self.start..self.end).unwrap_or_default())
     }
@@ -52,7 +52,7 @@ impl<'a> Tokens<'a> {
         format!("proto: (line {line}:{column}): {text}")
     }
 
-    /// The last token should not stand there.
+    /// The error for an unexpected last token.
     pub(super) fn unexpected(&self) -> String {
         self.syntax_error(&format!("unexpected token {}", self.raw()))
     }
@@ -109,12 +109,12 @@ impl<'a> Tokens<'a> {
         Ok(token)
     }
 
-    /// A number, or one of three words.
+    /// A number, `true`, `false` or `null`.
     fn word(&mut self) -> Token<'a> {
         let rest = self.text.get(self.at..).unwrap_or_default();
         let belongs = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
         let length = rest.iter().take_while(|byte| belongs(byte)).count();
-        // One byte at least, so that whatever comes here is read to its end.
+        // Consume at least one byte, so that the tokenizer always makes progress.
         let word = rest.get(..length.max(1)).unwrap_or_default();
         self.at += word.len();
         match word {
@@ -181,7 +181,7 @@ impl<'a> Tokens<'a> {
         Ok(out)
     }
 
-    /// The character whose number begins `text`, and what follows; beyond the first 65,536 it takes two escapes.
+    /// Decodes the `\u` escape whose digits start `text`, and returns the remaining text. A surrogate pair takes two escapes.
     fn code_point<'t>(&self, text: &'t str) -> Result<(char, &'t str), String> {
         let unit = |text: &str| u16::from_str_radix(text.get(..4)?, 16).ok();
         let (Some(first), Some(rest)) = (unit(text), text.get(4..)) else {
@@ -195,7 +195,7 @@ impl<'a> Tokens<'a> {
         {
             return Ok((character, rest.get(6..).unwrap_or_default()));
         }
-        // Go shows six bytes from here on, also beyond the end of the text.
+        // Go's message quotes the next six bytes, even beyond the end of the string.
         let after = self
             .text
             .get(self.end - 1 - rest.len()..)
@@ -209,7 +209,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Passes over a value of any kind.
+    /// Skips a value of any type.
     pub(super) fn skip_value(&mut self) -> Result<(), String> {
         let mut depth = 0_usize;
         loop {

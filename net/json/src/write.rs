@@ -1,23 +1,23 @@
-//! A protobuf message becomes JSON as Go's `protojson` writes it with names from the `.proto` text.
+//! Converts protobuf to JSON as Go's `protojson` does, with the field names of the `.proto` file.
 //!
-//! The message may come in pieces: the text of each of its fields leaves as soon as the field is whole, so that no answer
-//! has to be held as a whole. This relies on what the protobuf encoders of this server do: the members of a list stand one
-//! after the other. A whole message has its fields in the order of the `.proto` text, as in Go.
+//! The message may arrive in pieces. Each field is written as soon as it is complete, so a response never has to be held in memory
+//! as a whole. This relies on the server's encoders writing the elements of a repeated field consecutively. A message that is
+//! converted in one piece has its fields in declaration order, as in Go.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::encoding::{WireType, decode_varint};
 use reeve_api::schema::{Field, Kind, Message};
 
-/// The bytes are no message of this shape.
+/// The bytes are not a valid message of the expected type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the response is not a valid message of the expected type")]
 pub struct BadMessage;
 
-/// Writes one message.
+/// Converts one message incrementally.
 #[derive(Debug)]
 pub struct JsonWriter {
     object: Object,
-    /// The beginning of a field that is not whole yet.
+    /// The bytes of an incomplete field.
     partial: Vec<u8>,
 }
 
@@ -26,7 +26,7 @@ pub struct JsonWriter {
 struct Object {
     descriptor: &'static Message,
     is_empty: bool,
-    /// The list that is open.
+    /// The field number of the array that is open.
     list: Option<u32>,
 }
 
@@ -40,7 +40,7 @@ impl JsonWriter {
         }
     }
 
-    /// Takes the next bytes of the message.
+    /// Converts the next bytes of the message.
     pub fn push(&mut self, piece: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if self.partial.is_empty() {
             let rest = self.object.fields(piece, into)?;
@@ -53,7 +53,7 @@ impl JsonWriter {
         Ok(())
     }
 
-    /// The message has ended.
+    /// Completes the JSON after the last piece.
     pub fn finish(mut self, into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if !self.partial.is_empty() {
             return Err(BadMessage);
@@ -63,7 +63,7 @@ impl JsonWriter {
     }
 }
 
-/// A whole message.
+/// Converts a complete message.
 pub fn to_json(message: &[u8], descriptor: &'static Message) -> Result<Vec<u8>, BadMessage> {
     let mut text = Vec::with_capacity(message.len() * 2 + 64);
     write_message(message, descriptor, &mut text)?;
@@ -104,7 +104,7 @@ fn write_message(
     Ok(())
 }
 
-/// Whether the fields of a whole message stand in the order of their numbers.
+/// Whether the fields of a complete message are ordered by number.
 fn is_in_order(message: &[u8]) -> Result<bool, BadMessage> {
     let (mut rest, mut last) = (message, 0);
     while let Some((number, _, after)) = split_field(rest)? {
@@ -126,10 +126,10 @@ enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-/// A field: its number, its value, and what stands behind it.
+/// A field's number and value, and the bytes that follow it.
 type SplitField<'a> = (u32, Wire<'a>, &'a [u8]);
 
-/// Cuts the first field off; `None` if it is not whole.
+/// Splits off the first field; `None` if it is incomplete.
 fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
     let mut rest = bytes;
     let Some(key) = varint(&mut rest)? else {
@@ -151,7 +151,7 @@ fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
     }
 }
 
-/// `None` if it is not whole.
+/// Reads a varint; `None` if it is incomplete.
 fn varint(rest: &mut &[u8]) -> Result<Option<u64>, BadMessage> {
     const LONGEST: usize = 10;
     let ends = rest.iter().take(LONGEST).any(|byte| *byte < 0x80);
@@ -171,11 +171,11 @@ impl Object {
         }
     }
 
-    /// Writes all whole fields and answers what is left.
+    /// Writes all complete fields and returns the remaining bytes.
     fn fields<'a>(&mut self, bytes: &'a [u8], into: &mut Vec<u8>) -> Result<&'a [u8], BadMessage> {
         let mut rest = bytes;
         while let Some((number, value, after)) = split_field(rest)? {
-            // A field that is not in the text is not for clients.
+            // Fields that are not in the schema are not shown to clients.
             if let Some(field) = self.descriptor.field(number) {
                 self.field(field, &value, into)?;
             }
@@ -212,7 +212,7 @@ impl Object {
         write_value(field.kind, value, into)
     }
 
-    /// What stands before a value.
+    /// Writes the separator and key that precede a value.
     fn begin(&mut self, field: &'static Field, into: &mut Vec<u8>) {
         if field.is_list && self.list == Some(field.number) {
             return into.push(b',');
@@ -287,7 +287,7 @@ fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), B
     Ok(())
 }
 
-/// A text in quotes, with no more escapes than JSON demands.
+/// Writes a JSON string, with only the escapes that JSON requires.
 pub fn write_text(text: &str, into: &mut Vec<u8>) {
     into.push(b'"');
     let mut rest = text;

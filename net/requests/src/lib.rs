@@ -1,4 +1,4 @@
-//! Requests of the etcd v3 API as commands of the engine. Nothing is copied: the commands borrow from the messages.
+//! Converts etcd v3 requests to engine commands. Nothing is copied: the commands borrow from the messages.
 
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::command::{
@@ -6,7 +6,7 @@ use reeve_engine::command::{
     SortTarget, Txn,
 };
 
-/// A range.
+/// Converts a range request.
 #[must_use]
 pub fn range(request: &pb::RangeRequest) -> RangeRequest<'_> {
     RangeRequest {
@@ -26,7 +26,7 @@ pub fn range(request: &pb::RangeRequest) -> RangeRequest<'_> {
     }
 }
 
-/// A put.
+/// Converts a put request.
 #[must_use]
 pub fn put(request: &pb::PutRequest) -> Put<'_> {
     Put {
@@ -39,7 +39,7 @@ pub fn put(request: &pb::PutRequest) -> Put<'_> {
     }
 }
 
-/// A delete.
+/// Converts a delete request.
 #[must_use]
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> DeleteRange<'_> {
     DeleteRange {
@@ -49,7 +49,7 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> DeleteRange<'_> {
     }
 }
 
-/// A transaction. Its nesting is bounded by the decoder (`nested_txn`).
+/// Converts a transaction. The decoder (`nested_txn`) has already bounded its depth.
 #[must_use]
 pub fn txn(request: &pb::TxnRequest) -> Txn<'_> {
     Txn {
@@ -79,7 +79,7 @@ fn compare(compare: &pb::Compare) -> Compare<'_> {
     }
 }
 
-/// An operand that is missing, or was given for another target, counts as zero or empty.
+/// An operand that is missing, or that belongs to another target, counts as zero or empty.
 fn compare_target(compare: &pb::Compare) -> CompareTarget<'_> {
     use pb::compare::{CompareTarget as Target, TargetUnion};
     let operand = compare.target_union.as_ref();

@@ -1,4 +1,4 @@
-//! The transport on real sockets: protocols on one port, limits, slow and hostile clients, stopping.
+//! Tests on real sockets: protocol detection, limits, slow and hostile clients, and shutdown.
 
 use super::test_client::Client;
 use super::*;
@@ -25,9 +25,9 @@ struct Running {
     at: SocketAddr,
     stop: StopSignal,
     reactors: Option<Reactors>,
-    /// Handlers that have been dropped before their end.
+    /// The number of handlers that were dropped before they finished.
     cancelled: Arc<AtomicUsize>,
-    /// The most bytes that a sink held unsent.
+    /// The peak number of unsent bytes in a sink.
     unsent: Arc<AtomicUsize>,
 }
 
@@ -218,7 +218,7 @@ fn a_second_server_on_the_port_fails() {
 fn unix_sockets_serve_and_leave_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("client.sock");
-    // What a killed server leaves is replaced; what a running one uses is not.
+    // A stale socket of a killed server is replaced, but that of a running server is not.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     let address = ListenAddress::Unix(path.clone());
     let server = serve(
@@ -277,7 +277,7 @@ fn deadlines_and_resets_drop_the_handler() {
     });
     client.headers(3, "/t.T/Never", &[]);
     client.message(3, b"", true);
-    // Else it would be reset before it has begun.
+    // Otherwise the call would be reset before its handler starts.
     sleep(Duration::from_millis(100));
     client.frame(3, 0, 3, &8_u32.to_be_bytes());
     eventually("dropped by the reset", || {
@@ -296,7 +296,7 @@ fn deadlines_and_resets_drop_the_handler() {
 fn a_client_that_stops_reading_blocks_only_itself() {
     let server = start(Limits::default());
     let mut slow = server.client();
-    // 64 MiB of answers, none of which is read for now.
+    // Request 64 MiB of responses without reading any.
     for call in 0..64 {
         slow.headers(2 * call + 1, "/t.T/Large", &[]);
         slow.message(2 * call + 1, b"", true);
@@ -320,7 +320,7 @@ fn a_client_that_stops_reading_blocks_only_itself() {
     assert_eq!(received[&1], LARGE + 5);
     assert_eq!(received[&127], LARGE + 5);
     assert_eq!(received[&1001], 500 * 10_005);
-    // The sink held at most its high water and one message.
+    // The sink held at most its high-water mark plus one message.
     assert!(server.unsent.load(Ordering::SeqCst) <= 64 * 1024 + 10_005);
 }
 
@@ -355,7 +355,7 @@ fn stopping_lets_unary_calls_end_and_ends_streams() {
     server.stop.raise(1);
     let goaway = idle.until(7);
     assert_eq!(goaway.payload[4..8], [0; 4]);
-    // It may still finish what it began before it knew, then nothing more.
+    // The first GOAWAY still allows calls in flight; the second one is final.
     idle.until(6);
     let goaway = idle.until(7);
     assert_eq!(goaway.payload, [0; 8]);
@@ -449,7 +449,7 @@ fn a_dead_client_is_found_by_ping() {
     let mut client = server.client();
     let ping = client.until(6);
     assert_eq!(ping.flags, 0);
-    // It does not answer.
+    // The client does not acknowledge the ping.
     client.until(7);
     assert!(client.next().is_none());
 }
@@ -470,7 +470,7 @@ fn garbage_input_causes_a_clean_close() {
             .set_read_timeout(Some(Duration::from_secs(5)))
             .unwrap();
         let mut rest = Vec::new();
-        // Whatever it answers, it ends.
+        // The response does not matter, but the connection must close.
         let _ = stream.read_to_end(&mut rest);
     }
     assert_eq!(server.client().call(1, "/t.T/Echo", b"x").status, "0");

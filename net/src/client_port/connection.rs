@@ -1,4 +1,4 @@
-//! The beginning of a connection: which protocol does it speak?
+//! The start of a client connection: the TLS handshake and protocol detection.
 
 use super::encryption::Handshake;
 use super::requests::Requests;
@@ -10,7 +10,7 @@ use crate::transport::{Arrival, RemoteAddress, Socket, Traffic, TransportStream}
 use std::io;
 use std::rc::Rc;
 
-/// Serves one connection to its end.
+/// Serves one connection until it closes.
 pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     let Arrival {
         stream,
@@ -22,7 +22,7 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     } = arrival;
     let socket = Rc::new(Socket::new(stream));
     if !server.limits.ping_after_idle.is_zero() {
-        // Refused only for a connection that has ended already, which shows at the first read.
+        // Fails only if the connection is already closed, which the first read reports.
         let _ = socket.set_user_timeout(server.limits.ping_timeout);
     }
     if detects_tls {
@@ -52,7 +52,7 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     match sniff(&stream).await {
         Ok((Protocol::Http2, first)) if traffic != Traffic::Http || is_secure => {
             drop(connection);
-            // Without TLS, HTTP/2 is for gRPC alone, as with etcd.
+            // As in etcd, HTTP/2 without TLS serves only gRPC.
             let traffic = if is_secure { traffic } else { Traffic::Grpc };
             let service = http2::Service {
                 limits: Rc::clone(&server.limits),
@@ -68,7 +68,7 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
             let timeout = server.limits.header_timeout;
             http::serve(connections, &connection, first, &*requests, timeout).await;
         }
-        // It has gone, has been cut off, or speaks what another port is for.
+        // The client disconnected, timed out, or uses a protocol that this port does not serve.
         Ok(_) | Err(_) => {}
     }
     drop(slot);
@@ -107,7 +107,7 @@ enum Protocol {
     Nothing,
 }
 
-/// Reads until the bytes are, or cannot become, the beginning of HTTP/2.
+/// Reads until the bytes either match the HTTP/2 preface or cannot match it.
 async fn sniff(stream: &TransportStream) -> io::Result<(Protocol, Vec<u8>)> {
     let mut first = Vec::new();
     let mut buffer = [0; 512];

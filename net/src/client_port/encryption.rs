@@ -1,4 +1,4 @@
-//! The handshake of TLS with clients.
+//! TLS handshakes on the client port.
 
 use crate::reactor::{self, Background};
 use crate::tls::{Credentials, ServerSettings};
@@ -10,21 +10,21 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The part of a reactor's time that handshakes may take while its clients need it too, in thousandths of what the rest
-/// has: whoever connects over and over must not hold up those who are connected.
+/// The CPU time that handshakes get on a busy reactor, in thousandths of the time used by other tasks. This keeps a flood of new
+/// connections from delaying established ones.
 const HANDSHAKE_SHARES: usize = 200;
 
-/// Files of certificates are looked at again after so long.
+/// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client that was refused hears so, or is dropped after this time.
+/// How long a rejected client has to read the TLS alert before its connection is closed.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// What one reactor encrypts its clients' connections with.
+/// Performs the TLS handshakes of one reactor's client connections.
 #[derive(Debug)]
 pub(super) struct TlsAcceptor {
     credentials: Arc<Credentials>,
-    /// What the files said when they were last looked at.
+    /// The most recently loaded TLS settings.
     current: RefCell<Option<Current>>,
     handshakes: Background,
     rejections: Rejections,
@@ -37,7 +37,7 @@ struct Current {
 }
 
 impl TlsAcceptor {
-    /// On the executor of this thread.
+    /// Must be called on the reactor that uses it.
     pub(super) fn new(credentials: Arc<Credentials>) -> Rc<Self> {
         Rc::new(TlsAcceptor {
             credentials,
@@ -47,12 +47,12 @@ impl TlsAcceptor {
         })
     }
 
-    /// Whether the name in a client's certificate tells who it is.
+    /// Whether the common name of a client certificate identifies the user.
     pub(super) fn authenticates_clients(&self) -> bool {
         self.credentials.authenticates_clients()
     }
 
-    /// Makes a connection one of TLS; `None` if the two do not come together, which the log and the client are told.
+    /// Performs the handshake. Returns `None` if it fails, after logging the cause and sending an alert to the client.
     pub(super) async fn encrypt(
         self: &Rc<Self>,
         socket: Rc<Socket>,
@@ -70,7 +70,7 @@ impl TlsAcceptor {
         remote: &RemoteAddress,
         handshake: &Handshake,
     ) -> Option<TransportStream> {
-        // To connect alone costs nothing.
+        // Do no work until the client sends data.
         socket.readable().await.ok()?;
         if !handshake.begin() {
             return None;
@@ -103,8 +103,8 @@ impl TlsAcceptor {
         }
     }
 
-    /// What the files say. They are read by a thread that may wait. If they cannot be used, as in the middle of an
-    /// exchange, what they said before goes on to hold.
+    /// The current TLS settings. The files are read on a blocking thread. If they are invalid, for example in the middle of a
+    /// rotation, the previous settings stay in effect.
     async fn settings(&self) -> Result<ServerSettings, String> {
         let now = Instant::now();
         let known = self.current.borrow().clone();
@@ -137,7 +137,7 @@ impl TlsAcceptor {
     }
 }
 
-/// A connection that has not ended its handshake.
+/// A connection whose handshake has not finished.
 pub(super) struct Handshake {
     socket: Rc<Socket>,
     timeout: Duration,
@@ -145,7 +145,7 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    /// One that is cut off after `timeout`, or when the server stops.
+    /// The connection is closed after `timeout`, or when the server stops.
     pub(super) fn new(socket: &Rc<Socket>, timeout: Duration) -> Rc<Self> {
         let now = Instant::now();
         Rc::new(Handshake {
@@ -155,8 +155,8 @@ impl Handshake {
         })
     }
 
-    /// Its turn has come: the time that it has waited for others does not count, as when all clients come back at once. False
-    /// if it was cut off before: signing for it would only take others' time.
+    /// Restarts the timeout when the handshake begins to run, so that time spent in the queue does not count during a reconnect
+    /// storm. Returns false if it has already timed out, in which case signing would waste CPU time.
     fn begin(&self) -> bool {
         let now = Instant::now();
         let is_open = now < self.deadline.get();
@@ -167,7 +167,7 @@ impl Handshake {
         is_open
     }
 
-    /// For the server's list.
+    /// A handle for the reactor's deadline checks.
     pub(super) fn supervised(this: &Rc<Self>) -> Weak<dyn Supervised> {
         Rc::downgrade(this) as Weak<dyn Supervised>
     }

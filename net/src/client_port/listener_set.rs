@@ -6,21 +6,21 @@ use crate::transport::{Acceptor, Arrival, Placement, UrlListener};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-/// Connections that may be on their way to all reactors together, and to each one at least.
+/// The capacity of the queues of accepted connections: in total, and the minimum per reactor.
 const ARRIVALS: usize = 8192;
 const MIN_ARRIVALS_PER_REACTOR: usize = 512;
 
-/// Descriptors that are not for connections, as in etcd.
+/// File descriptors reserved for purposes other than client connections, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
 
-/// The listeners and the mailboxes of the reactors that serve clients, made before the reactors start; each reactor takes
-/// its part.
+/// The client listeners and the reactors' queues of accepted connections. It is created before the reactors start, and each reactor
+/// then takes its part.
 #[derive(Debug)]
 pub struct ListenerSet {
     parts: Mutex<Vec<Option<ReactorListeners>>>,
 }
 
-/// What one reactor does for the reception.
+/// One reactor's part of a [`ListenerSet`].
 #[derive(Debug, Default)]
 pub struct ReactorListeners {
     arrivals: Option<MailboxReceiver<Arrival>>,
@@ -28,8 +28,8 @@ pub struct ReactorListeners {
 }
 
 impl ListenerSet {
-    /// A reception for `reactors` reactors in a process that may open `descriptors` files. The first reactor that serves
-    /// clients accepts for all of them.
+    /// Prepares `listeners` for `reactors` reactors, in a process that may open `descriptors` files. The first reactor that serves
+    /// clients accepts connections for all of them.
     pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> ListenerSet {
         let serving = client_reactors(reactors);
         let mut parts: Vec<ReactorListeners> = Vec::new();
@@ -55,9 +55,9 @@ impl ListenerSet {
         }
     }
 
-    /// The part of a reactor; once only.
+    /// Takes a reactor's part. Later calls for the same reactor return `None`.
     pub fn take(&self, reactor: usize) -> Option<ReactorListeners> {
-        // A thread that panicked cannot have left the list half changed.
+        // A panic cannot leave the list inconsistent, so poisoning is ignored.
         let mut parts = self
             .parts
             .lock()
@@ -66,14 +66,14 @@ impl ListenerSet {
     }
 }
 
-/// The accepting tasks and the serving task of one reactor. They end when this is dropped.
+/// The tasks that accept and serve connections on one reactor. Dropping this cancels them.
 #[derive(Debug)]
 pub struct ListenerTasks {
     tasks: Vec<reactor::Task<()>>,
 }
 
 impl ListenerTasks {
-    /// Takes no more connections: closes the listeners of this reactor.
+    /// Stops accepting connections and closes this reactor's listeners.
     pub async fn close(self) {
         for task in self.tasks {
             task.cancel().await;
@@ -87,7 +87,7 @@ impl ReactorListeners {
         self.arrivals.is_some()
     }
 
-    /// Begins to accept and to serve, on the executor of this thread.
+    /// Starts accepting and serving connections on the current reactor.
     pub fn start(self, server: &Rc<Server>) -> ListenerTasks {
         let mut tasks = Vec::new();
         let addresses = self

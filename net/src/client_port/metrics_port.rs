@@ -1,5 +1,5 @@
-//! The port for metrics and health alone (`--listen-metrics-urls`). It answers from the moment on at which the member has read its
-//! data, also while it waits for its cluster: who watches it wants to know that.
+//! The port that serves only metrics and health checks (`--listen-metrics-urls`). It opens as soon as the member has loaded its
+//! data, so that monitoring also works while the member waits for its cluster.
 
 use super::server::{Server, ServerOptions};
 use crate::endpoints::Endpoints;
@@ -13,13 +13,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections at a time. Few ask here, and the descriptors that these take are not counted among those of clients.
+/// The limit on concurrent connections. It is small because their descriptors do not count towards the client connection limit.
 const CONNECTIONS: usize = 64;
 
-/// Whoever is being answered when the member ends gets this long.
+/// How long requests in flight may take to finish at shutdown.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// The port on its way to the reactor that opens it.
+/// A metrics port that is bound but not served yet.
 #[derive(Debug)]
 pub struct MetricsPort {
     listeners: Vec<UrlListener>,
@@ -27,7 +27,7 @@ pub struct MetricsPort {
     credentials: Arc<Credentials>,
 }
 
-/// The port at work.
+/// A metrics port that is being served.
 pub(crate) struct OpenMetricsPort {
     acceptors: Vec<reactor::Task<()>>,
     server: Rc<Server>,
@@ -47,7 +47,7 @@ impl MetricsPort {
         }
     }
 
-    /// Serves these endpoints from now on, on the executor of this thread.
+    /// Starts serving `endpoints` on the current reactor.
     pub(crate) fn open(self, reactor: usize, endpoints: Endpoints) -> io::Result<OpenMetricsPort> {
         let is_secure = self.listeners.iter().any(|listener| listener.is_secure);
         let server = Server::new(ServerOptions {
@@ -78,7 +78,7 @@ impl MetricsPort {
 }
 
 impl OpenMetricsPort {
-    /// Closes it.
+    /// Closes the listeners and all connections.
     pub(crate) async fn close(self) {
         for acceptor in self.acceptors {
             acceptor.cancel().await;

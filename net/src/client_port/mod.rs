@@ -1,9 +1,9 @@
-//! The ports for clients, from a connection that was accepted to whoever answers its requests.
+//! The client ports, from an accepted connection to the handler of its requests.
 //!
-//! `server` holds what one reactor serves; `listener_set` distributes listeners and connections over the reactors. A connection is
-//! made one of TLS if its port says so (`encryption`), shows whether it speaks HTTP/2 or HTTP/1 (`connection`), and is then
-//! served by [`http2`](crate::http2) or [`http`](crate::http). What is no gRPC is answered by the endpoints for operators or by the
-//! JSON gateway (`requests`).
+//! `server` holds the state of one reactor, and `listener_set` distributes listeners and connections over the reactors. A
+//! connection first completes the TLS handshake if its port requires one (`encryption`). Then its protocol is detected
+//! (`connection`), and it is served by [`http2`](crate::http2) or [`http`](crate::http). Requests other than gRPC go to the
+//! operational endpoints or to the JSON gateway (`requests`).
 
 mod connection;
 mod deprecated;

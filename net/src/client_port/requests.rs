@@ -1,4 +1,4 @@
-//! Who answers the requests of HTTP on a port for clients: the endpoints for operators, or the JSON gateway.
+//! Routes HTTP requests on a client port to the operational endpoints, the console, the v2 API or the JSON gateway.
 
 use super::server::Server;
 use crate::endpoints::{Asker, takes_long};
@@ -8,7 +8,7 @@ use crate::http::{BodyStream, Handler, HandlerFuture, Request, Response};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The requests of one connection.
+/// The HTTP handler of one connection.
 pub(super) struct Requests {
     server: Rc<Server>,
     info: Rc<ConnectionInfo>,
@@ -33,7 +33,7 @@ impl Requests {
         })
     }
 
-    /// What the endpoints answer; `None` if the request is for the gateway.
+    /// The response of an operational endpoint; `None` if the request is not for one.
     async fn try_endpoints(&self, request: &Request) -> Option<Response> {
         let asker = Asker {
             is_encrypted: self.is_encrypted,

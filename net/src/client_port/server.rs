@@ -1,4 +1,4 @@
-//! What one reactor serves to clients.
+//! The client-facing server of one reactor.
 
 use super::connection;
 use super::encryption::TlsAcceptor;
@@ -12,25 +12,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections that one turn takes in.
+/// New connections that are started per turn.
 const ARRIVALS_PER_TURN: usize = 64;
 
-/// What a reactor serves, and to whom.
+/// The configuration of a [`Server`].
 #[derive(Debug)]
 pub struct ServerOptions {
     /// Index of the reactor.
     pub reactor: usize,
     /// Limits of each connection.
     pub limits: Limits,
-    /// The methods.
+    /// The gRPC methods.
     pub router: Router,
-    /// What operators ask.
+    /// The operational HTTP endpoints, such as `/health` and `/metrics`.
     pub endpoints: Endpoints,
-    /// What it shows to clients over TLS, if it listens for them.
+    /// The server's certificate and trusted CAs, if any listener uses TLS.
     pub credentials: Option<Arc<Credentials>>,
 }
 
-/// What one reactor serves to the clients whose connections live on it.
+/// Serves the client connections of one reactor.
 #[derive(Debug)]
 pub struct Server {
     pub(super) reactor: usize,
@@ -42,7 +42,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server without connections; call it on its reactor.
+    /// Creates a server without connections. Must be called on its reactor.
     pub fn new(options: ServerOptions) -> Rc<Server> {
         Rc::new(Server {
             reactor: options.reactor,
@@ -54,7 +54,7 @@ impl Server {
         })
     }
 
-    /// Serves the connections that arrive, for ever. Also runs the timers of all of them.
+    /// Serves incoming connections and checks their deadlines. Never returns.
     pub async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
         self.connections.run();
         if let Some(v2) = &self.endpoints.v2 {
@@ -77,7 +77,7 @@ impl Server {
         self.connections.count()
     }
 
-    /// Tells every client to go elsewhere, waits up to `grace` for the requests that run, then ends the rest.
+    /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub async fn stop(&self, grace: Duration) {
         self.connections.stop(grace).await;
     }

@@ -1,11 +1,11 @@
-//! A blocking HTTP/2 client for tests, as simple as can be: it writes frames and reads frames.
+//! A minimal blocking HTTP/2 client for tests, which reads and writes raw frames.
 
 use httlib_hpack::Decoder;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// One frame as it came.
+/// A received frame.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) kind: u8,
@@ -14,7 +14,7 @@ pub(super) struct Frame {
     pub(super) payload: Vec<u8>,
 }
 
-/// The whole answer to a call.
+/// The complete response to a call.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Response {
     pub(super) status: String,
@@ -28,7 +28,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Connects and says hello; `window` is the receive window of each stream.
+    /// Connects and sends the preface. `window` is the receive window of each stream.
     pub(super) fn connect(to: SocketAddr, window: u32) -> Client {
         let socket = TcpStream::connect(to).unwrap();
         socket
@@ -80,7 +80,7 @@ impl Client {
         self.frame(1, 4, stream, &block);
     }
 
-    /// Sends one message, in frames, and ends the request if asked to.
+    /// Sends one message in as many frames as it needs. `end` ends the request.
     pub(super) fn message(&mut self, stream: u32, message: &[u8], end: bool) {
         let prefix = reeve_http2::grpc::prefix(message.len() as u32);
         let bytes = [&prefix[..], message].concat();
@@ -91,7 +91,7 @@ impl Client {
         }
     }
 
-    /// A unary call from beginning to end.
+    /// Makes a unary call.
     pub(super) fn call(&mut self, stream: u32, path: &str, message: &[u8]) -> Response {
         self.headers(stream, path, &[]);
         self.message(stream, message, true);
@@ -123,7 +123,8 @@ impl Client {
         }
     }
 
-    /// Reads the answer of one stream to its end; frames of others are dropped, but their headers decoded.
+    /// Reads the complete response on one stream. Frames of other streams are dropped, but their headers are decoded to keep the
+    /// HPACK state.
     pub(super) fn response(&mut self, stream: u32) -> Response {
         let mut response = Response::default();
         loop {

@@ -1,4 +1,4 @@
-//! A call that comes through the gateway: what HTTP/2's streams are to the other calls.
+//! The gateway's implementation of `Carrier`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
 use crate::grpc::{CallId, Carrier, Disconnected, Status};
@@ -11,27 +11,27 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Each call has a carrier of its own, so its number says nothing.
+/// Each gateway call has its own carrier, so a constant ID is enough.
 const ONLY: CallId = CallId::of_single_call();
 
-/// Bytes of a message that are taken at once.
+/// The most bytes of a message that are returned in one event.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Larger answers are written piece by piece: their text at one go would keep everybody else waiting.
+/// Larger responses are converted piece by piece, because converting them at once would block the reactor.
 const WHOLE_BYTES: usize = 512 * 1024;
 
-/// What the method has to say next.
+/// An event in the response stream of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ResponseEvent {
-    /// A message of so many bytes begins.
+    /// The start of a message of this many bytes.
     Begin(usize),
-    /// More of the message that began last.
+    /// The next bytes of the current message.
     More(Bytes),
     /// The call has ended.
     End(Result<(), Status>),
 }
 
-/// One call.
+/// The state that a handler and the gateway share for one call.
 pub(super) struct GatewayCall {
     state: RefCell<State>,
     requests: RefCell<Requests>,
@@ -40,18 +40,18 @@ pub(super) struct GatewayCall {
 #[derive(Default)]
 struct State {
     events: VecDeque<ResponseEvent>,
-    /// Bytes of the answers that nobody has taken.
+    /// The bytes of the queued events.
     unsent: usize,
-    /// The method has ended.
+    /// The handler has finished.
     has_ended: bool,
-    /// The client has gone, or its time is over.
+    /// The client has disconnected, or the deadline has passed.
     is_closed: bool,
     receiver: Option<Waker>,
     space_waker: Option<(usize, Waker)>,
     closed_waker: Option<Waker>,
 }
 
-/// The side that takes the answers. Dropping it tells the method that the client has gone.
+/// Receives the response events of a call. Dropping it cancels the call.
 pub(super) struct ResponseReceiver(Rc<GatewayCall>);
 
 impl GatewayCall {
@@ -67,7 +67,7 @@ impl GatewayCall {
         )
     }
 
-    /// Ends the call from outside of the method.
+    /// Ends the call with `status`, regardless of its handler.
     fn abort(&self, status: Status) {
         let mut state = self.state.borrow_mut();
         if !state.has_ended {
@@ -115,11 +115,11 @@ impl ResponseEvent {
 }
 
 impl ResponseReceiver {
-    /// The next thing that the method has to say.
+    /// The next response event.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
         let event = match state.events.front_mut() {
-            // A method may give much at once; what is made of it is held beside it.
+            // Split large pieces, because their JSON is held in memory in addition to them.
             Some(ResponseEvent::More(bytes)) if bytes.len() > PIECE_BYTES => {
                 Some(ResponseEvent::More(bytes.split_to(PIECE_BYTES)))
             }
@@ -140,7 +140,7 @@ impl ResponseReceiver {
         Poll::Ready(event)
     }
 
-    /// The rest of a message that is there as a whole, and the last one, unless it is large.
+    /// Takes the current message in one piece, if it is small, complete and the last one.
     pub(super) fn take_last(&self, length: usize) -> Option<Bytes> {
         if length > WHOLE_BYTES {
             return None;
@@ -160,12 +160,12 @@ impl ResponseReceiver {
         Some(whole)
     }
 
-    /// Ends the call when its time is over.
+    /// Aborts the call at `deadline`.
     pub(super) fn limit(&self, deadline: Instant) {
         let call: Weak<GatewayCall> = Rc::downgrade(&self.0);
         reactor::spawn(async move {
             let left = deadline.saturating_duration_since(Instant::now());
-            // Timers of years are as good as none.
+            // A deadline that is decades away is effectively no deadline.
             reactor::sleep(left.min(Duration::from_secs(1 << 30))).await;
             if let Some(call) = call.upgrade() {
                 call.abort(Status::deadline_exceeded());
@@ -262,7 +262,7 @@ impl Carrier for GatewayCall {
     }
 
     fn poll_response_slot(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
-        // One answer at a time over HTTP/1, and few over HTTP/2.
+        // No limit is needed: HTTP/1 has one response at a time, and HTTP/2 limits the number of such requests.
         Poll::Ready(())
     }
 

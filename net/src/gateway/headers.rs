@@ -1,11 +1,11 @@
-//! Which headers of a request reach the method as metadata.
+//! Converts HTTP request headers to gRPC metadata, as grpc-gateway does.
 
 use crate::grpc::{Code, Metadata, Status};
 use crate::http::Request;
 use crate::transport::RemoteAddress;
 use std::time::Duration;
 
-/// Headers that IANA lists as permanent: they come with a prefix, so that nobody takes them for gRPC's.
+/// Headers that IANA lists as permanent. They are forwarded with a prefix, so that they cannot be mistaken for gRPC's own.
 const PERMANENT: [&str; 24] = [
     "accept",
     "accept-charset",
@@ -60,7 +60,7 @@ pub(super) fn metadata(request: &Request, remote: &RemoteAddress) -> Metadata {
     Metadata::of_fields(fields)
 }
 
-/// How long the client waits, by `Grpc-Timeout`; unlike gRPC's own header it may have any number of digits.
+/// Parses `Grpc-Timeout`. Unlike in gRPC itself, it may have any number of digits.
 pub(super) fn timeout(request: &Request) -> Result<Option<Duration>, Status> {
     let Some(text) = request
         .header("grpc-timeout")
@@ -86,6 +86,6 @@ pub(super) fn timeout(request: &Request) -> Result<Option<Duration>, Status> {
         let text = format!("invalid grpc-timeout: {text}");
         Status::new(Code::InvalidArgument, text)
     })?;
-    // Zero is taken for none, and what is negative is over.
+    // Zero means no timeout, and a negative timeout has already expired.
     Ok((nanoseconds != 0).then(|| Duration::from_nanos(nanoseconds.max(0) as u64)))
 }

@@ -1,8 +1,7 @@
-//! The JSON gateway: etcd's API for clients that speak HTTP and JSON, below `/v3/`.
+//! The JSON gateway: etcd's v3 API over HTTP and JSON, under `/v3/`.
 //!
-//! It is a way to the methods of the gRPC [`Router`](crate::grpc::Router), not a second implementation of them: a method
-//! that is registered there is served here as soon as `routes` has a path for it. It knows nothing of connections; a
-//! request comes with a body that can be read, and what it answers is written by whoever has the connection.
+//! It calls the methods of the gRPC [`Router`](crate::grpc::Router) instead of reimplementing them, so a registered method only
+//! needs a path in `routes`. It is independent of the transport: it takes a request with a body stream and returns a response.
 
 mod call;
 mod console;
@@ -28,7 +27,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// Whether a request asks to go on as a WebSocket; its body is then whatever follows.
+/// Whether a request asks for a WebSocket upgrade. Its body is then the rest of the connection.
 pub(crate) fn wants_websocket(request: &Request) -> bool {
     websocket::is_wanted(request)
 }
@@ -36,18 +35,18 @@ pub(crate) fn wants_websocket(request: &Request) -> bool {
 /// The gateway for the requests of one connection.
 #[derive(Clone)]
 pub(crate) struct Gateway {
-    /// The methods.
+    /// The gRPC methods.
     router: Rc<Router>,
-    /// The largest message of a request.
+    /// The size limit of a request message.
     max_message_bytes: usize,
-    /// Where the requests come from.
+    /// The connection that the requests arrive on.
     connection: Rc<ConnectionInfo>,
-    /// What the requests of that connection hold together.
+    /// The bytes of JSON that all requests of the connection have buffered.
     held: HeldText,
 }
 
 impl Gateway {
-    /// A way to these methods, for messages of up to so many bytes.
+    /// Creates a gateway to the methods of `router`.
     pub(crate) fn new(
         router: &Rc<Router>,
         max_message_bytes: usize,
@@ -61,7 +60,7 @@ impl Gateway {
         }
     }
 
-    /// Answers one request.
+    /// Responds to one request.
     pub(crate) async fn respond(&self, request: &Request, body: BodyStream) -> Response {
         if websocket::is_wanted(request) {
             websocket::respond(self.clone(), request, body)

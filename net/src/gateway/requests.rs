@@ -1,4 +1,4 @@
-//! What the client sends: JSON values in the body of its request, one or many.
+//! Parses request messages from the JSON values in an HTTP body.
 
 use super::json::{Progress, Scanner, to_protobuf};
 use crate::grpc::{Code, Status};
@@ -9,20 +9,20 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-/// How much larger a request may be as text: base64 takes a third more, escapes and names take some.
+/// The factor by which JSON may exceed the message size limit. Base64 adds a third, and escapes and field names add more.
 const TEXT_PER_BYTE: usize = 4;
 
-/// The text that is held of one connection's requests takes no more than so many of the largest ones would.
+/// A connection may buffer as much JSON as this many requests of the maximum size.
 const LARGEST_AT_ONCE: usize = 4;
 
-/// Bytes of text that are held of the requests of one connection.
+/// The bytes of JSON that one connection has buffered.
 pub(super) type HeldText = Rc<Cell<usize>>;
 
 /// The requests of one call.
 pub(super) enum Requests {
-    /// They are there already.
+    /// A single message that has already been parsed.
     Known(Option<Bytes>),
-    /// They are read as the method takes them.
+    /// Messages that are parsed as the handler asks for them.
     Read(JsonRequests),
 }
 
@@ -38,17 +38,17 @@ impl Requests {
     }
 }
 
-/// Reads one JSON value after the other out of a body.
+/// Reads consecutive JSON values from a body.
 pub(super) struct JsonRequests {
     body: BodyStream,
     descriptor: &'static Message,
     limit: usize,
     scanner: Scanner,
-    /// What has come and belongs to no value that was taken.
+    /// Input that has not been converted yet.
     text: BytesMut,
     /// Bytes of `text` that the scanner has seen.
     seen: usize,
-    /// What the whole connection has of such text, and how much of it is counted for this call.
+    /// The connection's total of buffered JSON, and this call's part of it.
     held: HeldText,
     counted: usize,
 }
@@ -60,7 +60,7 @@ impl Drop for JsonRequests {
 }
 
 impl JsonRequests {
-    /// Requests of this shape, each of up to `limit` bytes.
+    /// Reads messages of the type `descriptor`, each of up to `limit` bytes.
     pub(super) fn new(
         body: BodyStream,
         descriptor: &'static Message,
@@ -110,7 +110,7 @@ impl JsonRequests {
         }
     }
 
-    /// Counts what is held now, and tells how much the connection has.
+    /// Updates the connection's total with this call's buffer, and returns the total.
     fn count(&mut self) -> usize {
         let all = self.held.get() - self.counted + self.text.len();
         self.held.set(all);
@@ -118,7 +118,7 @@ impl JsonRequests {
         all
     }
 
-    /// The length of the first value, if it is whole.
+    /// The length of the first value, if it is complete.
     fn scan(&mut self) -> Result<Option<usize>, String> {
         while let Some(byte) = self.text.get(self.seen) {
             let progress = self.scanner.step(*byte)?;
@@ -138,7 +138,7 @@ impl JsonRequests {
     fn take(&mut self, length: usize) -> Result<Bytes, Status> {
         let value = self.text.split_to(length);
         if self.text.is_empty() {
-            // It would keep the memory of the value until the call has ended.
+            // The empty buffer would otherwise keep the value's allocation until the call ends.
             self.text = BytesMut::new();
         }
         self.count();

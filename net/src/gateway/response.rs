@@ -1,4 +1,4 @@
-//! What the client gets: messages as JSON, failures as a code and a text with an HTTP status.
+//! Gateway responses: messages as JSON, and errors as a JSON code and message with an HTTP status.
 
 use super::call::{ResponseEvent, ResponseReceiver};
 use super::json::{JsonWriter, to_json, write_text};
@@ -12,10 +12,10 @@ use std::task::{Context, Poll};
 
 const JSON: &str = "application/json";
 
-/// Text that is gathered before it leaves.
+/// The bytes of JSON that are buffered before they are sent.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The answer of a method with one response.
+/// The HTTP response for a unary method.
 pub(super) async fn single(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
     let length = match poll_fn(|cx| receiver.poll_next(cx)).await {
         ResponseEvent::Begin(length) => length,
@@ -36,12 +36,12 @@ pub(super) async fn single(receiver: ResponseReceiver, descriptor: &'static Mess
     success(Response::stream(200, JSON, Box::pin(pieces)))
 }
 
-/// Tells that the answer is one of gRPC, as etcd's gateway does.
+/// Adds the gRPC content type header that etcd's gateway sends.
 fn success(response: Response) -> Response {
     response.with("Grpc-Metadata-Content-Type", "application/grpc")
 }
 
-/// The answer of a method with any number of responses, each on a line of its own.
+/// The HTTP response for a server-streaming method, with one message per line.
 pub(super) async fn stream(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
     match poll_fn(|cx| receiver.poll_next(cx)).await {
         ResponseEvent::Begin(length) => {
@@ -55,7 +55,7 @@ pub(super) async fn stream(receiver: ResponseReceiver, descriptor: &'static Mess
     }
 }
 
-/// A failure as a whole answer.
+/// The HTTP response for an error.
 pub(super) fn failure(status: &Status) -> Response {
     let response = Response::new(http_status(status.code), JSON, describe(status));
     match status.code {
@@ -71,7 +71,7 @@ fn describe(status: &Status) -> Vec<u8> {
     text
 }
 
-/// A failure as the last line of a stream.
+/// An error as the last line of a stream.
 fn last_line(status: &Status) -> Vec<u8> {
     [b"{\"error\":", &*describe(status), b"}\n"].concat()
 }
@@ -93,13 +93,13 @@ fn http_status(code: Code) -> u16 {
     }
 }
 
-/// Responses as they come, as JSON.
+/// Converts response messages to JSON as they arrive.
 struct Messages {
     receiver: ResponseReceiver,
     descriptor: &'static Message,
-    /// The message that is being written, and the bytes that it still lacks.
+    /// The writer of the current message, and the number of its bytes that have not arrived yet.
     current: Option<(JsonWriter, usize)>,
-    /// Each message is a line with a `result`.
+    /// Whether each message is wrapped in a `result` object on its own line.
     lines: bool,
     has_ended: bool,
     text: Vec<u8>,
@@ -120,7 +120,7 @@ impl Messages {
             has_ended: false,
             text: Vec::new(),
         };
-        // What begins is not broken yet.
+        // `Begin` cannot fail.
         let _ = messages.take(ResponseEvent::Begin(length));
         messages
     }

@@ -1,4 +1,4 @@
-//! Which path leads to which method.
+//! The gateway's table of HTTP paths and gRPC methods.
 
 use reeve_api::{
     etcdserverpb::{
@@ -9,7 +9,7 @@ use reeve_api::{
     v3lockpb::lock_methods as lock,
 };
 
-/// Paths behind `/v3/`, with the methods that they call.
+/// The paths under `/v3/`, with the methods that they call.
 pub(super) const ROUTES: &[(&str, &str)] = &[
     ("kv/range", kv::RANGE),
     ("kv/put", kv::PUT),
@@ -64,7 +64,7 @@ pub(super) const ROUTES: &[(&str, &str)] = &[
     ("lock/unlock", lock::UNLOCK),
 ];
 
-/// The method behind a whole path.
+/// The gRPC method for a full HTTP path.
 pub(super) fn method_of(path: &str) -> Option<&'static str> {
     let tail = path.strip_prefix("/v3/")?;
     let mut routes = ROUTES.iter();

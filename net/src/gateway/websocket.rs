@@ -1,7 +1,7 @@
-//! A call over a WebSocket: each JSON value of either side is a message of its own. Browsers can watch in no other way, as
-//! they cannot read an answer while they send.
+//! Gateway calls over a WebSocket, with one JSON value per WebSocket message. Browsers need this for watches, because they cannot
+//! read an HTTP response while they are still sending the request.
 //!
-//! To the rest of the gateway it is a request with a long body: what the messages say, a line each.
+//! The rest of the gateway sees an ordinary request whose body has one line per message.
 
 use super::Gateway;
 use crate::http::{BodyAborted, BodyStream, Request, Response};
@@ -17,16 +17,16 @@ use tungstenite::handshake::derive_accept_key;
 use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message, WebSocket};
 
-/// Bytes that may wait for the method to take them.
+/// Reading pauses while more than this many bytes wait for the handler.
 const BUFFER_LIMIT: usize = 256 * 1024;
 
-/// What a message takes besides its text, about.
+/// The approximate memory overhead of a queued message.
 const MESSAGE_BYTES: usize = 64;
 
-/// What a connection reads at once.
+/// The size of the WebSocket's read buffer.
 const BUFFER_BYTES: usize = 4 * 1024;
 
-/// Whether a request asks to go on as a WebSocket.
+/// Whether a request asks for a WebSocket upgrade.
 pub(super) fn is_wanted(request: &Request) -> bool {
     let has_word = |name, wanted: &str| {
         let value = request.header(name).unwrap_or_default();
@@ -37,7 +37,7 @@ pub(super) fn is_wanted(request: &Request) -> bool {
     has_word("connection", "upgrade") && has_word("upgrade", "websocket")
 }
 
-/// Agrees to go on as a WebSocket, and makes the call over it.
+/// Accepts the upgrade and serves the call over the WebSocket.
 pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> Response {
     let key = request.header("sec-websocket-key");
     let is_known = request.header("sec-websocket-version") == Some("13");
@@ -73,8 +73,8 @@ pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> 
     }
 }
 
-/// The request that the messages belong to. Browsers cannot set headers for a WebSocket: the token comes as the name of a
-/// protocol, or in a cookie.
+/// The HTTP request that the messages are the body of. Browsers cannot set headers on a WebSocket, so the token arrives as a
+/// subprotocol name or in a cookie.
 fn inner_request(request: &Request) -> Request {
     let protocol = request.header("sec-websocket-protocol").unwrap_or_default();
     let by_protocol = protocol.split_once("Bearer,").map(|(_, token)| token);
@@ -92,7 +92,7 @@ fn inner_request(request: &Request) -> Request {
     Request::synthetic("POST", &request.path, headers)
 }
 
-/// What the client has said, until the method takes it.
+/// Received messages that the handler has not taken yet.
 #[derive(Default)]
 struct Inbound {
     messages: VecDeque<Bytes>,
@@ -102,7 +102,7 @@ struct Inbound {
     session: Option<Waker>,
 }
 
-/// The same as the body of a request.
+/// The received messages as a request body.
 struct InboundBody(Rc<RefCell<Inbound>>);
 
 impl Stream for InboundBody {
@@ -123,7 +123,7 @@ impl Stream for InboundBody {
     }
 }
 
-/// Bytes between the connection and the WebSocket, which knows no waiting.
+/// In-memory buffers that adapt the synchronous WebSocket library to the asynchronous connection.
 #[derive(Default)]
 struct Pipe {
     input: BytesMut,
@@ -154,29 +154,29 @@ impl Write for Pipe {
     }
 }
 
-/// What the method does.
+/// The progress of the call.
 enum Stage {
-    /// It has not answered.
+    /// Waiting for the response to start.
     Waiting(Pin<Box<dyn Future<Output = Response>>>),
-    /// It answers.
+    /// Sending the response body.
     Responding(Response),
-    /// It is done.
+    /// The response is complete.
     Done,
 }
 
-/// Both directions of a WebSocket, as the bytes that go out.
+/// Drives both directions of a WebSocket. As a stream, it yields the bytes to send.
 struct Session {
     socket: WebSocket<Pipe>,
     body: BodyStream,
     inbound: Rc<RefCell<Inbound>>,
     stage: Stage,
-    /// The beginning of a line that is not whole, in which there is no end up to `searched`.
+    /// An incomplete line of the response. Its first `searched` bytes contain no newline.
     line: BytesMut,
     searched: usize,
 }
 
 impl Session {
-    /// Takes in what the client says, as long as there is room for it.
+    /// Reads messages from the client while the buffer has capacity.
     fn read_messages(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         loop {
             {
@@ -207,12 +207,12 @@ impl Session {
     fn enqueue(&self, message: &[u8]) {
         let mut inbound = self.inbound.borrow_mut();
         inbound.bytes += message.len() + MESSAGE_BYTES;
-        // Whatever ends with a message does not go on in the next.
+        // The newline ends any value, such as a number, that could otherwise continue in the next message.
         inbound.messages.push_back([message, b"\n"].concat().into());
         inbound.method.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Sends what the method says, a message for each line; ready when it has said its last word.
+    /// Sends each line of the response as a message. Ready when the response is complete.
     fn write_messages(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         loop {
             match &mut self.stage {
@@ -266,7 +266,7 @@ impl Stream for Session {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let read = self.read_messages(cx);
         if read.is_err() {
-            // The client has said goodbye, or something else than WebSocket.
+            // The client has closed the WebSocket or violated the protocol.
             self.inbound.borrow_mut().has_ended = true;
             self.stage = Stage::Done;
         }

@@ -1,14 +1,14 @@
-//! How much of a large response may be produced next.
+//! Sizes the next piece of a large response according to the memory budget.
 
 use super::call::{CallId, Carrier, Disconnected};
 use crate::budget::budget;
 use crate::reactor::yield_to_requests;
 use std::future::poll_fn;
 
-/// Bytes of a piece while the budget for responses is not exhausted.
+/// The size of a piece while the response budget is not exhausted.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// The bounds of a piece while it is.
+/// The bounds on the size of a piece while the budget is exhausted.
 const STRICT_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 1024;
 
 /// The size of the next piece of a response.

@@ -1,4 +1,4 @@
-//! The ends of a call that handlers hold: the answer of a unary call, the streams of a streaming one.
+//! The handles through which a handler serves a call: a responder for unary calls, and streams for streaming calls.
 
 use super::allowance::Allowance;
 use super::slow::{CallOutcome, Timer};
@@ -14,17 +14,17 @@ use std::{
     time::Duration,
 };
 
-/// A sink takes more while less than this is unsent, in bytes.
+/// A sink accepts more data while fewer than this many bytes are unsent.
 const SINK_HIGH_WATER: usize = 64 * 1024;
 
-/// A stream's handler yields after taking this many bytes of messages, each counted with [`MESSAGE_COST`] more.
+/// A streaming handler yields after receiving this many bytes. Each message counts as its length plus [`MESSAGE_COST`].
 const STREAM_SLICE_BYTES: usize = 64 * 1024;
 const MESSAGE_COST: usize = 1024;
 
-/// The largest message that is sent: the largest that grpc-go sends.
+/// The size limit of a response message, as in grpc-go.
 const MAX_SEND_BYTES: usize = i32::MAX as usize;
 
-/// The client has gone or has reset the call: nothing more can reach it.
+/// The client has disconnected or reset the call, so nothing more can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client has ended the call")]
 pub struct Disconnected;
@@ -35,12 +35,13 @@ impl From<Disconnected> for Status {
     }
 }
 
-/// Names one call on its connection.
+/// Identifies a call within its connection.
 pub(crate) type CallId = reeve_http2::StreamHandle;
 
-/// The connection under a call. An unknown or ended `call` is no error: late answers are dropped.
+/// The transport of a call: an HTTP/2 connection or the JSON gateway. An unknown or finished `call` is not an error; late responses
+/// are dropped.
 pub(crate) trait Carrier {
-    /// Ends the call: with a last message if there is one, and the trailers.
+    /// Ends the call with an optional last message and the trailers.
     fn finish(&self, call: CallId, outcome: Result<Option<Bytes>, Status>);
     /// Queues bytes of the response body, after a message prefix if one is given.
     fn send(
@@ -58,7 +59,7 @@ pub(crate) trait Carrier {
         threshold: usize,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), Disconnected>>;
-    /// The next request message; None after the client's last one.
+    /// The next request message; `None` after the client's last one.
     fn poll_message(
         &self,
         call: CallId,
@@ -68,12 +69,12 @@ pub(crate) trait Carrier {
     fn poll_closed(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether nothing can be sent on this call any more.
     fn is_closed(&self, call: CallId) -> bool;
-    /// Ready, and a place taken, when another answer may be made for the client: while it takes what it has asked for, and not
-    /// too many are being made; and when the call has ended, so that whoever waits for it gets on.
+    /// Acquires a slot for building a response. Ready when the client is reading its responses and not too many are in progress.
+    /// Also ready when the call has ended, so that the handler does not wait forever.
     fn poll_response_slot(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
-    /// Gives back a place that was taken.
+    /// Releases a slot acquired by `poll_response_slot`.
     fn release_response_slot(&self);
-    /// Ready once nothing of the call is unsent, with the bytes that could be sent without queueing.
+    /// Ready once the call has no unsent bytes. Returns the number of bytes that can be sent without queueing.
     fn poll_capacity(
         &self,
         call: CallId,
@@ -86,9 +87,9 @@ pub(crate) trait Carrier {
     fn release_request(&self, _bytes: usize) {}
 }
 
-/// The obligation to answer one unary call, at any later time on the same reactor.
+/// The handle for responding to one unary call, at any later time on the same reactor.
 ///
-/// Dropping it unanswered ends the call with [`Code::Internal`].
+/// Dropping it without responding ends the call with [`Code::Internal`].
 pub struct Responder {
     carrier: Option<Rc<dyn Carrier>>,
     call: CallId,
@@ -97,7 +98,7 @@ pub struct Responder {
     counts: CallCounts,
 }
 
-/// The place of an answer that is being made, until it is dropped.
+/// Permission to build one response. Dropping it frees the slot.
 pub(crate) struct ResponseSlot(Option<Rc<dyn Carrier>>);
 
 impl Drop for ResponseSlot {
@@ -109,7 +110,7 @@ impl Drop for ResponseSlot {
 }
 
 impl Responder {
-    /// For a call whose request has so many bytes.
+    /// Creates the responder of a call whose request is `request_bytes` long.
     pub(crate) fn new(
         carrier: Rc<dyn Carrier>,
         call: CallId,
@@ -126,19 +127,19 @@ impl Responder {
         }
     }
 
-    /// Has this timer run until the answer.
+    /// Attaches a timer that runs until the response is sent.
     pub(super) fn set_timer(&mut self, timer: Timer) {
         self.timer = Some(timer);
     }
 
-    /// Takes note of how long a stage of the call took, for what is told of slow ones.
+    /// Records the duration of a stage of the call, for the slow request log.
     pub(crate) fn record_stage(&mut self, stage: &'static str, took: Duration) {
         if let Some(timer) = &mut self.timer {
             timer.record_stage(stage, took);
         }
     }
 
-    /// Takes note that the call is a transaction that only reads.
+    /// Marks the call as a read-only transaction, for the metrics.
     pub(crate) fn mark_read_only(&mut self) {
         if let Some(timer) = &mut self.timer {
             timer.mark_read_only();
@@ -151,7 +152,7 @@ impl Responder {
         }
     }
 
-    /// Sends the answer: the bytes of one message, or a failure. Never blocks; the write is batched with others.
+    /// Sends the response: one encoded message, or an error. Never blocks; the write is batched with others.
     pub fn finish(mut self, outcome: Result<Bytes, Status>) {
         self.stop_timer(match &outcome {
             Ok(message) => CallOutcome::Message(message),
@@ -167,7 +168,7 @@ impl Responder {
         }
     }
 
-    /// Whether the client no longer waits: it has reset the call, its deadline is over, or the connection is gone.
+    /// Whether the client has stopped waiting: it reset the call, the deadline passed, or the connection closed.
     pub fn is_closed(&self) -> bool {
         self.carrier
             .as_ref()
@@ -182,9 +183,8 @@ impl Responder {
         }
     }
 
-    /// Waits as long as the client leaves many answers untaken, or many are being made for it. Whoever calls this before an
-    /// answer is made, and keeps the place until it is handed over, holds little for clients that ask without end and do not
-    /// read.
+    /// Waits while the client has many unread responses or many are being built for it. Call this before building a response and
+    /// hold the slot until the response is queued. That bounds the memory used by a client that sends requests but does not read.
     pub(crate) async fn response_slot(&self) -> ResponseSlot {
         if let Some(carrier) = &self.carrier {
             poll_fn(|cx| carrier.poll_response_slot(self.call, cx)).await;
@@ -192,12 +192,12 @@ impl Responder {
         ResponseSlot(self.carrier.clone())
     }
 
-    /// Begins an answer of `length` bytes that is produced in pieces under flow control, for answers too large to be
-    /// held in memory at once.
+    /// Starts a response of `length` bytes that is produced in pieces under flow control. This is for responses that are too large
+    /// to hold in memory at once.
     pub fn begin(mut self, length: u32) -> MessageWriter {
         self.stop_timer(CallOutcome::Pieces(length as usize));
         if let Some(carrier) = &self.carrier {
-            // A client that has gone shows at the next write.
+            // The next write detects a disconnected client.
             let _ = carrier.send(self.call, Some(message_prefix(length)), Bytes::new());
             self.counts.end_with_message(length as usize);
         }
@@ -240,7 +240,7 @@ fn finish_message(carrier: &dyn Carrier, call: CallId, outcome: Result<Bytes, St
     carrier.finish(call, outcome);
 }
 
-/// Refuses a response that gRPC cannot carry.
+/// Rejects a response that is too large for gRPC.
 pub(crate) fn check_length(length: usize) -> Result<(), Status> {
     if length <= MAX_SEND_BYTES {
         return Ok(());
@@ -252,19 +252,19 @@ pub(crate) fn check_length(length: usize) -> Result<(), Status> {
 
 /// Writes one large message in pieces.
 ///
-/// Dropped before all of it is written, the call ends with [`Code::Internal`].
+/// Dropping it before the message is complete ends the call with [`Code::Internal`].
 pub struct MessageWriter {
     carrier: Option<Rc<dyn Carrier>>,
     call: CallId,
     request_bytes: usize,
     missing: usize,
-    /// Whether the client has taken the first bytes.
+    /// Whether the message prefix has been sent to the client.
     begun: bool,
 }
 
 impl MessageWriter {
-    /// Waits until little is unsent; before the first piece, until the client takes anything at all. Whoever calls this
-    /// before a piece is made holds nothing for a client that does not read.
+    /// Waits until the unsent data is below the high-water mark. Before the first piece, waits until the prefix has been sent. Call
+    /// this before producing each piece, so that no memory is held for a client that does not read.
     pub async fn ready(&mut self) -> Result<(), Disconnected> {
         let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
         let threshold = if self.begun { SINK_HIGH_WATER } else { 1 };
@@ -273,14 +273,14 @@ impl MessageWriter {
         Ok(())
     }
 
-    /// [`ready`](Self::ready), with the size that the next piece may have.
+    /// Like [`ready`](Self::ready), but also returns the size limit of the next piece.
     pub(crate) async fn allowance(&mut self) -> Result<Allowance, Disconnected> {
         self.ready().await?;
         let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
         Allowance::wait(carrier, self.call, SINK_HIGH_WATER).await
     }
 
-    /// Ends the call with a failure.
+    /// Ends the call with an error.
     pub(crate) fn fail(mut self, status: Status) {
         self.end(Err(status));
     }
@@ -292,10 +292,10 @@ impl MessageWriter {
         }
     }
 
-    /// Waits until little is unsent, then queues `piece`.
+    /// Waits until the unsent data is below the high-water mark, then queues `piece`.
     ///
     /// # Panics
-    /// If the pieces together are longer than was announced.
+    /// If the pieces exceed the announced length.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
         assert!(piece.len() <= self.missing, "more bytes than announced");
         let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
@@ -322,7 +322,7 @@ impl Drop for MessageWriter {
 
 /// The messages that a client sends on a streaming call.
 ///
-/// Back-pressure: the client may send more only as messages are taken out.
+/// The client's flow-control window is replenished only as the handler takes messages.
 pub struct RequestStream {
     carrier: Rc<dyn Carrier>,
     call: CallId,
@@ -341,8 +341,8 @@ impl RequestStream {
         }
     }
 
-    /// The next message, or None once the client has sent its last one. Fails if the client has reset the call or sent
-    /// something malformed or too large.
+    /// The next message, or `None` once the client has sent its last one. Fails if the client has reset the call, or if a message
+    /// is malformed or too large.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.taken >= STREAM_SLICE_BYTES {
             self.taken = 0;
@@ -372,11 +372,10 @@ impl RequestStream {
     }
 }
 
-/// Where a streaming handler puts its responses.
+/// The response messages of a streaming call.
 ///
-/// The sink never blocks in [`push`](Self::push), so a handler that must not queue without bound looks at
-/// [`unsent`](Self::unsent) or awaits [`ready`](Self::ready) before it produces: a slow client is a position to come back
-/// to, not a queue.
+/// [`push`](Self::push) never blocks. To keep the queue bounded, a handler checks [`unsent`](Self::unsent) or awaits
+/// [`ready`](Self::ready) before it produces a message. For a slow client it should remember where to resume instead of queueing.
 #[derive(Clone)]
 pub struct ResponseSink {
     carrier: Rc<dyn Carrier>,
@@ -393,13 +392,14 @@ impl ResponseSink {
         }
     }
 
-    /// Waits until the sink has room, then queues `message`.
+    /// Waits until the sink has capacity, then queues `message`.
     pub async fn send(&self, message: Bytes) -> Result<(), Disconnected> {
         self.ready().await?;
         self.push(message)
     }
 
-    /// Queues `message` at once, however much is unsent. Messages over 2 GiB - 1 are refused like a broken connection.
+    /// Queues `message` immediately, regardless of how much is unsent. A message too long for the length prefix fails like a broken
+    /// connection.
     pub fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         let length = u32::try_from(message.len()).map_err(|_| Disconnected)?;
         self.counts.sent(message.len());
@@ -452,7 +452,7 @@ impl ResponseSink {
         self.carrier.unsent(self.call)
     }
 
-    /// Whether nothing can reach the client any more.
+    /// Whether the call has ended, so that nothing more can be sent.
     pub fn is_closed(&self) -> bool {
         self.carrier.is_closed(self.call)
     }

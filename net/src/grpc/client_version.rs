@@ -1,10 +1,10 @@
-//! The version of the API that a client says it speaks.
+//! The `client-api-version` header.
 
 use super::context::RequestContext;
 use super::status::{Code, Status};
 use crate::metrics::count_client;
 
-/// Counts a call by it. What is no text is refused, as by etcd.
+/// Counts a call by its client's API version. As in etcd, a version that is not UTF-8 is rejected.
 pub(super) fn check_client_version(
     context: &RequestContext,
     is_stream: bool,

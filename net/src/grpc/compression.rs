@@ -1,18 +1,18 @@
-//! Compressed messages. Clients may compress with gzip what they send, and are answered in kind, as by etcd.
+//! gRPC message compression. As with etcd, a client that sends gzip-compressed requests gets compressed responses.
 
 use super::status::{Code, Status};
 use bytes::Bytes;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use std::io::{self, Read as _, Write as _};
 
-/// The one encoding that this server knows, as `grpc-encoding` names it.
+/// The only supported value of `grpc-encoding`.
 pub(crate) const GZIP: &[u8] = b"gzip";
 
-/// Smaller messages are not worth the work.
+/// Smaller messages are not worth compressing.
 const MIN_BYTES: usize = 256;
 
-/// What a compressed message holds: at most `limit` bytes, so that a few bytes cannot become very many. `encoding` is the
-/// `grpc-encoding` of the call. Failures are told in grpc-go's words.
+/// Decompresses a message to at most `limit` bytes, which stops decompression bombs. `encoding` is the call's `grpc-encoding`. The
+/// errors match grpc-go's.
 pub(crate) fn decompress(
     message: &[u8],
     encoding: Option<&[u8]>,
@@ -48,7 +48,7 @@ pub(crate) fn decompress(
     Ok(content.into())
 }
 
-/// The message compressed; `None` if that gains nothing.
+/// The compressed message; `None` if compression does not make it smaller.
 pub(crate) fn compress(message: &[u8]) -> Option<Bytes> {
     if message.len() < MIN_BYTES {
         return None;
@@ -79,7 +79,7 @@ mod tests {
         assert!(compress(b"short").is_none());
     }
 
-    /// 1 MiB of compressed zeros holds 1 GiB: no more is unpacked than is allowed.
+    /// 1 MiB of compressed zeros expands to 1 GiB, so decompression must stop at the limit.
     #[test]
     fn a_decompression_bomb_is_rejected() {
         let bomb = compress(&vec![0; 64 << 20]).unwrap();

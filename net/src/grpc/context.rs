@@ -1,4 +1,4 @@
-//! What a handler knows about a call besides its message.
+//! The context of a call: its method, metadata, deadline and connection.
 
 use super::metadata::Metadata;
 use crate::metrics::MethodCounts;
@@ -6,18 +6,18 @@ use crate::transport::RemoteAddress;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// What all calls of one connection share.
+/// Information shared by all calls of one connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionInfo {
-    /// The other side.
+    /// The client's address.
     pub(crate) remote: RemoteAddress,
     /// Index of the reactor that owns the connection.
     pub(crate) reactor: usize,
-    /// The common name in the certificate that the client has shown, if it was asked for one.
+    /// The common name of the client certificate, if certificate authentication is enabled.
     pub(crate) certificate_name: Option<String>,
 }
 
-/// What a handler knows about a call besides its message.
+/// The method, metadata, deadline and connection of a call.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     pub(crate) path: &'static str,
@@ -39,18 +39,17 @@ impl RequestContext {
         &self.metadata
     }
 
-    /// When the client stops waiting. The transport ends the call by itself at that time; a handler needs this only to
-    /// pass the limit on.
+    /// The client's deadline. The transport ends the call automatically at that time, so a handler needs this only to propagate it.
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// Where the call comes from.
+    /// The client's address.
     pub fn remote(&self) -> &RemoteAddress {
         &self.connection.remote
     }
 
-    /// The common name in the certificate that the client has shown and that was found good.
+    /// The common name of the verified client certificate.
     pub fn certificate_name(&self) -> Option<&str> {
         self.connection.certificate_name.as_deref()
     }

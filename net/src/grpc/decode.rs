@@ -7,7 +7,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost::{DecodeError, Message};
 use reeve_api::schema::{self, Field, Kind};
 
-/// Nested messages in which such fields are dropped: as many as prost decodes.
+/// The nesting depth up to which such fields are dropped. It equals prost's recursion limit.
 const DEPTH: u32 = 100;
 
 /// Decodes a request.
@@ -24,8 +24,8 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
     Ok(M::decode(Bytes::from(kept))?)
 }
 
-/// Decodes a message of a stream that goes on for long. One that cannot be read ends the stream, which counts as failed among
-/// those that etcd's metrics call so.
+/// Decodes a message of a long-lived stream. An invalid message ends the stream, and is counted in etcd's stream failure metric
+/// under the label `streams`.
 pub(crate) fn decode_streamed<M: Message + Default>(
     streams: &'static str,
     message: Bytes,
@@ -33,7 +33,7 @@ pub(crate) fn decode_streamed<M: Message + Default>(
     decode(message).inspect_err(|_| note_failed_stream(streams))
 }
 
-/// prost tells its errors apart by their texts only.
+/// prost's errors can be distinguished only by their text.
 fn is_wrong_wire_type(error: &DecodeError) -> bool {
     error.to_string().contains("invalid wire type: ")
 }
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_field_with_the_wrong_wire_type_is_skipped() {
-        // Field 1, a key, as a 64-bit number; then a value, and a lease as text.
+        // Field 1 (the key) as a 64-bit number, then a valid value, then the lease as a string.
         let message = b"\x09\x01\x02\x03\x04\x05\x06\x07\x08\x12\x01v\x1a\x02no";
         let request: PutRequest = decode(Bytes::from_static(message)).unwrap();
         let expected = PutRequest {
@@ -176,7 +176,7 @@ mod tests {
         }
     }
 
-    /// Whatever the bytes are, decoding ends, and refuses nothing that prost accepts.
+    /// Decoding terminates on any input, and accepts everything that prost accepts.
     #[test]
     fn random_bytes_are_decoded_or_refused() {
         let mut state = 0x2545_f491_4f6c_dd1d_u64;
@@ -186,7 +186,7 @@ mod tests {
                     state ^= state << 13;
                     state ^= state >> 7;
                     state ^= state << 17;
-                    // Small numbers are more often keys and lengths.
+                    // Small numbers are more likely to be valid tags and lengths.
                     (state % if state & 0x100 == 0 { 32 } else { 256 }) as u8
                 })
                 .collect();

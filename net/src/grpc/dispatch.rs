@@ -1,4 +1,4 @@
-//! Running handlers: at once where possible, as a task where they have to wait.
+//! Runs handlers: inline if they complete immediately, otherwise as tasks.
 
 use super::{
     call::{CallId, Carrier, RequestStream, Responder, ResponseSink},
@@ -17,7 +17,7 @@ use std::{
 
 type UnaryFuture = Pin<Box<dyn Future<Output = Result<Bytes, Status>>>>;
 
-/// Polls `future` once; if it has to wait, goes on with it in a task of its own.
+/// Polls `future` once, and moves it to its own task if it is pending.
 pub(super) fn run_unary(mut future: UnaryFuture, responder: Responder) {
     let mut cx = Context::from_waker(Waker::noop());
     match future.as_mut().poll(&mut cx) {
@@ -28,7 +28,7 @@ pub(super) fn run_unary(mut future: UnaryFuture, responder: Responder) {
     }
 }
 
-/// Completes a call that had to wait. A client that gives up ends the future as well.
+/// Completes a pending unary call. The future is dropped if the client cancels the call.
 async fn finish_unary(mut future: UnaryFuture, responder: Responder) {
     let outcome = poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(outcome) => Poll::Ready(Some(outcome)),

@@ -1,9 +1,9 @@
-//! Length-prefixed messages: what clients get for those that cannot be read.
+//! Maps errors in gRPC's message framing to statuses.
 
 use super::status::{Code, Status};
 use reeve_http2::grpc::MessageError;
 
-/// The failure of a call whose messages cannot be read, in grpc-go's words.
+/// The status for a framing error, with grpc-go's message.
 pub(crate) fn message_failure(error: MessageError) -> Status {
     match error {
         MessageError::TooLarge { .. } => Status::new(Code::ResourceExhausted, error.to_string()),

@@ -6,7 +6,7 @@ use reeve_http2::grpc::Messages;
 
 const LIMIT: usize = 1 << 16;
 
-/// Cuts `bytes` into messages, fed in pieces of `piece` bytes; the messages, and whether it ended in an error.
+/// Splits `bytes` into messages, feeding `piece` bytes at a time. Returns the messages and whether an error occurred.
 fn cut(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
     let mut cutter = Messages::default();
     let mut messages = Vec::new();

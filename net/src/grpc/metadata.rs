@@ -1,11 +1,11 @@
-//! Request headers that services may ask for.
+//! gRPC request metadata.
 
 use reeve_http2::RequestHead;
 use std::rc::Rc;
 
-/// The metadata of a call: its headers without those that belong to HTTP/2 and gRPC themselves.
+/// The metadata of a call: its headers, except those that belong to HTTP/2 and gRPC themselves.
 ///
-/// A client repeats most headers from call to call; such calls share them, so holding them costs a reference count.
+/// Calls that repeat the same headers share them, so holding the metadata usually costs only a reference count.
 #[derive(Clone, Debug)]
 pub struct Metadata {
     source: Source,
@@ -15,7 +15,7 @@ pub struct Metadata {
 enum Source {
     /// The head of an HTTP/2 request.
     Head(Rc<RequestHead>),
-    /// Names and values of a request that came another way.
+    /// The names and values of a request from another transport, such as the JSON gateway.
     Fields(Rc<[(String, Vec<u8>)]>),
 }
 
@@ -26,7 +26,7 @@ impl Metadata {
         Metadata { source }
     }
 
-    /// These names (lower case) and values.
+    /// Metadata with these names, which must be in lower case, and values.
     pub(crate) fn of_fields(fields: Vec<(String, Vec<u8>)>) -> Self {
         let source = Source::Fields(fields.into());
         Metadata { source }
@@ -38,7 +38,7 @@ impl Metadata {
             .and_then(|value| std::str::from_utf8(value).ok())
     }
 
-    /// The first value under `name` (lower case) as it came.
+    /// The first value under `name` (lower case), as raw bytes.
     pub fn get_bytes(&self, name: &str) -> Option<&[u8]> {
         match &self.source {
             Source::Head(head) => {
@@ -53,7 +53,7 @@ impl Metadata {
         }
     }
 
-    /// All values under `name` (lower case), in the order in which they came.
+    /// All values under `name` (lower case), in the order received.
     pub fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         let (head, fields) = match &self.source {
             Source::Head(head) => (head.metadata(), &[][..]),

@@ -1,9 +1,8 @@
-//! gRPC: what a service sees of a call.
+//! The gRPC layer between transports and services.
 //!
-//! A service registers a handler per method path in a [`Router`]. The transport turns bytes into calls: a handler gets a
-//! [`RequestContext`] (metadata, deadline, peer) and the message bytes, and answers with message bytes or a [`Status`].
-//! Handlers are `!Send` futures that run on the executor of the connection. The connection that carries the call is hidden
-//! behind `Carrier`.
+//! A service registers one handler per method path in a [`Router`]. A handler receives a [`RequestContext`] (metadata, deadline,
+//! peer) and the encoded request, and responds with an encoded message or a [`Status`]. Handlers are `!Send` futures that run on
+//! the connection's reactor. The `Carrier` trait hides the transport from them.
 //!
 //! Wire format: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 

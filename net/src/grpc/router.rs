@@ -1,4 +1,4 @@
-//! Which handler serves which method.
+//! Maps gRPC method paths to their handlers.
 
 use super::{
     call::{RequestStream, Responder, ResponseSink},
@@ -22,7 +22,7 @@ type UnaryHandler = Box<dyn Fn(RequestContext, Bytes, Responder)>;
 type StreamingFuture = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 type StreamingHandler = Box<dyn Fn(RequestContext, RequestStream, ResponseSink) -> StreamingFuture>;
 
-/// How the calls of a method are served.
+/// The handler of a method.
 pub(crate) enum Method {
     /// One request, one response.
     Unary(UnaryHandler),
@@ -30,30 +30,30 @@ pub(crate) enum Method {
     Streaming(StreamingHandler),
 }
 
-/// Place of a method in its router.
+/// The index of a method in its router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MethodIndex(u32);
 
 impl MethodIndex {
-    /// The method whose [`number`](Self::number) it is.
+    /// The inverse of [`number`](Self::number).
     pub(crate) fn from_number(number: u32) -> Self {
         MethodIndex(number)
     }
 
-    /// Its number, from 0.
+    /// The index as an integer, starting at 0.
     pub(crate) fn number(self) -> u32 {
         self.0
     }
 }
 
-/// Looks at the path of a call before it is served.
+/// Checks the path of a call before its handler runs.
 type Guard = Box<dyn Fn(&str) -> Result<(), Status>>;
 
 /// The methods that a reactor serves. Built once per reactor, then shared by its connections.
 #[derive(Default)]
 pub struct Router {
     methods: Vec<(&'static str, Method)>,
-    /// For each method its counts.
+    /// The metrics of each method.
     counts: Vec<MethodCounts>,
     by_path: HashMap<&'static [u8], MethodIndex>,
     unknown: Option<Status>,
@@ -62,15 +62,15 @@ pub struct Router {
 }
 
 impl Router {
-    /// A router that knows no method.
+    /// Creates an empty router.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Serves the unary method `path` with an async function.
     ///
-    /// The future is polled once where the request is read; only if it has to wait does it become a task. It is dropped
-    /// at its next wake-up if the client resets the call or its deadline passes.
+    /// The future is first polled inline, and becomes a task only if it is pending. It is dropped at its next wakeup if the client
+    /// resets the call or the deadline passes.
     pub fn unary<H, F>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, Bytes) -> F + 'static,
@@ -100,8 +100,8 @@ impl Router {
         });
     }
 
-    /// Serves the unary method `path` with a plain function that keeps the [`Responder`] and may answer at once or at
-    /// any later time. The cheapest way: no future and no task.
+    /// Serves the unary method `path` with a plain function that takes the [`Responder`] and may respond immediately or later. This
+    /// is the cheapest kind of handler, since it needs no future and no task.
     pub fn unary_deferred<H>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, Bytes, Responder) + 'static,
@@ -119,13 +119,13 @@ impl Router {
         self.add(path, Method::Unary(Box::new(timed)));
     }
 
-    /// Has the slow ones told among the calls of the unary methods that are registered from now on.
+    /// Enables slow call reporting for the unary methods that are registered after this call.
     pub(crate) fn report_slow_calls(&mut self, slow: SlowCalls) {
         self.slow = Some(Rc::new(slow));
     }
 
-    /// Serves the streaming method `path` (either side, or both) with an async function. It becomes a task; what it
-    /// returns ends the call. It is dropped if the client resets the call.
+    /// Serves the streaming method `path` (client, server or bidirectional) with an async function. It runs as a task, and its
+    /// result ends the call. It is dropped if the client resets the call.
     pub fn streaming<H, F>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, RequestStream, ResponseSink) -> F + 'static,
@@ -140,17 +140,17 @@ impl Router {
         self.add(path, Method::Streaming(Box::new(boxed)));
     }
 
-    /// Answers every method that is not registered with `status`, instead of saying that it does not exist.
+    /// Responds to all unregistered methods with `status` instead of `Unimplemented`.
     pub fn refuse_unknown(&mut self, status: Status) {
         self.unknown = Some(status);
     }
 
-    /// Asks `guard` about each call to a method that is registered; an error is the client's answer.
+    /// Runs `guard` before each call to a registered method. If it returns an error, that is the response.
     pub fn guard(&mut self, guard: impl Fn(&str) -> Result<(), Status> + 'static) {
         self.guard = Some(Box::new(guard));
     }
 
-    /// Puts something before each method that is registered.
+    /// Wraps the handlers of all methods registered so far.
     pub(crate) fn wrap(&mut self, mut around: impl FnMut(&'static str, Method) -> Method) {
         let methods = std::mem::take(&mut self.methods);
         let wrapped = methods
@@ -167,7 +167,7 @@ impl Router {
         assert!(previous.is_none(), "{path} is registered twice");
     }
 
-    /// Looks up a request path; the error is what the client gets, in grpc-go's words.
+    /// Looks up a request path. The error is the client's response, with grpc-go's message.
     pub(crate) fn find(&self, path: &[u8]) -> Result<MethodIndex, Status> {
         let found = self.by_path.get(path).copied();
         let index = found.ok_or_else(|| self.unknown(path))?;
@@ -177,7 +177,7 @@ impl Router {
         Ok(index)
     }
 
-    /// What is counted of a method.
+    /// The metrics of a method.
     pub(crate) fn counts(&self, index: MethodIndex) -> MethodCounts {
         self.counts[index.0 as usize]
     }

@@ -1,4 +1,4 @@
-//! Unary calls that take long.
+//! Times unary calls, for metrics, traces and the slow request log.
 
 use super::context::RequestContext;
 use super::status::Code;
@@ -6,56 +6,56 @@ use bytes::Bytes;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Requests up to this size are kept until they are answered, so that what is told of a slow one can name it. Larger ones
-/// would take their memory twice.
+/// Requests up to this size are kept until the response, so that the log can describe a slow one. Keeping larger ones would double
+/// their memory use.
 const KEPT_BYTES: usize = 4 * 1024;
 
-/// A unary call that took long.
+/// A unary call that exceeded the slow request threshold.
 pub(crate) struct SlowCall<'a> {
     pub(crate) context: &'a RequestContext,
-    /// `None` for a large one.
+    /// The encoded request; `None` if it was too large to keep.
     pub(crate) request: Option<&'a Bytes>,
     pub(crate) request_bytes: usize,
     pub(crate) outcome: CallOutcome<'a>,
     pub(crate) took: Duration,
-    /// What part of it certain stages took, as far as they are known.
+    /// The durations of the recorded stages.
     pub(crate) stages: &'a [Stage],
 }
 
 /// A stage of a call, and how long it took.
 pub(crate) type Stage = (&'static str, Duration);
 
-/// Shorter stages are not noted: that would cost every call something.
+/// Shorter stages are not recorded, so that fast calls do not allocate.
 const SHORT_STAGE: Duration = Duration::from_millis(5);
 
-/// What a call was answered with.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CallOutcome<'a> {
-    /// A message.
+    /// A complete response message.
     Message(&'a Bytes),
-    /// A message of so many bytes that is made in pieces.
+    /// A response message of this many bytes that is produced in pieces.
     Pieces(usize),
-    /// A failure.
+    /// An error.
     Failure(Code),
 }
 
-/// Begins to trace a call, unless it is not to be traced.
+/// Starts the trace of a call. Returns `None` if the call is not traced.
 pub(crate) type BeginTrace = Box<dyn Fn(&RequestContext) -> Option<EndTrace>>;
 
-/// Is told how a call that is traced has ended.
+/// Finishes a trace with the call's status code.
 pub(crate) type EndTrace = Box<dyn FnOnce(Code)>;
 
-/// Who is told, and of what.
+/// The hooks for slow calls and traces.
 pub(crate) struct SlowCalls {
-    /// Calls that take longer are told.
+    /// Calls that take longer than this are reported.
     pub(crate) limit: Duration,
-    /// Is told.
+    /// Called for each slow call.
     pub(crate) report: Box<dyn Fn(&SlowCall<'_>)>,
     /// Traces calls, whether they are slow or not.
     pub(crate) trace: Option<BeginTrace>,
 }
 
-/// The time of one call.
+/// Times one call.
 pub(super) struct Timer {
     calls: Rc<SlowCalls>,
     context: RequestContext,
@@ -79,19 +79,19 @@ impl Timer {
         }
     }
 
-    /// Takes note of a stage.
+    /// Records the duration of a stage.
     pub(super) fn record_stage(&mut self, name: &'static str, took: Duration) {
         if took >= SHORT_STAGE {
             self.stages.push((name, took));
         }
     }
 
-    /// The call turns out to be a transaction that only reads.
+    /// Counts the call as a read-only transaction.
     pub(super) fn mark_read_only(&mut self) {
         self.context.counts = self.context.counts.of_read_only_txn();
     }
 
-    /// The call is answered.
+    /// Records the call's duration and outcome, and reports it if it was slow.
     pub(super) fn stop(mut self, outcome: CallOutcome<'_>) {
         let took = self.since.elapsed();
         let is_success = !matches!(outcome, CallOutcome::Failure(_));

@@ -1,4 +1,4 @@
-//! The outcome of a call: a code and a text.
+//! gRPC statuses: a code and a message.
 
 pub use reeve_http2::grpc::Code;
 
@@ -8,9 +8,9 @@ use std::borrow::Cow;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {message}")]
 pub struct Status {
-    /// What kind of failure it is.
+    /// The gRPC status code.
     pub code: Code,
-    /// The text that clients see; many match on it literally.
+    /// The message that clients see. Many of them match on it exactly.
     pub message: Cow<'static, str>,
 }
 
@@ -43,14 +43,14 @@ impl Status {
         Status::new(Code::DeadlineExceeded, "context deadline exceeded")
     }
 
-    /// The caller has gone; the text of Go's `context.Canceled`.
+    /// The caller has canceled the call; the text of Go's `context.Canceled`.
     pub fn canceled() -> Self {
         Status::new(Code::Canceled, "context canceled")
     }
 }
 
 impl From<prost::DecodeError> for Status {
-    /// A message that cannot be decoded, in grpc-go's words.
+    /// The status for an undecodable request, with grpc-go's message.
     fn from(error: prost::DecodeError) -> Self {
         Status::internal(format!("grpc: error unmarshalling request: {error}"))
     }

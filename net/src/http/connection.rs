@@ -1,4 +1,4 @@
-//! A connection as long as it speaks HTTP/1, or has not said yet what it speaks.
+//! The state of a connection that uses HTTP/1, or whose protocol is not known yet.
 
 use crate::transport::{Supervised, TransportStream};
 use std::cell::Cell;
@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 pub(crate) struct Connection {
     pub(super) stream: Rc<TransportStream>,
-    /// When it is cut off.
+    /// When the connection times out.
     deadline: Cell<Instant>,
-    /// It waits for a request, so it can end at once when the server stops.
+    /// The connection is waiting for a request, so it can be closed immediately at shutdown.
     pub(super) is_idle: Cell<bool>,
     pub(super) is_draining: Cell<bool>,
 }
 
 impl Connection {
-    /// One that is cut off after `timeout`, unless it gets more time; whoever supervises it sees to that.
+    /// Creates a connection that its supervisor closes after `timeout`, unless the deadline is extended.
     pub(crate) fn new(stream: &Rc<TransportStream>, timeout: Duration) -> Rc<Self> {
         let connection = Connection {
             stream: Rc::clone(stream),
@@ -28,12 +28,12 @@ impl Connection {
         Rc::new(connection)
     }
 
-    /// For the list of what is supervised.
+    /// A handle for the reactor's deadline checks.
     pub(crate) fn supervised(this: &Rc<Self>) -> Weak<dyn Supervised> {
         Rc::downgrade(this) as Weak<dyn Supervised>
     }
 
-    /// Sets the time after which the connection is cut off.
+    /// Sets the deadline to `time` from now.
     pub(super) fn allow(&self, time: Duration) {
         let now = Instant::now();
         self.deadline.set(now.checked_add(time).unwrap_or(now));

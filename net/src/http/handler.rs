@@ -1,26 +1,26 @@
-//! Whoever answers requests.
+//! The interface between the HTTP servers and the code that handles requests.
 
 use super::{BodyStream, Request, Response};
 use std::pin::Pin;
 
-/// What a handler is about to say.
+/// The future that a handler returns.
 pub(crate) type HandlerFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Answers the requests of one connection, whichever version of HTTP it speaks.
+/// Handles the requests of one connection, over HTTP/1 or HTTP/2.
 pub(crate) trait Handler {
-    /// Whether another protocol follows the header.
+    /// Whether the request upgrades the connection to another protocol.
     fn switches_protocol(&self, _request: &Request) -> bool {
         false
     }
 
-    /// The answer, if it takes neither the body nor much time. Then a client gets it even if it has ended its side.
+    /// The response, if it is quick and does not need the request body. It is sent even if the client has closed its write side.
     fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>>;
 
-    /// The answer to any other request.
+    /// The response to any other request.
     fn respond<'a>(&'a self, request: &'a Request, body: BodyStream)
     -> HandlerFuture<'a, Response>;
 
-    /// Whether that one is given up when the client goes.
+    /// Whether [`respond`](Self::respond) is cancelled when the client disconnects.
     fn ends_with_client(&self) -> bool {
         true
     }

@@ -1,5 +1,5 @@
-//! What a client of HTTP/1 sends. A task of its own reads the socket, so that whoever answers learns at once when the client
-//! has gone, and never reads more than it has room for.
+//! The input buffer of an HTTP/1 connection. A separate task reads the socket into this bounded buffer, so that a handler notices
+//! immediately when the client disconnects.
 
 use super::connection::Connection;
 use super::request::Body;
@@ -15,30 +15,30 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// As long as an answer is being made, the connection is not cut off.
+/// Disables the connection's timeout while a response is being produced.
 pub(super) const UNLIMITED: Duration = Duration::from_secs(1 << 32);
 
-/// Bytes that may wait here before the client has to.
+/// Reading from the socket pauses while this many bytes are buffered.
 const BUFFER_LIMIT: usize = 64 * 1024;
 
-/// The line with the length of a chunk, and the lines after the last one, may be this long.
+/// The maximum length of a chunk size line or a trailer line.
 const MAX_CHUNK_LINE: usize = 4 * 1024;
 
-/// Where the body of a request is.
+/// The state of the request body parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyState {
-    /// So many bytes follow; then `true` for a chunk, behind which there are others.
+    /// This many body bytes remain. The flag is true if they belong to a chunk.
     Within(u64, bool),
-    /// The line end behind a chunk.
+    /// Expects the line ending after a chunk.
     ChunkEnd,
-    /// The length of the next chunk.
+    /// Expects the size of the next chunk.
     ChunkLength,
-    /// Lines behind the last chunk, up to an empty one.
+    /// Expects trailer lines, up to an empty one.
     Trailers,
     Complete,
 }
 
-/// What has come and is not read.
+/// Bytes that have been received but not consumed.
 pub(super) struct Inbox {
     connection: Rc<Connection>,
     state: RefCell<State>,
@@ -47,9 +47,9 @@ pub(super) struct Inbox {
 struct State {
     bytes: BytesMut,
     body_state: BodyState,
-    /// Counts the requests, so that the body of an earlier one reads nothing of a later one.
+    /// The number of the current request, which keeps the body reader of an earlier request from reading a later one.
     request: u64,
-    /// Nothing more will come.
+    /// The client has closed its side of the connection.
     has_ended: bool,
     reader: Option<Waker>,
     filler: Option<Waker>,
@@ -57,7 +57,7 @@ struct State {
 }
 
 impl Inbox {
-    /// An inbox that begins with `first`.
+    /// Creates an inbox that contains `first`.
     pub(super) fn new(connection: &Rc<Connection>, first: Vec<u8>) -> Rc<Self> {
         let state = State {
             bytes: BytesMut::from(&*first),
@@ -74,9 +74,9 @@ impl Inbox {
         })
     }
 
-    /// Fills it from the socket until the client ends.
+    /// Reads from the socket until the end of the stream.
     pub(super) async fn fill(self: Rc<Self>, connections: Rc<Connections>) {
-        // An error of the socket ends the connection like its end does.
+        // A socket error is treated like the end of the stream.
         let _ = self.read(&connections).await;
         let mut state = self.state.borrow_mut();
         state.has_ended = true;
@@ -125,12 +125,12 @@ impl Inbox {
         Poll::Pending
     }
 
-    /// Whether nothing has come.
+    /// Whether no bytes are buffered.
     pub(super) fn is_empty(&self) -> bool {
         self.state.borrow().bytes.is_empty()
     }
 
-    /// Returns when the client has gone.
+    /// Waits until the client has closed the connection.
     pub(super) async fn closed(&self) {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
@@ -143,8 +143,8 @@ impl Inbox {
         .await;
     }
 
-    /// Looks at what has come until `take` finds what it looks for; `None` if the client ends before. What `take` leaves
-    /// in the bytes stays there.
+    /// Calls `take` on the buffer whenever data arrives, until it returns a value. Returns `None` if the stream ends first. Bytes
+    /// that `take` does not consume stay in the buffer.
     pub(super) async fn find<T>(
         &self,
         mut take: impl FnMut(&mut BytesMut) -> Option<T>,
@@ -160,8 +160,8 @@ impl Inbox {
         .await
     }
 
-    /// The body of the request whose header was taken out. Once it is whole, the connection has all the time that the answer
-    /// takes.
+    /// Starts reading the body of the request whose head was just consumed. Once the body is complete, the connection's timeout is
+    /// disabled.
     pub(super) fn begin_body(self: &Rc<Self>, framing: Body) -> BodyReader {
         let mut state = self.state.borrow_mut();
         state.request += 1;
@@ -178,7 +178,7 @@ impl Inbox {
         self.rest_of_body()
     }
 
-    /// What nobody has read of that body.
+    /// A reader for the unread part of the current body.
     pub(super) fn rest_of_body(self: &Rc<Self>) -> BodyReader {
         BodyReader {
             inbox: Rc::clone(self),
@@ -186,14 +186,14 @@ impl Inbox {
         }
     }
 
-    /// Whether the last request has been read to its end.
+    /// Whether the current request has been read completely.
     pub(super) fn is_at_boundary(&self) -> bool {
         self.state.borrow().body_state == BodyState::Complete
     }
 }
 
 impl State {
-    /// Ready if nothing more will come.
+    /// Ready at the end of the stream. Otherwise registers the reader's waker.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.has_ended {
             return Poll::Ready(());
@@ -214,7 +214,7 @@ impl State {
         }
     }
 
-    /// The next piece of the body, as far as it has come. `Ok(None)`: not yet.
+    /// The next available piece of the body; `Ok(None)` if there is none at the moment.
     fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
         loop {
             self.body_state = match self.body_state {
@@ -274,7 +274,7 @@ impl State {
     }
 }
 
-/// Hexadecimal, perhaps with extensions behind a semicolon.
+/// Parses a hexadecimal chunk size, ignoring any extensions after a semicolon.
 fn chunk_length(line: &[u8]) -> Option<u64> {
     let digits = line.split(|byte| *byte == b';').next()?.trim_ascii();
     let is_hexadecimal = !digits.is_empty() && digits.iter().all(u8::is_ascii_hexdigit);

@@ -1,7 +1,6 @@
-//! HTTP/1.1, on the ports for clients and on that of the members: requests, answers, and the loop that serves a connection.
+//! The HTTP/1.1 server of the client and peer ports: requests, responses and the connection loop.
 //!
-//! Whoever answers is a [`Handler`]. It sees a request and its body, and knows nothing of the connection; so the same one also
-//! answers what comes over HTTP/2.
+//! A [`Handler`] sees only a request and its body, not the connection, so the same handler also serves HTTP/2 requests.
 
 mod connection;
 mod handler;

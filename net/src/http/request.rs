@@ -1,4 +1,4 @@
-//! Requests of HTTP/1.1, and what comes over HTTP/2 in their form.
+//! HTTP/1.1 requests. HTTP/2 requests other than gRPC are converted to the same type.
 
 use bytes::Bytes;
 use futures_lite::{Stream, StreamExt as _};
@@ -6,34 +6,34 @@ use reeve_http2::RequestHead;
 use std::io;
 use std::pin::Pin;
 
-/// The header of a request may be this large, in bytes.
+/// The size limit of a request head.
 pub(super) const MAX_HEADER_BYTES: usize = 64 * 1024;
 
-/// A request may have so many headers.
+/// The maximum number of headers in a request.
 const MAX_HEADERS: usize = 100;
 
-/// A request body up to this size is read, even if nobody wants it, so that the connection can go on.
+/// An unused request body up to this size is read and discarded, so that the connection can be reused.
 pub(super) const MAX_BODY_BYTES: u64 = 64 * 1024;
 
-/// Paths of the JSON gateway, and their older form.
+/// The path prefix of the JSON gateway, and its legacy form.
 const GATEWAY: &str = "/v3/";
 const OLD_GATEWAY: &str = "/v3beta/";
 
-/// The body of a request, in pieces as they come.
+/// The body of a request, as a stream of pieces.
 pub(crate) type BodyStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
 
-/// What follows the header of a request.
+/// The framing of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// So many bytes.
+    /// A body of this many bytes.
     Length(u64),
-    /// Chunks.
+    /// Chunked transfer encoding.
     Chunked,
-    /// Whatever comes until the end: it is another protocol.
+    /// The rest of the connection, after a protocol upgrade.
     Rest,
 }
 
-/// The header of a request.
+/// The head of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) method: String,
@@ -41,36 +41,36 @@ pub(crate) struct Request {
     pub(crate) path: String,
     /// The path without the query, still percent-encoded.
     pub(crate) raw_path: String,
-    /// What stood behind the path, as it came.
+    /// The query string, still percent-encoded.
     pub(crate) raw_query: Option<String>,
-    /// The pairs of the query, decoded.
+    /// The decoded query parameters.
     pub(crate) query: Vec<(String, String)>,
     pub(super) body: Body,
-    /// The client wants to go on after this request.
+    /// The client wants to reuse the connection.
     pub(super) keep_alive: bool,
-    /// The client sends its body only when told to.
+    /// The client waits for `100 Continue` before it sends the body.
     pub(super) expects_continue: bool,
-    /// The client takes an answer in chunks.
+    /// The client accepts a chunked response.
     pub(super) accepts_chunked: bool,
     /// All headers, with their names in lower case.
     headers: Vec<(String, Vec<u8>)>,
 }
 
-/// Why there is no request.
+/// Why a request head cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ParseError {
     /// More bytes are needed.
     Incomplete,
-    /// It is not HTTP at all.
+    /// The input is not HTTP.
     NotHttp,
-    /// It breaks a rule of HTTP/1.1.
+    /// The request violates HTTP/1.1.
     Malformed,
-    /// Its header is too large.
+    /// The head exceeds a size limit.
     TooLarge,
 }
 
 impl Request {
-    /// Parses the header of a request; also answers its length.
+    /// Parses a request head. Returns it with its length in bytes.
     pub(crate) fn parse(bytes: &[u8]) -> Result<(Request, usize), ParseError> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
@@ -96,11 +96,11 @@ impl Request {
             hosts += u32::from(header.name.eq_ignore_ascii_case("host"));
             request.take_header(header.name, header.value)?;
         }
-        // HTTP/1.1 demands exactly one Host.
+        // HTTP/1.1 requires exactly one Host header.
         if hosts > 1 || (hosts == 0 && parsed.version == Some(1)) {
             return Err(ParseError::Malformed);
         }
-        // What the URL says goes before the header (RFC 9112, section 3.2.2).
+        // The authority of an absolute URL overrides the Host header (RFC 9112, section 3.2.2).
         if let Some(authority) = authority {
             request.headers.retain(|(name, _)| name != "host");
             let host = ("host".to_owned(), authority.as_bytes().to_vec());
@@ -132,11 +132,11 @@ impl Request {
         }
     }
 
-    /// A request that came over HTTP/2.
+    /// Converts the head of an HTTP/2 request.
     pub(crate) fn of_head(head: &RequestHead, timeout: Option<&[u8]>) -> Request {
         let text = |bytes| String::from_utf8_lossy(bytes);
         let mut request = Request::for_target(&text(head.method_name()), &text(head.path()));
-        // What HTTP/2 keeps apart from the other headers.
+        // These fields are stored separately from the head's metadata.
         let apart = [
             ("host", head.authority()),
             ("content-type", head.content_type()),
@@ -154,14 +154,14 @@ impl Request {
         request
     }
 
-    /// The path of the gateway had another form once.
+    /// Rewrites `/v3beta/` paths to `/v3/`.
     pub(super) fn rewrite_legacy_path(&mut self) {
         if let Some(tail) = self.path.strip_prefix(OLD_GATEWAY) {
             self.path = format!("{GATEWAY}{tail}");
         }
     }
 
-    /// Whether it is for the JSON gateway.
+    /// Whether the path belongs to the JSON gateway.
     pub(crate) fn is_for_gateway(&self) -> bool {
         self.path.starts_with(GATEWAY)
     }
@@ -171,7 +171,7 @@ impl Request {
         self.path.starts_with("/v2/")
     }
 
-    /// A request of the server's own making. The names of headers are in lower case.
+    /// A request that the server creates internally. Header names must be in lower case.
     pub(crate) fn synthetic<'a>(
         method: &str,
         path: &str,
@@ -189,19 +189,19 @@ impl Request {
         self.headers.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// The first header with this name (lower case), if it is text.
+    /// The first header with this name (lower case), if it is valid UTF-8.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers().find(|(known, _)| *known == name);
         found.and_then(|(_, value)| std::str::from_utf8(value).ok())
     }
 
-    /// The values under a name in the query.
+    /// The values of a query parameter.
     pub(crate) fn query_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.query.iter().filter(move |(known, _)| known == name);
         pairs.map(|(_, value)| value.as_str())
     }
 
-    /// The whole body; `None` if it is too large, or breaks off.
+    /// The whole body; `None` if it is too large or incomplete.
     pub(crate) async fn read_body(&self, mut body: BodyStream) -> Option<Vec<u8>> {
         let is_small = |length: usize| length as u64 <= MAX_BODY_BYTES;
         if matches!(self.body, Body::Length(length) if length > MAX_BODY_BYTES) {
@@ -249,7 +249,7 @@ impl Request {
     }
 }
 
-/// Whom a whole URL names, and what follows: clients behind a proxy send it in place of the path.
+/// Splits an absolute URL, which clients send to proxies instead of a path, into its authority and the rest.
 fn split_absolute_url(target: &str) -> (Option<&str>, &str) {
     let mut schemes = ["http://", "https://"].into_iter();
     let Some(rest) = schemes.find_map(|scheme| target.strip_prefix(scheme)) else {
@@ -260,7 +260,7 @@ fn split_absolute_url(target: &str) -> (Option<&str>, &str) {
     (Some(authority), path)
 }
 
-/// Decodes `%XX`, and `+` as a space where `plus` says so. A bad escape stays as it is.
+/// Decodes `%XX`, and also `+` as a space if `plus` is set. An invalid escape is left unchanged.
 fn decode(text: &str, plus: bool) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -1,38 +1,38 @@
-//! Answers of HTTP/1.1.
+//! HTTP responses and their HTTP/1.1 encoding.
 
 use futures_lite::Stream;
 use std::borrow::Cow;
 use std::pin::Pin;
 use std::time::SystemTime;
 
-/// Pieces of an answer; each is made when the one before has left.
+/// A streamed response body. Each piece is produced after the previous one has been sent.
 pub(crate) type PieceStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, BodyAborted>>>>;
 
-/// An answer cannot be completed: the client has to see that it is not whole.
+/// A response body cannot be completed. The client must be able to tell that it is truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the response body was aborted")]
 pub(crate) struct BodyAborted;
 
-/// How the client knows where an answer ends.
+/// How the end of a response body is signalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// It has so many bytes.
+    /// By a `Content-Length` of this many bytes.
     Known(usize),
-    /// After an empty chunk.
+    /// By an empty chunk.
     Chunks,
-    /// With the connection.
+    /// By closing the connection.
     UntilClosed,
 }
 
-/// An answer.
+/// An HTTP response.
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) content_type: Option<&'static str>,
     pub(crate) headers: Vec<(&'static str, Cow<'static, str>)>,
     pub(crate) body: Vec<u8>,
-    /// The body in place of `body`, if it comes in pieces.
+    /// A streamed body, which replaces `body`.
     pub(crate) pieces: Option<PieceStream>,
-    /// Nobody knows whether that will ever end.
+    /// The streamed body may never end, like that of a watch.
     pub(crate) is_endless: bool,
 }
 
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Response {
 const TEXT: &str = "text/plain; charset=utf-8";
 
 impl Response {
-    /// An answer with a body.
+    /// A response with a body.
     pub(crate) fn new(status: u16, content_type: &'static str, body: impl Into<Vec<u8>>) -> Self {
         let content_type = Some(content_type);
         Response {
@@ -60,7 +60,7 @@ impl Response {
         }
     }
 
-    /// The connection goes on with another protocol, and these are the bytes that it sends.
+    /// Switches the connection to another protocol, whose output is `pieces`.
     pub(crate) fn upgrade(protocol: &'static str, pieces: PieceStream) -> Self {
         let mut response = Response::empty(101);
         response.pieces = Some(pieces);
@@ -70,38 +70,38 @@ impl Response {
             .with("Connection", "Upgrade")
     }
 
-    /// The pieces that follow the body.
+    /// The streamed body, if there is one.
     pub(crate) fn pieces_mut(&mut self) -> Option<&mut PieceStream> {
         self.pieces.as_mut()
     }
 
-    /// An answer whose body comes in pieces.
+    /// A response with a streamed body.
     pub(crate) fn stream(status: u16, content_type: &'static str, pieces: PieceStream) -> Self {
         let mut response = Response::new(status, content_type, "");
         response.pieces = Some(pieces);
         response
     }
 
-    /// The same, where nobody knows whether the pieces will ever end.
+    /// A response with a streamed body that may never end.
     pub(crate) fn endless(content_type: &'static str, pieces: PieceStream) -> Self {
         let mut response = Response::stream(200, content_type, pieces);
         response.is_endless = true;
         response
     }
 
-    /// A text, as Go's `http.Error` writes it: a line, not to be taken for anything else.
+    /// An error response like that of Go's `http.Error`: one line of plain text, with content sniffing disabled.
     pub(crate) fn error(status: u16, text: &str) -> Self {
         let response = Response::new(status, TEXT, format!("{text}\n"));
         response.with("X-Content-Type-Options", "nosniff")
     }
 
-    /// The answer with one more header.
+    /// Adds a header.
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<Cow<'static, str>>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// An answer without a body.
+    /// A response without a body.
     pub(crate) fn empty(status: u16) -> Self {
         Response {
             status,
@@ -113,17 +113,17 @@ impl Response {
         }
     }
 
-    /// There is nothing at this path.
+    /// A 404 response.
     pub(crate) fn not_found() -> Self {
         Response::error(404, "404 page not found")
     }
 
-    /// The path takes another method.
+    /// A 405 response that lists the `allowed` methods.
     pub(crate) fn method_not_allowed(allowed: &'static str) -> Self {
         Response::error(405, "Method Not Allowed").with("Allow", allowed)
     }
 
-    /// The bytes of a whole answer. `close` announces the end of the connection; an answer to HEAD has no body.
+    /// Encodes a complete response. `close` adds `Connection: close`, and `head` omits the body for a HEAD request.
     pub(super) fn encode(&self, close: bool, head: bool, now: SystemTime) -> Vec<u8> {
         let mut out = self.encode_head(Framing::Known(self.body.len()), close, now);
         if !head {
@@ -132,7 +132,7 @@ impl Response {
         out
     }
 
-    /// The header of an answer.
+    /// Encodes the status line and the headers.
     pub(super) fn encode_head(&self, framing: Framing, close: bool, now: SystemTime) -> Vec<u8> {
         let mut fields = self.fields(now);
         match framing {
@@ -153,9 +153,9 @@ impl Response {
         out.into_bytes()
     }
 
-    /// All headers but those that say where the answer and the connection end.
+    /// All headers except those for body framing and closing the connection.
     pub(crate) fn fields(&self, now: SystemTime) -> Vec<(&'static str, String)> {
-        // What users sent may come back in a header; it ends no line.
+        // Header values may contain user input, so remove control characters to prevent header injection.
         let clean = |value: &str| {
             value
                 .chars()

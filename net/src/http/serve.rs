@@ -14,16 +14,16 @@ use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// A client must take so many bytes within the time that a header may take.
+/// A client must read this many bytes of a response within each timeout period.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// After an answer to a request that is not read to its end, the client gets this long to notice it, and may still send so
-/// many bytes: a connection that is closed before may swallow the answer.
+/// After responding to a request whose body was not fully read, the server discards input for up to this long and up to this many
+/// bytes. Closing immediately could reset the connection before the client has read the response.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: usize = 4 << 20;
 
-/// Serves requests in turn until the client or the server wants to end. `first` has been read already; `timeout` is for the
-/// header of a request, and for each piece of an answer.
+/// Serves requests one after another until either side closes the connection. `first` holds the bytes already read. `timeout`
+/// applies to each request head and to each piece of a response.
 pub(crate) async fn serve(
     connections: &Rc<Connections>,
     connection: &Rc<Connection>,
@@ -39,7 +39,7 @@ pub(crate) async fn serve(
         timeout,
         inbox,
     };
-    // An error of the socket ends the connection like its end does.
+    // A socket error is treated like the end of the stream.
     while let Ok(true) = session.serve_one().await {
         if connection.is_draining.get() {
             break;
@@ -60,7 +60,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Serves one request; true if another may follow.
+    /// Serves one request. Returns true if the connection can be reused.
     async fn serve_one(&self) -> io::Result<bool> {
         self.connection.is_idle.set(true);
         self.connection.allow(self.timeout);
@@ -69,7 +69,7 @@ impl Session<'_> {
         let mut request = match parsed {
             Some(Ok(request)) => request,
             None | Some(Err(ParseError::NotHttp | ParseError::Incomplete)) => {
-                // A client of another protocol gets no words that it cannot understand.
+                // The client uses another protocol and would not understand an HTTP error.
                 return Ok(false);
             }
             Some(Err(error)) => {
@@ -97,11 +97,12 @@ impl Session<'_> {
         self.send(&request, response, may_follow).await
     }
 
-    /// Takes the header of a request out of what has come; `None` at the end of the connection.
+    /// Reads the next request head; `None` at the end of the connection.
     async fn read_header(&self) -> Option<Result<Request, ParseError>> {
         let mut seen = 0;
         let parse = |bytes: &mut BytesMut| {
-            // Whether it is HTTP shows at once; whether the header is whole, by an empty line.
+            // Parse the first bytes to reject other protocols early. After that, parse again only when an empty line may complete
+            // the head.
             let new = bytes.get(seen.max(3) - 3..).unwrap_or_default();
             let should_parse = seen == 0
                 || bytes.len() >= MAX_HEADER_BYTES
@@ -123,7 +124,7 @@ impl Session<'_> {
         self.inbox.find(parse).await
     }
 
-    /// The answer; `None` if the client has gone before.
+    /// Runs the handler. Returns `None` if the client disconnects first.
     async fn respond(&self, request: &Request, body: BodyReader) -> io::Result<Option<Response>> {
         if let Some(response) = self.handler.respond_to_head(request).await {
             return Ok(Some(response));
@@ -139,7 +140,7 @@ impl Session<'_> {
         })
     }
 
-    /// An answer that is given up when the client goes: `None` then.
+    /// Awaits `response`, or returns `None` if the client disconnects first.
     async fn unless_closed<T>(&self, response: impl Future<Output = T>) -> Option<T> {
         let response = async { Some(response.await) };
         let closed = async {
@@ -149,7 +150,8 @@ impl Session<'_> {
         future::or(response, closed).await
     }
 
-    /// Passes over the rest of a small body, so that another request may follow. It must not keep the answer waiting.
+    /// Discards the rest of a small body so that the connection can be reused. Gives up after a short time, since it delays the
+    /// response.
     async fn finish_body(&self, request: &Request) {
         let is_large = matches!(request.body, Body::Length(length) if length > MAX_BODY_BYTES);
         if is_large || self.inbox.is_at_boundary() {
@@ -171,7 +173,7 @@ impl Session<'_> {
         future::or(discarded, time).await;
     }
 
-    /// Sends an answer; true if another request may follow.
+    /// Sends a response. Returns true if the connection can be reused.
     async fn send(
         &self,
         request: &Request,
@@ -180,7 +182,7 @@ impl Session<'_> {
     ) -> io::Result<bool> {
         let keep = may_follow && !self.connection.is_draining.get();
         let (head, now) = (request.method == "HEAD", SystemTime::now());
-        // Clients of HTTP/1.0 take the end of the connection for that of the answer unless they are told.
+        // Without this header, an HTTP/1.0 client waits for the connection to close.
         if keep && !request.accepts_chunked && response.pieces.is_none() {
             response = response.with("Connection", "keep-alive");
         }
@@ -197,7 +199,7 @@ impl Session<'_> {
         let close = !keep && response.status != 101;
         self.write(&response.encode_head(framing, close, now))
             .await?;
-        // A stream that may never end does not hold up the end of the server.
+        // An endless stream must not delay shutdown.
         self.connection.is_idle.set(is_endless);
         if is_endless && self.connection.is_draining.get() {
             return Ok(false);
@@ -206,7 +208,7 @@ impl Session<'_> {
         Ok(keep && is_whole)
     }
 
-    /// Sends a body piece by piece; whether it came to its end.
+    /// Sends a streamed body. Returns whether it was sent completely.
     async fn send_pieces(&self, mut pieces: PieceStream, framing: Framing) -> io::Result<bool> {
         loop {
             let next = async { Some(pieces.next().await) };
@@ -217,7 +219,7 @@ impl Session<'_> {
             let piece = match future::or(next, closed).await {
                 Some(Some(Ok(piece))) => piece,
                 Some(None) => break,
-                // What lacks its last chunk is not taken for whole.
+                // The missing last chunk tells the client that the body is truncated.
                 Some(Some(Err(_))) | None => return Ok(false),
             };
             if framing == Framing::Chunks {
@@ -234,7 +236,7 @@ impl Session<'_> {
         Ok(true)
     }
 
-    /// Writes all of `bytes`. A client that takes nothing is cut off after a while.
+    /// Writes all of `bytes`. A client that stops reading is disconnected after the timeout.
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         for piece in bytes.chunks(WRITE_BYTES) {
             self.connection.allow(self.timeout);

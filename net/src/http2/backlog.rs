@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Decoding a request of this size may take milliseconds.
 const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
-/// The calls of one read are started directly for this long. The clock is read once per [`CALLS_PER_CHECK`].
+/// Calls from one read are started inline for this long. The clock is read once per [`CALLS_PER_CHECK`] calls.
 const DIRECT_TIME: Duration = Duration::from_millis(1);
 const CALLS_PER_CHECK: usize = 8;
 
@@ -61,7 +61,7 @@ impl Connection {
         }
     }
 
-    /// Has the backlog looked at, if there is one.
+    /// Wakes or starts the task that drains the backlog, if there is a backlog.
     #[inline]
     pub(super) fn wake_backlog(&self) {
         if self.backlog.has_task.get() {
@@ -113,7 +113,7 @@ impl Connection {
             }
             _ => false,
         };
-        // The memory that the first kind gets is limited, so it cannot starve the second.
+        // Calls that wait for memory go first. That memory is limited, so they cannot starve the runnable calls.
         if may_start {
             return awaiting.pop_front();
         }

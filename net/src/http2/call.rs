@@ -1,4 +1,4 @@
-//! One call on a connection, and the table of all of them.
+//! The state of one call, and the table of a connection's open calls.
 
 use crate::grpc::{CallId, MethodIndex, RequestContext, Status};
 use bytes::Bytes;
@@ -8,45 +8,45 @@ use reeve_http2::{
 };
 use std::{collections::VecDeque, rc::Rc, task::Waker, time::Instant};
 
-/// What becomes of the request's body.
+/// How the request body is handled.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    /// Its first message starts the handler.
+    /// The first message starts the unary handler.
     Unary(MethodIndex, RequestContext),
-    /// The handler of a unary call has its message; what follows is dropped, as grpc-go does.
+    /// The unary handler has its message. Further messages are dropped, as in grpc-go.
     Served,
     /// The handler takes the messages one by one.
     Streaming,
-    /// It is no gRPC, and the endpoints of HTTP answer it; whether nobody knows if the answer ever ends.
+    /// The request is not gRPC and goes to the HTTP handler. `is_endless` is set if the response may never end.
     Plain { is_endless: bool },
-    /// It is no gRPC, and dropped. When it is complete, the client gets this text with this HTTP status.
+    /// The request is not gRPC and is rejected. Its body is discarded, and then the client gets this HTTP status and text.
     Refused(u16, String),
 }
 
 /// How a response ends after its last message.
 #[derive(Debug)]
 pub(super) enum End {
-    /// With the trailers of success.
+    /// With trailers that report success.
     Success,
-    /// With the trailers of a failure.
+    /// With trailers that report an error.
     Failure(Status),
     /// Without trailers: the response is not gRPC.
     Plain,
 }
 
-/// What a waiting message takes besides its text, about: empty ones need memory as well.
+/// The approximate memory overhead of a queued message, so that empty messages count too.
 const MESSAGE_BYTES: usize = 64;
 
 /// The receiving side of a call.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
-    /// Cuts the body into messages.
+    /// Splits the body into messages.
     pub(super) messages: Messages,
     /// Messages that the handler has not taken, and whether each is compressed.
     waiting: VecDeque<(Bytes, bool)>,
-    /// Memory of `waiting`.
+    /// The memory used by `waiting`.
     pub(super) waiting_bytes: usize,
-    /// Memory of incomplete and of waiting messages, as far as the connection counts it.
+    /// The memory of incomplete and queued messages that is included in the connection's total.
     pub(super) held: usize,
     /// Bytes reserved for the incomplete message, which may then arrive in spite of throttling.
     pub(super) reserved: usize,
@@ -59,7 +59,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Has a message wait for the handler.
+    /// Queues a message for the handler.
     pub(super) fn push(&mut self, message: Bytes, is_compressed: bool) {
         self.waiting_bytes += message.len() + MESSAGE_BYTES;
         self.waiting.push_back((message, is_compressed));
@@ -78,32 +78,32 @@ impl Incoming {
 pub(super) struct Outgoing {
     /// The response headers are sent.
     pub(super) begun: bool,
-    /// The client compresses its messages, and gets compressed ones; the headers say so.
+    /// Responses are compressed because the client compresses its requests. The response headers announce this.
     pub(super) compresses: bool,
-    /// Body that waits for the client's windows or for the connection.
+    /// Body pieces that wait for flow-control windows or output buffer space.
     pub(super) queue: VecDeque<Bytes>,
     /// Bytes in `queue`.
     pub(super) unsent: usize,
     /// For each announced message, the bytes that are not sent yet, with its prefix.
     messages: VecDeque<usize>,
-    /// A part of the first of them is sent.
+    /// The first of those messages is partly sent.
     is_mid_message: bool,
-    /// Bytes of the last of them that the handler has not supplied yet.
+    /// The bytes of the last message that the handler has not supplied yet.
     pub(super) missing: usize,
-    /// What the connection's totals include of this call.
+    /// This call's part of the connection's totals.
     pub(super) counted: Unsent,
-    /// The connection will say when more can be sent.
+    /// The call is waiting for a `WindowOpened` event.
     pub(super) is_queued: bool,
     /// How the call ends once `queue` is empty.
     pub(super) end: Option<End>,
 }
 
-/// What waits in send queues.
+/// The amount of data in send queues.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unsent {
     /// Bytes, except those of streaming calls: their handlers pace themselves.
     pub(super) bytes: usize,
-    /// Pieces, of all calls.
+    /// Pieces, including those of streaming calls.
     pub(super) pieces: usize,
 }
 
@@ -123,7 +123,7 @@ impl Outgoing {
         }
     }
 
-    /// Notes that `bytes` have left the queue.
+    /// Records that `bytes` bytes of the queue have been sent.
     pub(super) fn note_sent(&mut self, mut bytes: usize) {
         self.unsent -= bytes;
         while bytes > 0
@@ -139,13 +139,13 @@ impl Outgoing {
         }
     }
 
-    /// Bytes that the client lacks of a message that it has begun to receive.
+    /// The remaining bytes of a partly sent message, or 0 if there is none.
     pub(super) fn rest_of_message(&self) -> usize {
         let first = self.messages.front().filter(|_| self.is_mid_message);
         first.copied().unwrap_or(0)
     }
 
-    /// Drops all messages of which nothing is sent.
+    /// Drops all messages that have not started to be sent.
     pub(super) fn drop_unstarted(&mut self) {
         let rest = self.rest_of_message();
         // A piece never spans two messages.
@@ -165,20 +165,20 @@ pub(super) struct Call {
     pub(super) id: CallId,
     pub(super) purpose: Purpose,
     head: Rc<RequestHead>,
-    /// When the client stops waiting.
+    /// The client's deadline.
     pub(super) deadline: Option<Instant>,
     pub(super) incoming: Incoming,
     pub(super) outgoing: Outgoing,
     /// The handler that waits for a message.
     pub(super) message_waker: Option<Waker>,
-    /// The handler that waits for less than so many unsent bytes.
+    /// The handler that waits for the unsent bytes to fall below this threshold.
     pub(super) space_waker: Option<(usize, Waker)>,
-    /// Whoever must learn that the call has ended.
+    /// The task that waits for the call to end.
     pub(super) closed_waker: Option<Waker>,
 }
 
 impl Call {
-    /// A call that has just begun.
+    /// Creates the state of a new call.
     pub(super) fn new(id: CallId, head: Rc<RequestHead>, purpose: Purpose) -> Self {
         Call {
             id,
@@ -199,7 +199,7 @@ impl Call {
         Some(field.value())
     }
 
-    /// Whether the body has a message in it that somebody wants.
+    /// Whether a handler still wants messages from the request body.
     pub(super) fn wants_messages(&self) -> bool {
         matches!(self.purpose, Purpose::Unary(..) | Purpose::Streaming) && self.takes_input()
     }
@@ -216,7 +216,7 @@ impl Call {
         }
     }
 
-    /// Wakes the handler if it waits for room and there is enough now.
+    /// Wakes the handler if the unsent bytes have fallen below its threshold.
     pub(super) fn wake_space(&mut self) {
         let unsent = self.outgoing.unsent;
         if let Some((_, waker)) = self
@@ -227,7 +227,7 @@ impl Call {
         }
     }
 
-    /// Wakes everyone; the call has ended.
+    /// Wakes all waiting tasks, because the call has ended.
     pub(super) fn wake_all(&mut self) {
         self.wake_message();
         if let Some((_, waker)) = self.space_waker.take() {
@@ -239,10 +239,10 @@ impl Call {
     }
 }
 
-/// A table of more places than this gives its memory back when it is empty.
+/// A table with more slots than this frees its memory when it becomes empty.
 const KEPT_SLOTS: usize = 64;
 
-/// The open calls of a connection, by the places that the connection gives them.
+/// The open calls of a connection, indexed by stream slot.
 #[derive(Debug, Default)]
 pub(super) struct CallTable {
     slots: Vec<Option<Call>>,
@@ -250,7 +250,7 @@ pub(super) struct CallTable {
 }
 
 impl CallTable {
-    /// Takes a new call in.
+    /// Adds a call.
     pub(super) fn insert(&mut self, call: Call) {
         let slot = call.id.slot();
         if slot >= self.slots.len() {
@@ -267,13 +267,13 @@ impl CallTable {
         (call.id == id).then_some(call)
     }
 
-    /// Takes a call out.
+    /// Removes a call.
     pub(super) fn remove(&mut self, id: CallId) -> Option<Call> {
         self.get(id)?;
         let call = self.slots.get_mut(id.slot())?.take();
         self.open -= 1;
         if self.open == 0 && self.slots.len() > KEPT_SLOTS {
-            // A burst of calls is over.
+            // Free the memory after a burst of calls.
             self.slots = Vec::new();
         }
         call

@@ -1,8 +1,8 @@
-//! The calls of one connection as a state machine: bytes go in, calls and bytes come out. No I/O, no clock.
+//! The calls of one connection, as a state machine without I/O or a clock.
 //!
-//! [`reeve_http2::Connection`] knows frames, windows and limits; here its streams become gRPC calls with messages,
-//! deadlines and waiting handlers. [`receive`](Calls::receive) takes one read and reports the calls that are ready to
-//! run; what is sent gathers in [`output`](Calls::output), which the driver hands to the socket once per turn.
+//! [`reeve_http2::Connection`] handles frames, windows and limits. This module turns its streams into gRPC calls with messages,
+//! deadlines and waiting handlers. [`receive`](Calls::receive) processes one socket read and reports the calls that are ready to
+//! run. Responses accumulate in [`output`](Calls::output), which the driver writes to the socket once per turn.
 
 use super::call::{Call, CallTable, Purpose, Unsent};
 use super::debug_log;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// How long a client has, once it is asked to go, to answer: calls that it began before it knew are served until then.
+/// How long a client has to acknowledge the first GOAWAY. Calls that it starts until then are still served.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long a client has to read the rest of a streamed message when the server stops.
@@ -44,7 +44,7 @@ pub(super) enum Ready {
         method: MethodIndex,
         context: RequestContext,
     },
-    /// A request that is no gRPC; its body is fetched by [`Calls::poll_message`].
+    /// A request that is not gRPC; its body is fetched by [`Calls::poll_message`].
     Plain { call: CallId, request: Box<Request> },
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Received {
 }
 
 impl Ready {
-    /// The call.
+    /// The ID of the call.
     pub(super) fn call(&self) -> CallId {
         match self {
             Ready::Unary { call, .. }
@@ -68,7 +68,7 @@ impl Ready {
     }
 }
 
-/// What the handling of one read needs besides the connection.
+/// The inputs and outputs for processing one read.
 struct ReadContext<'a> {
     input: &'a [u8],
     router: &'a Router,
@@ -82,27 +82,27 @@ pub(super) struct Calls {
     pub(super) limits: Rc<Limits>,
     pub(super) budget: &'static MemoryBudget,
     info: Rc<ConnectionInfo>,
-    /// What clients may ask for here.
+    /// The protocols that the listener allows.
     pub(super) traffic: Traffic,
     pub(super) connection: Connection,
-    /// The beginning of the connection's own time.
+    /// The zero point of the times that are passed to `connection`.
     origin: Instant,
     pub(super) table: CallTable,
-    /// Memory for events, empty between turns.
+    /// A reusable event buffer, empty between turns.
     events: Vec<Event>,
-    /// The memory of requests.
+    /// Accounts for the memory of requests.
     pub(super) inflow: Inflow,
     /// Open requests that are not gRPC.
     pub(super) plain: usize,
     /// Open streaming calls.
     pub(super) streaming: usize,
-    /// Responses that wait in the calls.
+    /// The total of the calls' send queues.
     pub(super) unsent: Unsent,
-    /// The memory of their queues. The buffers in them count for themselves.
+    /// The memory overhead of those queues. The buffers in them are counted separately.
     pub(super) queue_charge: Charge,
-    /// No open call's deadline is earlier.
+    /// A lower bound on the deadlines of all open calls.
     next_deadline: Option<Instant>,
-    /// When the client was asked to go.
+    /// When the graceful shutdown began.
     draining: Option<Instant>,
 }
 
@@ -134,7 +134,7 @@ impl Calls {
         }
     }
 
-    /// Bytes for the socket. The driver takes out what it has written, then calls [`resume`](Self::resume).
+    /// Bytes for the socket. The driver removes what it has written, then calls [`resume`](Self::resume).
     pub(super) fn output(&mut self) -> &mut Output {
         self.connection.output()
     }
@@ -144,7 +144,7 @@ impl Calls {
         self.connection.error().is_some() || self.connection.is_drained()
     }
 
-    /// Whether there is room for what further requests cause.
+    /// Whether the output buffer has space for the responses to further input.
     pub(super) fn wants_input(&self) -> bool {
         self.connection.wants_input()
     }
@@ -160,7 +160,7 @@ impl Calls {
             && (self.unsent() >= UNSENT_HIGH_WATER || self.budget.responses.is_exhausted())
     }
 
-    /// Whether the call can still be answered.
+    /// Whether the call can still send a response.
     pub(super) fn is_open(&mut self, id: CallId) -> bool {
         self.table
             .get(id)
@@ -171,8 +171,8 @@ impl Calls {
         now.saturating_duration_since(self.origin)
     }
 
-    /// Takes the bytes of one read, in which frames may begin and end anywhere, and appends the calls that are ready to
-    /// run to `ready`. Errors are answered within; see [`is_over`](Self::is_over).
+    /// Processes the bytes of one read, which need not end at a frame boundary, and appends the calls that are ready to run to
+    /// `ready`. Protocol errors are handled internally; see [`is_over`](Self::is_over).
     pub(super) fn receive(
         &mut self,
         input: &[u8],
@@ -222,7 +222,7 @@ impl Calls {
         }
     }
 
-    /// Lets the calls whose turn it is send. Called when output was written.
+    /// Resumes the calls that are waiting to send. Call it after output was written.
     pub(super) fn resume(&mut self) {
         let mut events = std::mem::take(&mut self.events);
         loop {
@@ -260,7 +260,7 @@ impl Calls {
         }
     }
 
-    /// Answers a request with an HTTP status and a text, once it is complete.
+    /// Rejects a request with an HTTP status and a text, which are sent once the request is complete.
     pub(super) fn refuse_with_text(
         &mut self,
         id: CallId,
@@ -276,7 +276,7 @@ impl Calls {
         }
     }
 
-    /// Makes a call of an admitted request.
+    /// Starts a call for an admitted request.
     fn start(
         &mut self,
         id: CallId,
@@ -399,7 +399,7 @@ impl Calls {
         Poll::Pending
     }
 
-    /// Takes the call out of the table and wakes whoever waits on it.
+    /// Removes a call from the table and wakes the tasks that wait on it.
     pub(super) fn remove(&mut self, id: CallId) {
         let Some(mut call) = self.table.remove(id) else {
             return;
@@ -411,7 +411,7 @@ impl Calls {
         call.wake_all();
     }
 
-    /// Ends the connection at once.
+    /// Closes the connection immediately.
     pub(super) fn close(&mut self) {
         self.connection.close(ErrorCode::NO_ERROR, "");
         self.drop_calls();
@@ -425,8 +425,8 @@ impl Calls {
         }
     }
 
-    /// Asks the client to begin no further call. Streaming calls, which may never end by themselves, are ended; the
-    /// connection ends with its last unary call.
+    /// Starts a graceful shutdown with GOAWAY. Streaming calls may never finish, so they are aborted. The connection closes after
+    /// its last unary call.
     pub(super) fn drain(&mut self, now: Instant) {
         if self.draining.is_some() || self.is_over() {
             return;
@@ -450,13 +450,13 @@ impl Calls {
         }
     }
 
-    /// Whether the client was asked to go.
+    /// Whether a graceful shutdown has begun.
     pub(super) fn is_draining(&self) -> bool {
         self.draining.is_some()
     }
 
-    /// Ends calls whose deadline has passed, and the connection of a client that does not get on; the latter is looked at
-    /// with `sweep`, every second or so.
+    /// Aborts calls whose deadline has passed. With `sweep`, which is set about once a second, also checks the connection's
+    /// timeouts.
     pub(super) fn tick(&mut self, now: Instant, sweep: bool) {
         self.expire(now);
         if let Some(asked) = self.draining
@@ -498,7 +498,7 @@ impl Calls {
 
 #[cfg(test)]
 impl Calls {
-    /// Without calls, nothing may be counted.
+    /// Asserts that no calls are open and that all counters are zero.
     pub(super) fn assert_empty(&self) {
         assert_eq!(self.table.iter().count(), 0);
         let counted = [
@@ -516,7 +516,8 @@ fn server_stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
-/// Cuts `body` into messages: that of a unary call makes it ready, those of a streaming call wait for its handler.
+/// Splits `body` into messages. The message of a unary call makes the call ready, and those of a streaming call are queued for its
+/// handler.
 fn split_messages(
     call: &mut Call,
     body: &[u8],

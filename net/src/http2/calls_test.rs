@@ -1,4 +1,4 @@
-//! The calls of a connection without a socket: refusals, flow control, deadlines, the end.
+//! Tests of calls without a socket: rejections, flow control, deadlines and shutdown.
 
 use super::{calls::Ready, limits::STREAM_WINDOW, test_host::*};
 use crate::grpc::{Code, Status, compress};
@@ -36,7 +36,7 @@ fn a_unary_call_completes() {
     assert!(!host.calls.is_open(call));
 }
 
-/// etcd's clients may be told to compress.
+/// etcd's clients can be configured to compress requests.
 #[test]
 fn compressed_requests_get_compressed_responses() {
     let mut host = Host::new();
@@ -58,7 +58,7 @@ fn compressed_requests_get_compressed_responses() {
     assert_eq!(host.fields(&frames[0]), headers);
     assert_eq!(body(&frames, 1), framed);
     assert_eq!(host.fields(frames.last().unwrap()), ["grpc-status: 0"]);
-    // The same on a stream, where a small message stays as it is.
+    // The same applies to a stream, but a small message is not compressed.
     host.headers(3, STREAMING, &[GRPC, ("grpc-encoding", "gzip")], 0);
     host.frame(DATA, 0, 3, &framed);
     let Some(Ready::Streaming { call, .. }) = host.ready.pop() else {
@@ -179,7 +179,7 @@ fn responses_wait_for_their_stream_window() {
     }
     assert_eq!(host.calls.unsent(), 50 * 100_005);
     assert!(body(&host.written(), 1).is_empty());
-    // One byte of window, one byte of answer.
+    // One byte of window lets one byte of the response through.
     host.frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1]);
     let mut got = body(&host.written(), 1);
     assert_eq!(got.len(), 1);
@@ -190,7 +190,7 @@ fn responses_wait_for_their_stream_window() {
     assert_eq!(got, message(&answer));
     assert_eq!(frames.last().unwrap().flags & END_STREAM, END_STREAM);
     assert_eq!(host.calls.unsent(), 49 * 100_005);
-    // A reset forgets what was never sent.
+    // A reset discards the unsent data.
     host.frame(RESET, 0, 3, &[0, 0, 0, 8]);
     assert_eq!(host.calls.unsent(), 48 * 100_005);
 }
@@ -217,7 +217,7 @@ fn a_response_sent_in_pieces_arrives_complete() {
     assert!(host.calls.send(call, None, Bytes::new()).is_err());
 }
 
-/// Sends `bytes` on a stream as a client that keeps to the windows; answers how far it came.
+/// Sends `bytes` on a stream while respecting the windows. Returns the number of bytes sent.
 fn send_within_windows(host: &mut Host, stream: u32, bytes: &[u8]) -> usize {
     let (mut sent, mut window) = (0, STREAM_WINDOW as usize);
     while sent < bytes.len() && window > 0 {
@@ -262,7 +262,7 @@ fn a_stalled_handler_applies_back_pressure() {
         taken += 1;
     }
     assert_eq!(taken, sent / one.len());
-    // What was taken may be sent again.
+    // Consuming messages replenishes the window.
     let opened: u32 = host.written().iter().map(Frame::number).sum();
     assert!(opened >= STREAM_WINDOW / 2);
 }
@@ -350,7 +350,7 @@ fn shutdown_serves_started_unary_calls_and_ends_streams() {
     );
     assert_eq!(host.fields(&frames[2])[2], "grpc-status: 14");
     assert!(!host.calls.is_open(streaming));
-    // Begun before the client knew: a unary call is served, a stream is not.
+    // Of the calls started before the client saw the GOAWAY, a unary one is served and a streaming one is not.
     let late = host.call(5, UNARY);
     host.headers(7, STREAMING, &[GRPC], 0);
     assert!(host.ready.is_empty());

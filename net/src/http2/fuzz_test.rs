@@ -1,4 +1,4 @@
-//! Random frames against the calls of a connection, and handlers that do anything.
+//! Fuzzes the calls of a connection with random frames and random handler actions.
 
 use super::test_host::*;
 use crate::grpc::{CallId, Status};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reeve_http2::{grpc::prefix, limits::OUTPUT_LIMIT_BYTES};
 use std::time::{Duration, Instant};
 
-/// xorshift64*: any generator will do, as long as its seed names the run.
+/// xorshift64*. Any generator will do, as long as the seed reproduces the run.
 struct Random(u64);
 
 impl Random {
@@ -21,11 +21,11 @@ impl Random {
         self.next() % limit
     }
 
-    /// A frame that is right, nearly right, or noise.
+    /// A frame that is valid, almost valid, or noise.
     fn frame(&mut self, next_stream: &mut u32) -> Vec<u8> {
         let length = [0, 5, 8, self.below(64), self.below(16_000)][self.below(5) as usize];
         let mut payload: Vec<u8> = (0..length).map(|_| self.next() as u8).collect();
-        // Mostly the last stream: frames on ended ones soon end the connection.
+        // Prefer the newest stream, because frames on closed streams soon end the connection.
         let mut stream = next_stream.saturating_sub(2);
         if self.below(20) == 0 {
             stream = 1 + 2 * self.below(u64::from(*next_stream / 2).max(1)) as u32;
@@ -61,7 +61,7 @@ impl Random {
     }
 }
 
-/// What a handler may do with a call.
+/// Performs a random handler action on a call.
 fn act(host: &mut Host, call: CallId, random: &mut Random) {
     let piece = Bytes::from(vec![0; random.below(70_000) as usize]);
     match random.below(6) {
@@ -79,7 +79,7 @@ fn act(host: &mut Host, call: CallId, random: &mut Random) {
     }
 }
 
-/// Answers how many calls there were.
+/// Returns the number of calls.
 fn run_random_frames(seed: u64) -> usize {
     let mut random = Random(seed | 1);
     let window = random.below(200_000) as u32;
@@ -115,8 +115,8 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-/// The books are right after any frames. Runs for `REEVE_FUZZ_SECONDS` (1 unless set) from `REEVE_FUZZ_SEED`; a failure
-/// names its seed.
+/// The accounting stays correct after any sequence of frames. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a
+/// failure prints its seed.
 #[test]
 fn fuzz_calls() {
     let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));

@@ -1,10 +1,10 @@
-//! Back-pressure on requests: keeps what a connection holds of them within the memory budget, without refusing any.
+//! Back-pressure on requests: keeps a connection's buffered requests within the memory budget without rejecting any.
 //!
 //! Withholding the connection window is not enough. The client decides which streams use that window, and gRPC clients send one
 //! frame of each stream in turn, so memory would fill with thousands of incomplete messages of which none can finish. Instead, a
 //! connection that holds too much is *throttled*: SETTINGS reduce all stream windows to 1 KiB, which is enough for small requests
-//! and for the length prefix of large ones. A large message then gets a window for all of its rest, in order of arrival, as soon
-//! as memory for serving it can be reserved. Reserved memory is always freed again without further input on other streams.
+//! and for the length prefix of large ones. Large messages then get a window for their remaining bytes, in order of arrival, as
+//! soon as memory for serving them can be reserved. Freeing reserved memory never depends on further input on other streams.
 
 use super::call::{Incoming, Purpose};
 use super::calls::{Calls, Received};
@@ -72,7 +72,7 @@ impl Inflow {
         incoming.held = held;
     }
 
-    /// Takes back the reservation of a message that is complete, and returns its size.
+    /// Ends the reservation of a complete message, and returns its size.
     pub(super) fn end_reservation(&mut self, incoming: &mut Incoming) -> usize {
         self.reserved -= incoming.reserved;
         std::mem::take(&mut incoming.reserved)
@@ -111,12 +111,12 @@ impl Inflow {
 }
 
 impl Received {
-    /// Whether it may only be started when [`Calls::may_serve`] says so.
+    /// Whether the request must wait until [`Calls::may_serve`] allows it.
     pub(super) fn needs_memory(&self) -> bool {
         self.reserved == 0 && (self.is_compressed || self.message.len() > THROTTLED_WINDOW)
     }
 
-    /// The memory that serving it takes; unknown, and so the maximum, if it is compressed.
+    /// The memory needed to serve the request. For a compressed request it is unknown, so the maximum is assumed.
     pub(super) fn serving_bytes(&self) -> usize {
         if self.is_compressed {
             usize::MAX
@@ -126,7 +126,7 @@ impl Received {
     }
 }
 
-/// What one connection may have of a pool.
+/// The part of a pool that one connection may use.
 fn share(pool: &Pool) -> usize {
     (pool.limit() / 2).min(CONNECTION_SHARE_BYTES)
 }
@@ -139,14 +139,14 @@ impl Calls {
             self.inflow.in_service + self.inflow.reserved,
         );
         if own < LIGHT_BYTES {
-            // Busy connections stop at the limit, so they cannot keep the overdraft from others.
+            // Busy connections stop at the limit, so the overdraft beyond it stays available to light ones.
             return bytes <= LIGHT_BYTES || pool.used() < 2 * pool.limit();
         }
         own < share(pool) && !pool.is_exhausted()
     }
 
-    /// The message for the handler of a unary call, which then counts as being served until [`Calls::release_request`]. `None`
-    /// if the call has ended, also because its message cannot be decompressed.
+    /// Returns the message for the handler of a unary call, and counts it as being served until [`Calls::release_request`]. Returns
+    /// `None` if the call has ended or its message cannot be decompressed.
     pub(super) fn begin_service(&mut self, id: CallId, request: Received) -> Option<Bytes> {
         match request.reserved {
             0 => self.inflow.ready -= request.message.len(),
@@ -168,7 +168,7 @@ impl Calls {
         self.regulate();
     }
 
-    /// Updates the charges, and throttles the connection or lets it go on.
+    /// Updates the memory charges, and starts or stops throttling the connection.
     #[inline]
     pub(super) fn regulate(&mut self) {
         let inflow = &mut self.inflow;
@@ -244,7 +244,7 @@ impl Calls {
             0
         };
         if wanted > 0 {
-            // A stream that is gone needs none.
+            // A closed stream needs no window.
             let _ = self.connection.raise_window(id, wanted);
         }
     }

@@ -1,4 +1,4 @@
-//! What one connection may ask of the server.
+//! Per-connection limits and timeouts of the client port.
 
 use crate::budget::MemoryBudget;
 use reeve_http2::Config;
@@ -11,15 +11,15 @@ pub struct Limits {
     pub max_message_bytes: usize,
     /// Calls that may be open at once.
     pub max_concurrent_streams: u32,
-    /// Pings closer together than this are strikes (`--grpc-keepalive-min-time`).
+    /// A ping that arrives sooner than this after the previous one counts as a strike (`--grpc-keepalive-min-time`).
     pub ping_min_interval: Duration,
-    /// A connection that is silent for so long is pinged (`--grpc-keepalive-interval`); zero for never.
+    /// A connection that is idle for this long is pinged (`--grpc-keepalive-interval`). Zero disables these pings.
     pub ping_after_idle: Duration,
-    /// A ping must be answered within this time (`--grpc-keepalive-timeout`).
+    /// A ping must be acknowledged within this time (`--grpc-keepalive-timeout`).
     pub ping_timeout: Duration,
-    /// The client must have said something valid within this time after connecting.
+    /// A client must send a valid preface or request within this time after connecting.
     pub handshake_timeout: Duration,
-    /// The handshake of TLS must end within this time.
+    /// The TLS handshake must finish within this time.
     pub encryption_timeout: Duration,
     /// The header of an HTTP/1 request must be complete within this time.
     pub header_timeout: Duration,
@@ -41,7 +41,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What the HTTP/2 connection itself has to know of them.
+    /// The configuration of the HTTP/2 state machine for these limits.
     pub(super) fn connection(&self, budget: &MemoryBudget) -> Config {
         let (stream_window, connection_window) = windows(budget);
         let never = self.ping_after_idle.is_zero();
@@ -63,8 +63,8 @@ impl Limits {
     }
 }
 
-/// Calls that may be open at once on one connection, unless a flag sets less. etcd has no limit here, so one connection
-/// can take all its memory; this is far above what clients use.
+/// The default limit on open calls per connection, far above what clients use. etcd has no default limit, so one connection can
+/// exhaust its memory.
 pub const DEFAULT_CONCURRENT_STREAMS: u32 = 16_384;
 
 /// Receive window of each stream, in bytes: what a client may send ahead of a handler.
@@ -87,19 +87,19 @@ pub(super) fn windows(budget: &MemoryBudget) -> (u32, u32) {
     }
 }
 
-/// Bytes of headers that the open calls of a connection may hold. Headers that calls repeat hardly count; a client with as
-/// many calls as it may have, each with a few headers of its own, stays below.
+/// The header bytes that the open calls of a connection may hold. Repeated headers are shared and hardly count. The maximum number
+/// of calls, each with a few unique headers, stays below this limit.
 const HELD_HEAD_BYTES: usize = 8 * 1024 * 1024;
 
 /// With this many bytes of unary responses unread, further calls of the connection wait.
 pub(super) const UNSENT_HIGH_WATER: usize = 16 * 1024 * 1024;
 
-/// The same while the budget for responses is exhausted.
+/// The lower threshold that applies while the response budget is exhausted.
 pub(super) const UNSENT_LOW_WATER: usize = 256 * 1024;
 
-/// Answers of up to 256 KiB that are put together for one connection at the same time: others wait, so that a client that reads
-/// nothing has no more than these made beyond the mark above.
+/// The number of responses, of up to 256 KiB each, that may be built concurrently for one connection. This bounds how far a client
+/// that does not read can exceed the high-water mark.
 pub(super) const MAX_RESPONSES_IN_PROGRESS: usize = 64;
 
-/// Bytes that one connection may have of each pool for requests, or half of the pool if that is less.
+/// The bytes that one connection may use of each request pool, but at most half of the pool.
 pub(super) const CONNECTION_SHARE_BYTES: usize = 32 * 1024 * 1024;

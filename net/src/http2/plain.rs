@@ -1,4 +1,4 @@
-//! Requests that are no calls of gRPC: what browsers, curl and probes ask where a client of TLS may choose HTTP/2.
+//! Plain HTTP requests over HTTP/2. Browsers, curl and probes send them when they negotiate HTTP/2 over TLS.
 
 use super::call::{Call, End, Purpose};
 use super::calls::{Calls, Ready};
@@ -17,35 +17,34 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
-/// Such requests that a connection may have open, as many as with Go's servers unless they are told otherwise: each may have a
-/// body in memory.
+/// The limit on open plain requests per connection, which is the default of Go's servers. Each may hold a body in memory.
 const MAX_OPEN_REQUESTS: usize = 250;
 
-/// Less than so many bytes wait for the client before the next piece of an answer is made.
+/// The next piece of a response is produced once fewer than this many bytes are unsent.
 const HIGH_WATER: usize = 64 * 1024;
 
-/// A client that still sends when its answer ends is told to stop, and some take that for a fault. So what is left of a request's
-/// body is read before, up to so many bytes and for so long.
+/// If a response ends while the client is still sending, the stream is reset, which some clients treat as an error. So the rest of
+/// the request body is discarded first, up to this many bytes and for up to this long.
 const DISCARD_BYTES: usize = 64 * 1024;
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The beginning of an answer.
+/// The status and headers of a response.
 pub(super) struct ResponseHead<'a> {
     pub(super) status: u16,
     /// Names are in lower case.
     pub(super) fields: &'a [(&'a str, &'a [u8])],
     pub(super) has_body: bool,
-    /// Nobody knows whether the body will ever end.
+    /// The body may never end.
     pub(super) is_endless: bool,
 }
 
 impl Calls {
-    /// Whether a request is for the endpoints of HTTP.
+    /// Whether a request goes to the HTTP handler.
     pub(super) fn is_plain(&self, head: &RequestHead) -> bool {
         match self.traffic {
             Traffic::Grpc => false,
             Traffic::Http => true,
-            // What only looks like gRPC is told so.
+            // An invalid gRPC content type still gets a gRPC error.
             Traffic::Any => {
                 let name = b"application/grpc";
                 let kind = head.content_type().unwrap_or_default();
@@ -75,7 +74,7 @@ impl Calls {
         ready.push(Ready::Plain { call: id, request });
     }
 
-    /// Begins an answer, and ends it if it has no body.
+    /// Sends the response headers, and ends the stream if there is no body.
     pub(super) fn begin_plain(
         &mut self,
         id: CallId,
@@ -101,22 +100,22 @@ impl Calls {
         sent.map_err(|_| Disconnected)
     }
 
-    /// Ends an answer after what has been queued.
+    /// Ends a response after the queued data.
     pub(super) fn end_plain(&mut self, id: CallId) {
         let Some(call) = self.table.get(id) else {
             return;
         };
         if call.outgoing.unsent > 0 {
-            // The end goes with the last byte.
+            // END_STREAM is sent with the last DATA frame.
             call.outgoing.end = Some(End::Plain);
             return self.pump(id);
         }
-        // A stream that is gone has ended as well.
+        // An error means that the stream is already closed.
         let _ = self.connection.send_data(id, &mut Bytes::new(), true);
         self.remove(id);
     }
 
-    /// Has the client see that an answer is not whole, or that there will be none.
+    /// Resets the stream, so that the client sees that the response is missing or truncated.
     pub(super) fn reset_stream(&mut self, id: CallId) {
         if self.table.get(id).is_some() {
             let _ = self.connection.reset(id, ErrorCode::INTERNAL_ERROR);
@@ -125,7 +124,7 @@ impl Calls {
     }
 }
 
-/// Answers a request in a task of its own, which ends with its client.
+/// Serves a request in its own task, which is cancelled if the client disconnects.
 pub(super) fn start(connection: Rc<Connection>, call: CallId, request: Box<Request>) {
     reactor::spawn(async move {
         let gone = async {
@@ -146,7 +145,7 @@ async fn serve(
     request: &Request,
 ) -> Result<(), Disconnected> {
     let handler = &connection.service.http_handler;
-    let response = match handler.answer_header(request).await {
+    let response = match handler.respond_to_head(request).await {
         Some(response) => response,
         None => {
             let body = Body {
@@ -221,7 +220,7 @@ async fn discard_body(connection: &Connection, call: CallId) {
     future::or(read, timeout).await;
 }
 
-/// The body of a request as it comes.
+/// The body of a request, as a stream.
 struct Body {
     connection: Rc<Connection>,
     call: CallId,

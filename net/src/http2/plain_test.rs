@@ -1,4 +1,4 @@
-//! Requests that are no gRPC, on a connection that takes them.
+//! Tests of plain HTTP requests over HTTP/2.
 
 use super::{
     calls::Ready,
@@ -16,7 +16,7 @@ const RESPONSE: ResponseHead<'_> = ResponseHead {
     is_endless: false,
 };
 
-/// Begins a request and gives its call and its path; none if it did not come that far.
+/// Starts a request. Returns its call and path, or `None` if it did not reach the HTTP handler.
 fn request(host: &mut Host, stream: u32, path: &str, flags: u8) -> Option<(CallId, String)> {
     host.headers(stream, path, &[("content-type", "text/plain")], flags);
     match host.ready.pop() {
@@ -62,7 +62,7 @@ fn grpc_requests_bypass_the_http_handler() {
     let mut host = Host::with_http();
     host.headers(1, STREAMING, &[GRPC], 0);
     assert!(matches!(host.ready.pop(), Some(Ready::Streaming { .. })));
-    // This is not gRPC, but takes itself for it.
+    // The content type resembles gRPC's but is invalid.
     host.headers(
         3,
         STREAMING,

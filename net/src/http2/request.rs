@@ -1,4 +1,4 @@
-//! New requests: which become calls, and what the others get, in grpc-go's words.
+//! Validates and routes new gRPC requests. The errors match grpc-go's.
 
 use crate::grpc::{MethodIndex, Router, Status, parse_timeout};
 use reeve_http2::{ContentKind, Field, Method, RequestHead};
@@ -9,20 +9,20 @@ use std::time::Duration;
 pub(super) struct Admitted {
     /// The method that it calls.
     pub(super) method: MethodIndex,
-    /// How long the client waits.
+    /// The client's `grpc-timeout`.
     pub(super) timeout: Option<Duration>,
 }
 
-/// What a request gets that never becomes a call.
+/// The response to a rejected request.
 #[derive(Debug)]
 pub(super) enum Refusal {
-    /// A failure of gRPC, with an HTTP status for those who look at that alone.
+    /// A gRPC error, with an HTTP status for clients that look only at that.
     Status(u16, Status),
-    /// A text for clients that do not speak gRPC, with an HTTP status.
+    /// An HTTP status and a text, for clients that do not use gRPC.
     Text(u16, String),
 }
 
-/// Checks a request in the order in which grpc-go does.
+/// Validates a request, in the same order as grpc-go.
 pub(super) fn admit(
     head: &RequestHead,
     timeout: Option<&Field>,
@@ -52,7 +52,7 @@ pub(super) fn admit(
     Ok(Admitted { method, timeout })
 }
 
-/// The method that the path names; looked up once for all requests that share a head.
+/// The method for the request's path. It is looked up once for all requests that share a head.
 fn route(head: &RequestHead, router: &Router) -> Result<MethodIndex, Status> {
     if let Some(known) = head.memo().checked_sub(1) {
         return Ok(MethodIndex::from_number(known));

@@ -1,4 +1,4 @@
-//! The sending half of the calls: answers under the flow control of the connection.
+//! The sending half of calls: queues responses and sends them under HTTP/2 flow control.
 
 use super::{
     call::{Call, End, Purpose, Unsent},
@@ -12,14 +12,14 @@ use reeve_http2::{
 };
 use std::task::{Context, Poll, ready};
 
-/// Memory of a piece in a send queue besides its bytes, about.
+/// The approximate memory overhead of a piece in a send queue.
 const PIECE_OVERHEAD: usize = 96;
 
 /// Larger messages are not compressed: that would block the reactor for too long.
 const MAX_COMPRESSED_BYTES: usize = 256 * 1024;
 
 impl Calls {
-    /// Ends a call: with a last message if there is one, and the trailers.
+    /// Ends a call with an optional last message and the trailers.
     pub(super) fn finish(&mut self, id: CallId, outcome: Result<Option<Bytes>, Status>) {
         let Some(call) = self.table.get(id) else {
             return;
@@ -28,7 +28,7 @@ impl Calls {
             return;
         }
         if matches!(call.purpose, Purpose::Plain { .. }) {
-            // What ends a call of gRPC would look like a success here.
+            // A plain HTTP client would mistake gRPC trailers for a successful end.
             return self.reset_stream(id);
         }
         match outcome {
@@ -50,16 +50,16 @@ impl Calls {
         self.pump(id);
     }
 
-    /// Ends a call with a failure and drops the messages of which nothing is sent.
+    /// Ends a call with an error and drops the messages that have not started to be sent.
     ///
-    /// Clients report trailers in the middle of a message as "unexpected EOF", whatever their status. So such a message is
+    /// Clients report trailers in the middle of a message as "unexpected EOF", whatever their status. So a partly sent message is
     /// completed if possible, and otherwise the stream is reset.
     pub(super) fn abort(&mut self, id: CallId, status: Status) {
         let Some(call) = self.table.get(id) else {
             return;
         };
         if matches!(call.purpose, Purpose::Plain { .. }) {
-            // It has no trailers that could say so.
+            // A plain HTTP response has no trailers to carry the error.
             return self.reset_stream(id);
         }
         let rest = call.outgoing.rest_of_message();
@@ -71,7 +71,7 @@ impl Calls {
             } else {
                 ErrorCode::INTERNAL_ERROR
             };
-            // A stream that is gone needs no reset.
+            // A closed stream needs no reset.
             let _ = self.connection.reset(id, code);
             return self.remove(id);
         }
@@ -80,9 +80,9 @@ impl Calls {
         self.pump(id);
     }
 
-    /// Answers a request that becomes no call.
+    /// Rejects a request with a gRPC status before it becomes a call.
     pub(super) fn refuse(&mut self, id: CallId, http: u16, status: &Status) {
-        // A stream that is gone needs no answer.
+        // Errors are ignored, because a closed stream needs no response.
         if http == 200 {
             let _ = self
                 .connection
@@ -100,7 +100,7 @@ impl Calls {
         let _ = self.connection.send_headers(id, http, &fields, true);
     }
 
-    /// Answers a request that is not gRPC, once it is complete.
+    /// Sends the error text for a rejected non-gRPC request. Call it once the request is complete.
     pub(super) fn send_refusal(&mut self, id: CallId) {
         let Some(call) = self.table.get(id) else {
             return;
@@ -131,7 +131,7 @@ impl Calls {
         if call.outgoing.end.is_some() {
             return Err(Disconnected);
         }
-        // A prefix of another length announces pieces that come later.
+        // If the prefix announces another length, the rest of the message follows in later pieces.
         let whole = before.is_some_and(|before| before == prefix(body.len() as u32));
         if whole && call.outgoing.unsent == 0 && !call.outgoing.compresses {
             call.outgoing.begun = true;
@@ -168,7 +168,7 @@ impl Calls {
         self.enqueue(id, Some(prefix), message);
     }
 
-    /// To be followed by [`Calls::pump`].
+    /// The caller must call [`Calls::pump`] afterwards.
     fn enqueue(&mut self, id: CallId, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         const HEADERS: [(&str, &[u8]); 2] = [
             ("content-type", b"application/grpc"),
@@ -179,13 +179,13 @@ impl Calls {
         };
         if call.outgoing.compresses && !call.outgoing.begun {
             call.outgoing.begun = true;
-            // A stream that is gone needs none.
+            // A closed stream needs no headers.
             let _ = self.connection.send_headers(id, 200, &HEADERS, false);
         }
         call.outgoing.push(prefix, body);
     }
 
-    /// It is the turn of a call that had to wait.
+    /// Resumes a call that was waiting for its turn to send.
     pub(super) fn continue_sending(&mut self, id: CallId) {
         if let Some(call) = self.table.get(id) {
             call.outgoing.is_queued = false;
@@ -194,7 +194,7 @@ impl Calls {
         }
     }
 
-    /// Sends what the windows and the output let through, and the end of the call after its last byte.
+    /// Sends as much as the windows and the output buffer allow, and ends the call after its last byte.
     pub(super) fn pump(&mut self, id: CallId) {
         let Some(call) = self.table.get(id) else {
             return;
@@ -221,7 +221,7 @@ impl Calls {
         };
         let sent = match &call.outgoing.end {
             None => return,
-            // The end went with the last byte.
+            // END_STREAM was sent with the last DATA frame.
             Some(End::Plain) => Ok(()),
             Some(End::Success) => self.connection.send_trailers(id, Code::Ok as u32, ""),
             Some(End::Failure(status)) => {
@@ -229,7 +229,7 @@ impl Calls {
                     .send_trailers(id, status.code as u32, &status.message)
             }
         };
-        // A stream that is gone has ended as well.
+        // An error means that the stream is already closed.
         let _ = sent;
         self.remove(id);
     }
@@ -241,7 +241,7 @@ impl Calls {
         self.queue_charge.set(self.unsent.pieces * PIECE_OVERHEAD);
     }
 
-    /// Ready once nothing of the call is unsent and the client's windows are open, with the bytes that they allow.
+    /// Ready once the call has no unsent bytes and the client's windows are open. Returns the number of bytes that they allow.
     pub(super) fn poll_capacity(
         &mut self,
         id: CallId,
@@ -257,7 +257,7 @@ impl Calls {
         }
     }
 
-    /// Bytes of the call that wait for window or output.
+    /// The bytes of the call that wait for window or output buffer space.
     pub(super) fn unsent_of(&mut self, id: CallId) -> usize {
         self.table.get(id).map_or(0, |call| call.outgoing.unsent)
     }
@@ -280,7 +280,7 @@ impl Calls {
     }
 }
 
-/// Sends of a call's queue what is allowed.
+/// Sends as much of a call's queue as flow control allows.
 fn send_queued(
     connection: &mut reeve_http2::Connection,
     call: &mut Call,

@@ -1,4 +1,4 @@
-//! Drives [`Calls`] on a socket: one task reads, answers of a turn leave in one write.
+//! Drives [`Calls`] on a socket. One task reads, and all responses of a turn are sent in one write.
 
 use super::backlog::Backlog;
 use super::calls::{Calls, Ready};
@@ -25,31 +25,31 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Pieces of output that one write takes.
+/// The maximum number of slices in one vectored write.
 const PIECES_PER_WRITE: usize = 64;
 
 /// After writing this many bytes, a connection lets the others have their turn.
 const BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// Output of this size is not written while the reactor is overdue, and not added to while memory is short.
+/// Output of this size is not written while the reactor is overdue, and may not grow while memory is short.
 const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// What a client sends after the end is read and dropped, up to this many bytes.
+/// While lingering, up to this many bytes of input are read and discarded.
 const LINGER_BYTES: usize = 1024 * 1024;
 
-/// What the connections of a reactor are served with.
+/// The configuration and handlers for serving a connection.
 pub(crate) struct Service {
     pub(crate) limits: Rc<Limits>,
-    /// The methods of gRPC.
+    /// The gRPC methods.
     pub(crate) router: Rc<Router>,
-    /// What the connection shares with others.
+    /// The state shared by all connections of the reactor.
     pub(crate) connections: Rc<Connections>,
-    /// What clients may ask for there.
+    /// The protocols that the listener allows.
     pub(crate) traffic: Traffic,
-    /// Answers what is no gRPC.
+    /// Handles requests other than gRPC.
     pub(crate) http_handler: Rc<dyn Handler>,
 }
 
@@ -58,21 +58,21 @@ pub(crate) struct Connection {
     pub(super) calls: RefCell<Calls>,
     stream: Rc<TransportStream>,
     pub(super) service: Service,
-    /// It is among those that write at the end of the turn.
+    /// The connection is queued for a write at the end of the turn.
     queued: Cell<bool>,
-    /// A read is being handled; it writes when it is done.
+    /// A read is being processed, and the output will be written afterwards.
     receiving: Cell<bool>,
-    /// A task waits for the socket to take more.
+    /// A task is waiting for the socket to become writable.
     writing: Cell<bool>,
     pub(super) backlog: Backlog,
     /// Handlers that wait until the output is written.
     awaiting_write: RefCell<Vec<Waker>>,
-    /// Answers that are being made, and tasks that wait before they make another one.
+    /// The number of response slots in use, and the tasks that wait for one.
     responses_in_progress: Cell<usize>,
     awaiting_slot: RefCell<SlotWaiters>,
     /// The reader, while it waits for the output to shrink.
     drained: Cell<Option<Waker>>,
-    /// When a finished connection is cut off.
+    /// When a lingering connection is closed.
     linger_until: Cell<Option<Instant>>,
     pub(super) this: Weak<Connection>,
 }
@@ -108,7 +108,7 @@ pub(crate) async fn serve(
     }
     connection.receive(&first);
     drop(first);
-    // An error of the socket ends the connection like its end does.
+    // A socket error is treated like the end of the stream.
     let _ = connection.read().await;
     connection.calls.borrow_mut().close();
     connection.wake_backlog();
@@ -127,7 +127,7 @@ impl Connection {
             let (count, full) = {
                 let mut buffer = self.service.connections.read_buffer.borrow_mut();
                 match self.stream.try_read(&mut buffer) {
-                    // The end of what the client says, or of a connection that was closed from here.
+                    // The read side was shut down to wake this task, or the client has closed it. Loop again to linger.
                     Ok(0) if self.calls.borrow().is_over() => (0, true),
                     Ok(0) => return Ok(()),
                     Ok(count) => {
@@ -141,7 +141,7 @@ impl Connection {
             if full {
                 reactor::yield_if_needed().await;
             } else if count == 0 || !self.calls.borrow().is_over() {
-                // A short read has emptied the socket, so asking again at once would be in vain.
+                // A short read has emptied the socket, so another read now would be wasted.
                 self.stream.readable().await?;
             }
         }
@@ -161,7 +161,7 @@ impl Connection {
         self.wake_backlog();
     }
 
-    /// Lets some of those go on that wait for the client to take answers, if it does.
+    /// Wakes as many waiting handlers as there are free response slots, unless the client has stopped reading.
     fn wake_slot_waiters(&self) {
         let mut waiting = self.awaiting_slot.borrow_mut();
         let slots = MAX_RESPONSES_IN_PROGRESS.saturating_sub(self.responses_in_progress.get());
@@ -206,7 +206,7 @@ impl Connection {
         }
     }
 
-    /// The state, for a change that may produce output: it is written at the end of the turn.
+    /// Borrows the state for a change that may produce output, and schedules a write at the end of the turn.
     pub(super) fn change(&self) -> RefMut<'_, Calls> {
         if !self.queued.get()
             && !self.receiving.get()
@@ -219,7 +219,7 @@ impl Connection {
         self.calls.borrow_mut()
     }
 
-    /// [`change`](Self::change) for a change that rarely produces output.
+    /// Like [`change`](Self::change), but schedules a write only if the change has produced output.
     pub(super) fn quietly<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
         let mut calls = self.calls.borrow_mut();
         let before = calls.output().len();
@@ -232,7 +232,7 @@ impl Connection {
         outcome
     }
 
-    /// Writes what there is; if the socket does not take it all, a task goes on.
+    /// Writes the output. If the socket does not accept all of it, a task writes the rest.
     fn flush(&self) {
         if self.writing.get() {
             return;
@@ -246,7 +246,7 @@ impl Connection {
         self.wake_backlog();
     }
 
-    /// Leaves the output to a task of its own.
+    /// Spawns a task that writes the output.
     fn write_in_task(&self) {
         if let Some(this) = self.this.upgrade() {
             self.writing.set(true);
@@ -254,7 +254,7 @@ impl Connection {
         }
     }
 
-    /// Writes until there is nothing left (true), or the socket is full or the turn is over (false).
+    /// Writes output. Returns true if all of it was written, and false if the socket is full or the limit per turn is reached.
     fn write_some(&self) -> io::Result<bool> {
         let mut written = 0;
         loop {
@@ -284,7 +284,7 @@ impl Connection {
         }
     }
 
-    /// Everything is written.
+    /// Wakes the tasks that wait for the output to be written.
     fn after_write(&self) {
         if let Some(waker) = self.drained.take() {
             waker.wake();
@@ -310,8 +310,8 @@ impl Connection {
         .await;
     }
 
-    /// The last bytes are written. Closing at once would discard them if the client still sends, so it gets a moment to
-    /// read them.
+    /// Discards input for a short time after the last write. Closing while the client still sends would reset the connection before
+    /// it has read the last bytes.
     async fn linger(&self) -> io::Result<()> {
         self.linger_until.set(Instant::now().checked_add(LINGER));
         self.stream.shutdown(Shutdown::Write);
@@ -326,7 +326,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The socket is broken.
+    /// Closes the connection after a socket error, and discards its output.
     fn abandon(&self) {
         let mut calls = self.calls.borrow_mut();
         calls.close();
@@ -340,7 +340,7 @@ impl Connection {
     }
 }
 
-/// One write of as much as the socket takes.
+/// Makes one write system call.
 fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<usize> {
     let first = output.first_slice();
     let count = if first.len() == output.len() {
@@ -435,7 +435,7 @@ impl Supervised for Connection {
 }
 
 impl Connection {
-    /// A connection that was closed outside of the reader has to wake it.
+    /// Wakes the reading task if another task has ended the connection.
     pub(super) fn end_reader_if_over(&self) {
         if self.calls.borrow().is_over() {
             self.flush();
@@ -481,7 +481,7 @@ impl Carrier for Connection {
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let message = self.quietly(|calls| calls.poll_message(call, cx));
         if message.is_ready() {
-            // The message after it may need a reservation.
+            // The next message may need a reservation.
             self.wake_backlog();
         }
         message

@@ -1,4 +1,4 @@
-//! A host of calls without a socket, for tests: bytes go in, frames come out.
+//! A test harness that drives `Calls` without a socket: it feeds in bytes and parses the output into frames.
 
 use super::calls::{Calls, Ready};
 use super::limits::Limits;
@@ -82,7 +82,7 @@ pub(super) fn budget_for(memory: usize) -> &'static MemoryBudget {
 }
 
 impl Host {
-    /// Passes a call through its handler without responding; the request if it is unary and still open.
+    /// Simulates a handler that does not respond. Returns the request if the call is unary and still open.
     pub(super) fn serve(&mut self, ready: Ready) -> Option<Bytes> {
         let Ready::Unary { call, request, .. } = ready else {
             return None;
@@ -92,17 +92,17 @@ impl Host {
         Some(message)
     }
 
-    /// A connection whose client has said hello, with this window for each stream and a large one for the connection.
+    /// A connection after the handshake, with this window for each stream and a large connection window.
     pub(super) fn with_window(window: u32) -> Host {
         Host::made(window, Traffic::Grpc, budget_for(8 << 30))
     }
 
-    /// One that takes what is no gRPC as well.
+    /// A connection that also accepts plain HTTP requests.
     pub(super) fn with_http() -> Host {
         Host::made(65_535, Traffic::Any, budget_for(8 << 30))
     }
 
-    /// One that shares a memory budget with others.
+    /// A connection that shares a memory budget with others.
     pub(super) fn with_budget(budget: &'static MemoryBudget) -> Host {
         Host::made(65_535, Traffic::Grpc, budget)
     }
@@ -158,7 +158,7 @@ impl Host {
         self.frame(HEADERS, END_HEADERS | flags, stream, &block);
     }
 
-    /// Begins a call; a unary one gets its whole request.
+    /// Starts a call. For a unary call, also sends the whole request.
     pub(super) fn call(&mut self, stream: u32, path: &str) -> CallId {
         self.headers(stream, path, &[GRPC], 0);
         if path == UNARY {
@@ -167,7 +167,7 @@ impl Host {
         self.ready.pop().expect("the call is ready").call()
     }
 
-    /// Takes the output bytewise, as long as there is some.
+    /// Drains the output and returns it as bytes.
     pub(super) fn written_bytes(&mut self) -> Vec<u8> {
         let mut bytes = Vec::new();
         loop {

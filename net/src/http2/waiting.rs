@@ -1,9 +1,9 @@
-//! Calls that wait before an answer is made for them.
+//! The queue of calls that wait for a response slot.
 
 use crate::grpc::CallId;
 use std::{collections::VecDeque, task::Waker};
 
-/// They have their turn in the order in which they came.
+/// A FIFO queue of calls and their wakers.
 #[derive(Debug, Default)]
 pub(super) struct SlotWaiters(VecDeque<(CallId, Waker)>);
 
@@ -16,7 +16,7 @@ impl SlotWaiters {
         self.0.push_back((call, waker));
     }
 
-    /// Takes out the first `count`. Those that have ended meanwhile take no turn from the others, and leave with them.
+    /// Removes the first `count` open calls and returns their wakers. Calls that have ended meanwhile are dropped and do not count.
     pub(super) fn take(
         &mut self,
         count: usize,
@@ -33,7 +33,7 @@ impl SlotWaiters {
         taken
     }
 
-    /// Wakes all of them.
+    /// Wakes all waiting calls.
     pub(super) fn end(self) {
         self.0.into_iter().for_each(|(_, waker)| waker.wake());
     }

@@ -1,4 +1,4 @@
-//! What the process may use of the machine.
+//! The process's CPU and file descriptor limits.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -8,10 +8,10 @@ pub fn available_cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Raises the soft limit of open file descriptors to the hard one and answers the limit then in force.
+/// Raises the soft limit on open files to the hard limit, and returns the limit in effect.
 pub fn raise_descriptor_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
-    // Refused only where a security policy forbids it; the old limit then stays in force.
+    // Fails only if a security policy forbids it. The old limit then remains.
     let raised = Rlimit {
         current: limit.maximum,
         maximum: limit.maximum,

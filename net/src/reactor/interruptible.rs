@@ -1,18 +1,18 @@
-//! Waiting for what may take any time, before the reactors run.
+//! Runs blocking startup work, before the reactors start, so that a stop signal can interrupt it.
 
 use super::executor::Executor;
 use super::{sleep, stop_signal};
 use std::time::Duration;
 
-/// How often the work is looked at.
+/// How often to check whether the work has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Does work on a thread of its own and waits for its end: the `Ok` of the answer. A stop signal that comes before is its
-/// `Err`; the work is then left to itself, and the process should end. Stop signals have to be blocked
+/// Runs `work` on its own thread and returns its result as the inner `Ok`. If a stop signal arrives first, returns the signal
+/// number as the inner `Err`; the thread is then abandoned, and the process should exit. Stop signals must be blocked
 /// ([`block_stop_signals`](super::block_stop_signals)).
 ///
 /// # Errors
-/// There can be no thread, or no executor: for the operator.
+/// A message for the operator if the thread or the executor cannot be created.
 pub fn run_interruptible<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Result<T, i32>, String> {

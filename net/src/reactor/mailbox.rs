@@ -1,7 +1,7 @@
-//! A bounded queue into a reactor, with one wake per batch.
+//! A bounded queue into a reactor, with one wakeup per batch.
 //!
-//! A wake of another core costs as much as a small request, so [`MailboxSender::push`] does not wake: a producer pushes
-//! what it has and calls [`MailboxSender::wake`] once. If the owner is awake already, that costs one atomic exchange.
+//! Waking another core costs as much as a small request, so [`MailboxSender::push`] does not wake the receiver. A producer pushes a
+//! batch and then calls [`MailboxSender::wake`] once. If the receiver is already awake, that costs one atomic swap.
 
 use crate::sync::AtomicBool;
 use atomic_waker::AtomicWaker;
@@ -14,9 +14,9 @@ use std::task::{Context, Poll};
 /// Which of the two queues of a mailbox an item goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// Raft, keepalives, compaction: what client floods must not delay. Drained first.
+    /// Raft messages, keepalives and compaction, which a flood of client requests must not delay. Drained first.
     System,
-    /// Requests of clients.
+    /// Client requests.
     Client,
 }
 
@@ -29,7 +29,7 @@ pub struct Capacity {
     pub client: usize,
 }
 
-/// The queue is full: the item comes back, and the caller has to push back on its own source.
+/// The queue is full. The item is returned, and the caller must apply back-pressure to its own source.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full<T>(pub T);
 
@@ -37,7 +37,7 @@ struct Shared<T> {
     system: ArrayQueue<T>,
     client: ArrayQueue<T>,
     waker: AtomicWaker,
-    /// A wake is on its way, or the owner is looking at the queues.
+    /// A wakeup is pending, or the receiver is draining the queues.
     notified: AtomicBool,
 }
 
@@ -54,7 +54,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// A mailbox with both ends. The receiver moves to the reactor that owns it.
+/// Creates a mailbox. The receiver should be moved to the reactor that owns it.
 pub fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceiver<T>) {
     let shared = Arc::new(Shared {
         system: ArrayQueue::new(capacity.system),
@@ -70,7 +70,7 @@ pub fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceive
     )
 }
 
-/// The end that any thread may push into.
+/// The sending end of a mailbox, usable from any thread.
 pub struct MailboxSender<T> {
     shared: Arc<Shared<T>>,
 }
@@ -84,12 +84,12 @@ impl<T> Clone for MailboxSender<T> {
 }
 
 impl<T: Send> MailboxSender<T> {
-    /// Puts `item` in without waking the owner. Never blocks.
+    /// Queues `item` without waking the receiver. Never blocks.
     pub fn push(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
         self.shared.queue(priority).push(item).map_err(Full)
     }
 
-    /// Makes sure that the owner looks at what was pushed before. Once per batch.
+    /// Wakes the receiver so that it sees all items pushed so far. Call it once per batch.
     pub fn wake(&self) {
         if !self.shared.notified.swap(true, Ordering::AcqRel) {
             self.shared.waker.wake();
@@ -103,24 +103,24 @@ impl<T: Send> MailboxSender<T> {
         Ok(())
     }
 
-    /// Items that wait with this priority.
+    /// The number of queued items with this priority.
     pub fn len(&self, priority: Priority) -> usize {
         self.shared.queue(priority).len()
     }
 
-    /// Whether no item waits in either queue.
+    /// Whether both queues are empty.
     pub fn is_empty(&self) -> bool {
         self.shared.is_empty()
     }
 }
 
-/// The end of the owner.
+/// The receiving end of a mailbox.
 pub struct MailboxReceiver<T> {
     shared: Arc<Shared<T>>,
 }
 
 impl<T: Send> MailboxReceiver<T> {
-    /// Takes out up to `budget` items, those of [`Priority::System`] first, and answers how many it took.
+    /// Removes up to `budget` items, those of [`Priority::System`] first, and returns their number.
     pub fn drain(&mut self, budget: usize, mut take: impl FnMut(Priority, T)) -> usize {
         let mut taken = 0;
         for priority in [Priority::System, Priority::Client] {
@@ -135,7 +135,7 @@ impl<T: Send> MailboxReceiver<T> {
         taken
     }
 
-    /// Waits until something is in the mailbox.
+    /// Waits until the mailbox is not empty.
     pub async fn ready(&mut self) {
         poll_fn(|cx| self.poll_ready(cx)).await;
     }
@@ -146,8 +146,8 @@ impl<T: Send> MailboxReceiver<T> {
             return Poll::Ready(());
         }
         self.shared.waker.register(cx.waker());
-        // From here on a producer wakes again. Its push happens before its exchange, so either the exchange comes after
-        // this one and it wakes, or its item is visible below.
+        // Re-enables wakeups. A producer's push happens before its swap, so either its swap follows this one and it wakes the
+        // receiver, or its item is visible below.
         self.shared.notified.swap(false, Ordering::AcqRel);
         if self.shared.is_empty() {
             Poll::Pending

@@ -1,7 +1,7 @@
-//! The executors of the process, one per core, and the mailboxes between them.
+//! The reactors, which are one executor thread per core, and the mailboxes between them.
 //!
-//! Reactor 0 is the sequencer (Raft, WAL, apply). With [`DEDICATED_FROM`] or more reactors it takes no client
-//! connections; with fewer it shares its core with them.
+//! Reactor 0 runs the sequencer (Raft, WAL, apply). With [`DEDICATED_FROM`] or more reactors it serves no client connections; with
+//! fewer it shares its core with them.
 
 mod cores;
 mod executor;
@@ -36,22 +36,22 @@ use std::thread::{Builder, JoinHandle};
 /// Index of the reactor that runs the sequencer.
 pub const SEQUENCER: usize = 0;
 
-/// From so many reactors on, the sequencer has its core to itself.
+/// With this many reactors or more, the sequencer has a dedicated one.
 pub const DEDICATED_FROM: usize = 4;
 
-/// Threads that wait in place of the sequencer's reactor, for the files of certificates above all. What may take any time,
-/// as names do while a resolver does not answer, waits elsewhere ([`NameResolver`]).
+/// Blocking threads of the sequencer's reactor, mainly for reading certificate files. DNS lookups can block indefinitely, so they
+/// use their own threads ([`NameResolver`]).
 const SEQUENCER_BLOCKING_THREADS: usize = 4;
 
-/// A reactor could not be started, or it ended by a panic.
+/// A reactor failed to start, or panicked.
 #[derive(Debug, thiserror::Error)]
 #[error("reactor {} of {count}: {reason}", index + 1)]
 pub struct ReactorError {
-    /// Which reactor.
+    /// The index of the reactor.
     pub index: usize,
-    /// How many there are to be.
+    /// The total number of reactors.
     pub count: usize,
-    /// What went wrong.
+    /// The cause.
     pub reason: String,
 }
 
@@ -62,10 +62,10 @@ pub struct Reactors {
 }
 
 impl Reactors {
-    /// Starts `count` executors, each running the future that `body` makes for its index, until that future ends.
+    /// Starts `count` executors. Each runs the future that `body` returns for its index, until that future completes.
     ///
-    /// `body` is called on the thread of the executor. The threads are not pinned: other processes of the machine may
-    /// be busy on any core.
+    /// `body` is called on the executor's thread. The threads are not pinned to cores, because other processes may be busy on any
+    /// of them.
     pub fn start<B, F>(count: usize, body: B) -> Result<Reactors, ReactorError>
     where
         B: Fn(usize) -> F + Clone + Send + 'static,
@@ -86,7 +86,7 @@ impl Reactors {
             threads.push(thread.map_err(|error| failed(index, count, &error))?);
             begins.push(begin);
         }
-        // Where the kernel refuses an executor its thread ends without a word, and the others would wait for it for ever.
+        // A thread that cannot create its executor exits silently, and the other reactors would wait for it forever.
         for (index, begin) in begins.into_iter().enumerate() {
             if begin.recv().is_err() {
                 let ended = ended(threads.swap_remove(index)).err();
@@ -97,7 +97,7 @@ impl Reactors {
         Ok(Reactors { threads })
     }
 
-    /// Waits until all reactors have ended.
+    /// Waits until all reactors have exited.
     pub fn join(self) -> Result<(), ReactorError> {
         let (mut outcome, count) = (Ok(()), self.threads.len());
         for (index, thread) in self.threads.into_iter().enumerate() {
@@ -116,7 +116,7 @@ fn blocking_threads(index: usize) -> usize {
     }
 }
 
-/// Waits until a thread has ended.
+/// Joins a thread and converts a panic into an error.
 fn ended(thread: JoinHandle<io::Result<()>>) -> io::Result<()> {
     thread.join().unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
@@ -134,7 +134,7 @@ fn failed(index: usize, count: usize, error: &io::Error) -> ReactorError {
     }
 }
 
-/// The reactors that take client connections, of `count` in all.
+/// The indexes of the reactors that serve client connections, out of `count` reactors.
 pub fn client_reactors(count: usize) -> std::ops::Range<usize> {
     if count >= DEDICATED_FROM {
         SEQUENCER + 1..count
@@ -143,13 +143,13 @@ pub fn client_reactors(count: usize) -> std::ops::Range<usize> {
     }
 }
 
-/// Runs a test on a reactor of this thread.
+/// Runs a test future on an executor on the current thread.
 #[cfg(test)]
 pub(crate) fn run_here<T: 'static>(future: impl Future<Output = T> + 'static) -> T {
     Executor::new(1).unwrap().run(future)
 }
 
-/// The same on a thread of its own, with the future that `body` makes there.
+/// Like [`run_here`], but on a new thread, where `body` creates the future.
 #[cfg(test)]
 pub(crate) fn run_on_thread<T: Send + 'static, F: Future<Output = T> + 'static>(
     body: impl FnOnce() -> F + Send + 'static,

@@ -46,7 +46,7 @@ struct State<V> {
 }
 
 impl Default for NameResolver {
-    /// Asks the system.
+    /// Uses the system resolver.
     fn default() -> Self {
         NameResolver::with(|host| Ok((host, 0_u16).to_socket_addrs()?.collect()))
     }
@@ -84,11 +84,10 @@ impl NameResolver {
         self
     }
 
-    /// The addresses of a host, with port 0. Who does not want to wait any longer drops this; who asks again then waits for
-    /// the same answer.
+    /// The addresses of a host, with port 0. Dropping the future does not cancel the lookup, and a retry joins the same lookup.
     ///
     /// # Errors
-    /// What the resolver says; or there is no thread for it, or too many names of strangers wait already.
+    /// The resolver fails, no thread can be started, or too many lookups for unknown peers are in flight.
     pub(crate) async fn look_up(
         &self,
         host: &str,
@@ -166,7 +165,7 @@ impl<V: Clone> Lookup<V> {
     }
 }
 
-/// What a lock guards. It is never left half changed.
+/// Locks a mutex and ignores poisoning, since a panic cannot leave the data inconsistent.
 fn guard<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -182,7 +181,7 @@ mod tests {
         vec![([10, 0, 0, 1], 0).into()]
     }
 
-    /// Names of which those with "slow" in them are answered only when the sender says so; and how often was asked.
+    /// A resolver that blocks on names containing "slow" until the sender releases it, and a count of its lookups.
     fn slow_names() -> (NameResolver, mpsc::Sender<()>, Arc<AtomicUsize>) {
         let (answer, answers) = mpsc::channel::<()>();
         let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
@@ -190,7 +189,7 @@ mod tests {
         let names = NameResolver::with(move |host| {
             count.fetch_add(1, Ordering::SeqCst);
             if host.contains("slow") {
-                // The end of the test is an answer as well.
+                // Dropping the sender at the end of the test also releases it.
                 let _ = guard(&answers).recv();
             }
             if host.contains("bad") {

@@ -1,15 +1,15 @@
-//! What a panic does to the process.
+//! The panic hook, which aborts the process when a reactor panics.
 //!
-//! Without the reactor that has panicked the others would go on, answer nothing that needs it, and hear of no signal to stop. So
-//! the process ends, and whoever looks after it starts it again: what is on the disk is whole at any moment.
+//! Otherwise the other reactors would keep running, but could not serve any request that needs the failed one, and might never see
+//! a stop signal. Aborting lets the service manager restart the process, and the data on disk is crash-consistent at all times.
 
 use std::panic::{PanicHookInfo, set_hook, take_hook};
 use std::process::abort;
 
-/// The name of a reactor's thread. What else may panic has somebody who is told.
+/// The name of all reactor threads. Panics on other threads are reported to the code that waits for them.
 pub(super) const REACTOR_THREAD: &str = "reactor";
 
-/// From now on each panic is logged, and one of a reactor ends the process.
+/// Installs a hook that logs every panic, and aborts the process if the panic is on a reactor.
 pub fn end_with_reactors() {
     let previous = take_hook();
     set_hook(Box::new(move |panic| {

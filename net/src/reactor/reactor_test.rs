@@ -91,7 +91,7 @@ fn a_panic_of_a_reactor_is_reported() {
     assert!(reason.contains("on purpose"), "{reason}");
 }
 
-/// Where a reactor of [`a_panic_of_one_reactor_ends_the_process`] panics, for the process in which it does.
+/// The environment variable that tells the child process of [`a_panic_of_one_reactor_ends_the_process`] where to panic.
 const PANICS: &str = "REEVE_TEST_PANICS";
 
 #[test]

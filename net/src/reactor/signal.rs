@@ -1,10 +1,10 @@
-//! Waking one task of the same reactor.
+//! A notification between tasks of the same reactor.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Raised by many, awaited by one task. Raised twice before it is seen counts once.
+/// A flag that any task may raise and one task awaits. Repeated raises before a wait are coalesced.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     raised: Cell<bool>,
@@ -12,7 +12,7 @@ pub(crate) struct Signal {
 }
 
 impl Signal {
-    /// Wakes the task that waits, or lets the next wait end at once.
+    /// Wakes the waiting task, or makes the next wait return immediately.
     pub(crate) fn raise(&self) {
         self.raised.set(true);
         let waker = self.waker.borrow_mut().take();
@@ -21,7 +21,7 @@ impl Signal {
         }
     }
 
-    /// Whether it was raised since the last time; if not, this task is woken when it is.
+    /// Clears the flag and returns whether it was raised. If it was not, registers the task's waker.
     pub(crate) fn poll(&self, context: &std::task::Context<'_>) -> bool {
         if self.raised.replace(false) {
             return true;
@@ -30,7 +30,7 @@ impl Signal {
         false
     }
 
-    /// Waits until it is raised.
+    /// Waits until the flag is raised.
     pub(crate) async fn wait(&self) {
         poll_fn(|context| {
             if self.poll(context) {

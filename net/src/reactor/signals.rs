@@ -9,13 +9,13 @@ fn stop_signals() -> SigSet {
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT])
 }
 
-/// Blocks the stop signals on this thread and all that it starts later, so that [`stop_signal`] sees them. Call it
+/// Blocks the stop signals on this thread and on all threads that it starts later, so that [`stop_signal`] receives them. Call it
 /// before any other thread exists.
 pub fn block_stop_signals() -> io::Result<()> {
     Ok(stop_signals().thread_block()?)
 }
 
-/// Waits for SIGTERM or SIGINT and answers its number. On one reactor only.
+/// Waits for SIGTERM or SIGINT and returns its number. Only one reactor may call this.
 pub async fn stop_signal() -> io::Result<i32> {
     let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
     let signals = Watched::new(SignalFd::with_flags(&stop_signals(), flags)?);
@@ -27,11 +27,11 @@ pub async fn stop_signal() -> io::Result<i32> {
     }
 }
 
-/// Ends the process as `signal` would have, after a graceful stop: a parent sees death by that signal. As process 1 (in
-/// a container), which default signal actions do not touch, it exits with 0, as etcd does.
+/// Terminates the process with `signal` after a graceful stop, so that the parent sees death by that signal. PID 1 (in a container)
+/// is immune to default signal actions and exits with 0 instead, as etcd does.
 pub fn end_by_signal(signal: i32) -> ! {
     if std::process::id() != 1 {
-        // Resets the disposition, unblocks and raises. It answers only if it failed.
+        // Resets the disposition, then unblocks and raises the signal. Returns only on failure.
         let _ = signal_hook::low_level::emulate_default_handler(signal);
         std::process::exit(128 + signal);
     }

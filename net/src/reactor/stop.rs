@@ -1,4 +1,4 @@
-//! Telling every reactor that the process shall stop.
+//! Broadcasts a shutdown request to all reactors.
 
 use atomic_waker::AtomicWaker;
 use std::future::poll_fn;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::task::Poll;
 
-/// Raised once, seen by every reactor. Clones share it.
+/// A shutdown flag that is raised once and seen by every reactor. Clones share it.
 #[derive(Clone, Debug)]
 pub struct StopSignal {
     shared: Arc<Shared>,
@@ -20,7 +20,7 @@ struct Shared {
 }
 
 impl StopSignal {
-    /// A stop for `reactors` reactors.
+    /// Creates a signal for `reactors` reactors.
     pub fn new(reactors: usize) -> StopSignal {
         let wakers = (0..reactors).map(|_| AtomicWaker::new()).collect();
         StopSignal {
@@ -31,7 +31,7 @@ impl StopSignal {
         }
     }
 
-    /// Raises it, with the number of a signal or another reason that is not zero. The first reason stays.
+    /// Raises the signal. `reason` is a Unix signal number or another non-zero value; only the first reason is kept.
     pub fn raise(&self, reason: i32) {
         assert_ne!(
             reason, 0,

@@ -1,8 +1,7 @@
-//! The alarms of the Maintenance service: their list, raising them and ending them.
+//! The Alarm RPC: lists, activates and deactivates alarms.
 //!
-//! CORRUPT, and whatever clients raise, is replicated: rows of the store, the same on every member. NOSPACE besides follows
-//! what is the case on the member that is asked: it is listed while writes are refused for want of space, and ends with
-//! that.
+//! CORRUPT and all alarms raised by clients are replicated in the store, so they are the same on every member. In addition, a
+//! member reports a local NOSPACE alarm for as long as it rejects writes for lack of space.
 
 use super::kv::check_leader;
 use crate::auth::Proposer;
@@ -19,7 +18,7 @@ use reeve_engine::members::load_version;
 use reeve_engine::mvcc::State;
 use std::rc::Rc;
 
-/// Answers the list, or carries a change out.
+/// Serves an Alarm request.
 pub(super) async fn alarm(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -32,7 +31,7 @@ pub(super) async fn alarm(
             change(&gate, &context, &request, false).await?
         }
         Ok(AlarmAction::Deactivate) => change(&gate, &context, &request, true).await?,
-        // Raising nothing, and what etcd does not know either, has no effect.
+        // Activating `NONE` has no effect, and neither has an unknown action.
         Ok(AlarmAction::Activate) | Err(_) => {
             gate.require(&context, &[Need::Root]).await?;
             gate.linearizable().await?;
@@ -46,7 +45,7 @@ pub(super) async fn alarm(
     })
 }
 
-/// The alarms of this type, or of all for 0, as of now.
+/// The current alarms of this type, or of all types if `kind` is 0.
 async fn listed(gate: &Gate, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
     gate.linearizable().await?;
     let is_wanted =
@@ -59,7 +58,7 @@ async fn listed(gate: &Gate, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> 
     Ok(all.into_iter().filter(is_wanted).map(to_message).collect())
 }
 
-/// The alarms that this member knows, its own want of space among them.
+/// The alarms known to this member, including its local NOSPACE alarm.
 pub(super) async fn raised(gate: &Gate) -> Result<Vec<Alarm>, Failure> {
     let table = table(gate).await?;
     let mut alarms: Vec<Alarm> = table.iter().map(|(alarm, _)| alarm).collect();
@@ -70,7 +69,7 @@ pub(super) async fn raised(gate: &Gate) -> Result<Vec<Alarm>, Failure> {
     Ok(alarms)
 }
 
-/// The alarm that no entry of the log has raised.
+/// This member's NOSPACE alarm, which is not replicated.
 fn local_nospace_alarm(gate: &Gate) -> Alarm {
     Alarm {
         kind: NOSPACE,
@@ -78,7 +77,7 @@ fn local_nospace_alarm(gate: &Gate) -> Alarm {
     }
 }
 
-/// The alarms of the cluster.
+/// The replicated alarms.
 pub(super) async fn table(gate: &Gate) -> Result<AlarmTable, Failure> {
     gate.read(|reader| AlarmTable::load(&reader.view())).await
 }
@@ -105,7 +104,7 @@ async fn change(
         was_raised.then(|| to_message(alarm)).into_iter().collect()
     };
     if agreed < ALARM_FORMAT {
-        // Then no other was ever raised.
+        // The cluster does not support replicated alarms yet, so only the local one can exist.
         return if ends {
             Ok(disarmed())
         } else {
@@ -135,12 +134,12 @@ async fn change(
 fn to_message(alarm: Alarm) -> pb::AlarmMember {
     pb::AlarmMember {
         member_id: alarm.member,
-        // It came as such a number.
+        // The type came from an `i32` in a request, so it fits.
         alarm: i32::try_from(alarm.kind).unwrap_or_default(),
     }
 }
 
-/// An alarm as etcd writes it among the errors of a member's status.
+/// Formats an alarm as etcd does in the `errors` of a Status response.
 pub(super) fn describe(alarm: Alarm) -> String {
     let kind = match alarm.kind {
         NOSPACE => "NOSPACE".to_owned(),

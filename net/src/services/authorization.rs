@@ -11,10 +11,10 @@ use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Things that are looked at before others have their turn.
+/// The budget of one slice of a permission check.
 const SLICE: u32 = 512;
 
-/// Between two looks whether an entry is applied.
+/// How often to check whether a token's entry has been applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Election timeouts for which a [`Freshness::NotOutdated`] request waits for a confirmation.
@@ -27,7 +27,7 @@ struct Policy {
     freshness: Freshness,
 }
 
-/// Wraps every method registered so far in its policy: call it last.
+/// Wraps every method registered so far in its policy. Call it after all registrations.
 pub(crate) fn protect(router: &mut Router, gate: &Rc<Gate>) {
     router.wrap(|path, method| match rule(path) {
         Some(Rule::Everybody) => method,
@@ -122,7 +122,7 @@ async fn refuse_if_outdated(gate: &Gate) -> Result<(), Status> {
 }
 
 impl Gate {
-    /// Fails if the sender of a call lacks one of these, as far as this member knows now.
+    /// Fails if the caller lacks any of `needs`, according to this member's current auth state.
     pub(crate) async fn require(
         &self,
         context: &RequestContext,
@@ -166,7 +166,7 @@ impl Gate {
         Ok(())
     }
 
-    /// Fails if authorization is on and a call shows nobody's credentials.
+    /// Fails if auth is enabled and the call has no valid credentials.
     pub(crate) fn require_user(&self, context: &RequestContext) -> Result<(), Status> {
         let state = self.published.auth();
         if !state.enabled {
@@ -179,13 +179,14 @@ impl Gate {
         }
     }
 
-    /// Whether the token of a call was given out with an entry that this member has not applied yet.
+    /// Whether the call's token was issued by an entry that this member has not applied yet.
     fn is_token_ahead(&self, context: &RequestContext) -> bool {
         let awaited = self.access.awaited_entry(context);
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
-    /// Waits for that entry. One that nobody has written does not come; the token is judged as it stands then.
+    /// Waits until that entry is applied. A forged token may name an entry that never comes, so after a timeout the token is
+    /// checked against the current state.
     async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.patience;
         while self.is_token_ahead(context) && Instant::now() < until {

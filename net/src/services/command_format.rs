@@ -1,4 +1,4 @@
-//! Commands that not every release reads.
+//! Holds back commands in a newer format until every member supports that format.
 
 use crate::grpc::{Code, Status};
 use crate::reactor;
@@ -6,11 +6,11 @@ use crate::sequencer::Gate;
 use reeve_engine::members::MemberTable;
 use std::time::{Duration, Instant};
 
-/// How often it is looked whether the members have agreed.
+/// How often to check the committed cluster version.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns when a command of this format may be proposed: every member reads it then. A cluster that has just begun is about to
-/// agree on that. `what` says in the refusal what cannot be done yet.
+/// Waits until the cluster version allows commands of this format. A new cluster needs a moment to commit its version. Fails
+/// immediately if a member does not support the format; `what` names the feature in the error.
 pub(super) async fn wait_for_format(gate: &Gate, format: u64, what: &str) -> Result<(), Status> {
     let until = Instant::now() + gate.settings.patience;
     loop {

@@ -1,4 +1,4 @@
-//! Hands what the sequencer sends to a reactor to those who wait for it there.
+//! Delivers the sequencer's responses and notifications to the requests and watchers of a reactor.
 
 use super::Hub;
 use crate::reactor::{self, MailboxReceiver};
@@ -6,13 +6,13 @@ use crate::sequencer::{Gate, ToReactor};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Answers and news that a reactor takes before others have their turn.
+/// Messages that are handled before yielding to other tasks.
 const MESSAGES_PER_TURN: usize = 1024;
 
-/// How often reactors look for what is abandoned: proposals, and stores that were replaced.
+/// How often to expire abandoned proposals and release replaced stores.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Begins to, on the executor of this thread; and to look for what is abandoned.
+/// Spawns the delivery task and the periodic cleanup task on the current reactor.
 pub(crate) fn spawn_delivery(gate: &Rc<Gate>, receiver: MailboxReceiver<ToReactor>, hub: &Rc<Hub>) {
     reactor::spawn(receive(Rc::clone(gate), receiver, Rc::clone(hub))).detach();
     reactor::spawn(look_after(Rc::clone(gate))).detach();

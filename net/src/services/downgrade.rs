@@ -1,5 +1,5 @@
-//! The Downgrade RPC. It records the target version, for which snapshots are then written, so that this etcd version can restore
-//! them. Reeve's own files do not change.
+//! The Downgrade RPC. It records the target version, and snapshots are then written in a format that this etcd version can restore.
+//! Reeve's own files do not change.
 
 use super::command_format::wait_for_format;
 use super::errors;
@@ -17,10 +17,10 @@ use reeve_engine::members::load_downgrade;
 use reeve_engine::mvcc::State;
 use std::rc::Rc;
 
-/// Major and minor number of a version of the cluster.
+/// The major and minor number of a cluster version.
 type Release = (i64, i64);
 
-/// Judges, notes or ends a downgrade.
+/// Validates, enables or cancels a downgrade.
 pub(super) async fn downgrade(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -35,7 +35,7 @@ pub(super) async fn downgrade(
             let (major, minor) = validated(&gate, &request.version).await?;
             set_target(&gate, &context, &format!("{major}.{minor}.0")).await?;
         }
-        // As with etcd, ending what is not under way is no error.
+        // As in etcd, cancelling without a downgrade in progress is not an error.
         Ok(DowngradeAction::Cancel) => {
             gate.linearizable().await?;
             if target(&gate).await?.is_some() {
@@ -52,12 +52,12 @@ pub(super) async fn downgrade(
     })
 }
 
-/// The version that the cluster is being downgraded to, if it is.
+/// The target version of the downgrade in progress, if there is one.
 pub(super) async fn target(gate: &Gate) -> Result<Option<String>, Failure> {
     gate.read(|reader| load_downgrade(&reader.view())).await
 }
 
-/// The version that a request names, if the cluster could be downgraded to it now.
+/// Parses the requested version and checks that the cluster can be downgraded to it now.
 async fn validated(gate: &Gate, version: &str) -> Result<Release, Status> {
     let wanted = release(version).ok_or_else(errors::downgrade_format)?;
     if !gate.published.is_version_settled() {
@@ -91,7 +91,7 @@ fn own_release() -> Release {
     release(CLUSTER_VERSION).unwrap_or_default()
 }
 
-/// The numbers of a version as people write it: `3.6` or `3.6.1`, perhaps with a name of a build behind it.
+/// Parses a version such as `3.6` or `3.6.1`, with optional pre-release and build suffixes.
 fn release(version: &str) -> Option<Release> {
     parse_semver(version).or_else(|| parse_semver(&format!("{version}.0")))
 }

@@ -1,4 +1,4 @@
-//! The Election service: clients that want to lead, and those that want to know who does.
+//! The Election service: campaigning for leadership and observing the leader.
 
 use super::kv::{check_leader, with_leader};
 use super::queues::{Queue, Queues, is_delete};
@@ -68,7 +68,7 @@ fn not_leader() -> Status {
     Status::new(Code::Unknown, "election: not leader")
 }
 
-/// What must say who the client is.
+/// Requires the `leader` field, which identifies the client's candidacy.
 fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     leader.ok_or_else(|| Status::new(Code::Unknown, "\"leader\" field must be provided"))
 }
@@ -87,7 +87,7 @@ async fn campaign(
         rev: entry.revision,
         lease,
     };
-    // Who campaigns again may have something else to say.
+    // A repeated campaign may have a different value.
     let is_other = |value: &Bytes| *value != request.value;
     if entry.value_before.as_ref().is_some_and(is_other) {
         let announced = announce(queues, context, &leader, &request.value).await;
@@ -105,7 +105,7 @@ async fn campaign(
     })
 }
 
-/// Puts a new value in the leader's key; the revision of that.
+/// Writes a new value to the leader's key, and returns the revision of the write.
 async fn announce(
     queues: &Queues,
     context: &RequestContext,
@@ -148,7 +148,7 @@ async fn resign(
         ..DeleteRange::default()
     });
     let at = (&leader.key[..], leader.rev);
-    // Who does not lead any more has nothing to give up.
+    // Resigning succeeds even if the client is no longer the leader.
     let (revision, _) = queues.if_created_at(context, at, delete).await?;
     let header = queues.header(revision);
     Ok(ResignResponse { header })
@@ -169,7 +169,7 @@ async fn leader(
     })
 }
 
-/// Tells who leads and what the leader says, one leader after the other, until the client goes.
+/// Streams each leader and each value that it proclaims, until the client disconnects.
 async fn observe(
     queues: Rc<Queues>,
     context: RequestContext,
@@ -213,7 +213,8 @@ async fn observe(
     }
 }
 
-/// The first that comes after a revision at which there was nobody. `None` if that has to be looked at again.
+/// Waits for the first candidate after `revision`, at which there was none. Returns `None` if the watch was cancelled and the
+/// caller must read again.
 async fn next_candidate(
     queues: &Queues,
     queue: &Queue,

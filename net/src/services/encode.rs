@@ -1,4 +1,4 @@
-//! Engine results as protobuf messages. The frequent ones are written by hand, straight into the answer's buffer.
+//! Encodes engine results as protobuf responses. The frequent ones are encoded by hand, directly into the response buffer.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,17 +7,17 @@ use reeve_api::etcdserverpb::{self as pb, ResponseHeader, response_op::Response}
 use reeve_api::mvccpb;
 use reeve_engine::mvcc::{KeyValue, KeyValues, OperationResult, RangeSummary, TxnResult};
 
-/// Tag of field `number` with a length.
+/// The tag of the length-delimited field `number`.
 const fn delimited(number: u8) -> u8 {
     number << 3 | 2
 }
 
-/// Tag of field `number` with a varint.
+/// The tag of the varint field `number`.
 const fn varint(number: u8) -> u8 {
     number << 3
 }
 
-/// An answer with a header and nothing else: field 1 of every response is its header.
+/// A response with only a header, which is field 1 of every response.
 pub(crate) fn header_only(header: &ResponseHeader) -> Bytes {
     let mut message = Vec::with_capacity(2 + header.encoded_len());
     put_header(header, &mut message);
@@ -53,20 +53,20 @@ pub(crate) fn delete_range(header: &ResponseHeader, deleted: i64, previous: &Key
     message.into()
 }
 
-/// Appends a pair as one of the `kvs` of a `RangeResponse`.
+/// Appends a key-value to the `kvs` of a `RangeResponse`.
 pub(crate) fn put_pair(pair: &KeyValue<'_>, into: &mut Vec<u8>) {
     into.push(delimited(2));
     encode_varint(pair.encoded_length(), into);
     pair.encode(into);
 }
 
-/// Bytes that [`put_pair`] appends, with the value's announced length.
+/// The number of bytes that [`put_pair`] appends, based on the value's declared length.
 pub(crate) fn pair_length(pair: &KeyValue<'_>) -> u64 {
     let length = pair.encoded_length();
     1 + encoded_len_varint(length) as u64 + length
 }
 
-/// Appends what a `RangeResponse` holds besides its pairs. The order of fields is free in protobuf.
+/// Appends the fields of a `RangeResponse` other than `kvs`. Protobuf allows fields in any order.
 pub(crate) fn put_range_summary(
     header: &ResponseHeader,
     summary: &RangeSummary,
@@ -79,14 +79,14 @@ pub(crate) fn put_range_summary(
     put_number(4, summary.count, into);
 }
 
-/// What a `RangeStreamResponse` has before a `RangeResponse` of `length` bytes.
+/// The bytes of a `RangeStreamResponse` that precede a `RangeResponse` of `length` bytes.
 pub(crate) fn range_stream_head(length: usize) -> Bytes {
     let mut head = Vec::with_capacity(6);
     put_length(1, length, &mut head);
     head.into()
 }
 
-/// What a `TxnResponse` has before its `responses`.
+/// The bytes of a `TxnResponse` that precede its `responses`.
 pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
     let mut head = Vec::with_capacity(64);
     put_header(header, &mut head);
@@ -94,7 +94,7 @@ pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
     head
 }
 
-/// One of the `responses` of a `TxnResponse` for a range: what it has before and after `pairs_length` bytes of `kvs`.
+/// The bytes before and after the `kvs`, which take `pairs_length` bytes, of one range result in a `TxnResponse`.
 pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (Vec<u8>, Vec<u8>) {
     let header = ResponseHeader {
         revision: summary.revision,
@@ -111,7 +111,7 @@ pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (
     (head, tail)
 }
 
-/// `TxnResponse`. Headers of operations hold a revision alone, that of a nested transaction nothing.
+/// `TxnResponse`. The header of an operation has only a revision, and that of a nested transaction is empty.
 pub(crate) fn txn(header: ResponseHeader, result: &TxnResult) -> Bytes {
     let mut message = txn_head(&header, result.succeeded);
     for result in &result.results {
@@ -122,7 +122,7 @@ pub(crate) fn txn(header: ResponseHeader, result: &TxnResult) -> Bytes {
             pairs,
         } = result
         {
-            // These may be large, so they are copied only once.
+            // Range results may be large, so they are copied only once.
             let (revision, count, more) = (*revision, *count, *more);
             let pairs_length = pairs.encoded_bytes() + pairs.len();
             let (head, tail) = around_txn_range(
@@ -199,7 +199,7 @@ fn operation(result: &OperationResult) -> pb::ResponseOp {
     }
 }
 
-/// A pair that owns its bytes.
+/// Copies a key-value into an owned message.
 pub(crate) fn owned(pair: &KeyValue<'_>) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
         key: Bytes::copy_from_slice(pair.key),

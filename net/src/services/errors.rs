@@ -5,7 +5,7 @@ use crate::sequencer::Failure;
 use reeve_engine::auth::AuthRefusal;
 use reeve_engine::command::Refusal;
 
-/// Declares the failures that clients know, each with its code and its text after `etcdserver: `.
+/// Declares the errors that clients know, each with its code and the text that follows `etcdserver: `.
 macro_rules! failures {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
         $(
@@ -23,25 +23,25 @@ macro_rules! failures {
 failures! {
     /// An empty key.
     empty_key = InvalidArgument, "key is not provided";
-    /// `ignore_value` or `ignore_lease` on an absent key, or an operation without content.
+    /// `ignore_value` or `ignore_lease` on a missing key, or an empty operation.
     key_not_found = InvalidArgument, "key not found";
     /// `ignore_value` together with a value.
     value_provided = InvalidArgument, "value is provided";
     /// `ignore_lease` together with a lease.
     lease_provided = InvalidArgument, "lease is provided";
-    /// A transaction above `--max-txn-ops`.
+    /// A transaction exceeds `--max-txn-ops`.
     too_many_operations = InvalidArgument, "too many operations in txn request";
-    /// Two puts of one key, or a put inside a delete.
+    /// A transaction puts a key twice, or puts a key that it also deletes.
     duplicate_key = InvalidArgument, "duplicate key given in txn request";
-    /// A sort order or target without a meaning.
+    /// An unknown sort order or sort target.
     invalid_sort_option = InvalidArgument, "invalid sort option";
-    /// A request above `--max-request-bytes`.
+    /// A request exceeds `--max-request-bytes`.
     request_too_large = InvalidArgument, "request is too large";
     /// No such lease.
     lease_not_found = NotFound, "requested lease not found";
-    /// A grant with an id that is in use.
+    /// The requested lease ID is in use.
     lease_exists = FailedPrecondition, "lease already exists";
-    /// A time to live above the limit.
+    /// The TTL exceeds the maximum.
     lease_ttl_too_large = OutOfRange, "too large lease TTL";
     /// The revision is compacted.
     compacted = OutOfRange, "mvcc: required revision has been compacted";
@@ -49,8 +49,7 @@ failures! {
     future_revision = OutOfRange, "mvcc: required revision is a future revision";
     /// The space quota is used up, or the disk is full.
     no_space = ResourceExhausted, "mvcc: database space exceeded";
-    /// More requests wait than the server accepts. (etcd's table says `ResourceExhausted`, but this is what leaves the
-    /// server.)
+    /// Too many requests are pending. etcd's error table says `ResourceExhausted`, but its server sends `Unknown`.
     too_many_requests = Unknown, "too many requests";
     /// No leader is known.
     no_leader = Unavailable, "no leader";
@@ -62,80 +61,80 @@ failures! {
     stopped = Unavailable, "server stopped";
     /// The request was not committed in time.
     timed_out = Unavailable, "request timed out";
-    /// This member's disk or log is damaged, or an alarm says that the members differ.
+    /// This member's data is corrupt, or a CORRUPT alarm is active.
     corrupt = DataLoss, "corrupt cluster";
-    /// Peer URLs that are none.
+    /// The peer URLs are invalid.
     bad_member_urls = InvalidArgument, "given member URLs are invalid";
-    /// No such member, or one that was removed.
+    /// The member does not exist or was removed.
     member_not_found = NotFound, "member not found";
-    /// The id of a member to be added is in use.
+    /// The ID of the new member is in use.
     member_exists = FailedPrecondition, "member ID already exist";
     /// A peer URL is in use.
     peer_url_exists = FailedPrecondition, "Peer URLs already exists";
-    /// A change would leave fewer started members than a quorum. (etcd's table says `FailedPrecondition`, but this is what
-    /// leaves the server.)
+    /// A change would leave fewer started members than a quorum. etcd's error table says `FailedPrecondition`, but its server sends
+    /// `Unknown`.
     not_enough_started = Unknown, "re-configuration failed due to not enough started members";
-    /// Only a learner is promoted.
+    /// The member to be promoted is not a learner.
     member_not_learner = FailedPrecondition, "can only promote a learner member";
-    /// The learner lags.
+    /// The learner has not caught up with the leader.
     learner_not_ready = FailedPrecondition, "can only promote a learner member which is in sync with leader";
-    /// `--max-learners` learners are there already.
+    /// The cluster already has `--max-learners` learners.
     too_many_learners = FailedPrecondition, "too many learner members in cluster";
-    /// The active members hardly make a quorum.
+    /// Too few members are active for the change to be safe.
     unhealthy = Unavailable, "unhealthy cluster";
-    /// Only the leader does this.
+    /// The request must be sent to the leader.
     not_leader = FailedPrecondition, "not leader";
-    /// Leadership goes to voters alone.
+    /// The target of a leadership transfer is not a voter.
     bad_transferee = FailedPrecondition, "bad leader transferee";
-    /// What is no version.
+    /// The target version cannot be parsed.
     downgrade_format = InvalidArgument, "wrong downgrade target version format";
-    /// A cluster is downgraded by one minor version at a time.
+    /// The target is not the previous minor version.
     downgrade_target = InvalidArgument, "invalid downgrade target version";
     /// The members have not agreed on a version yet.
     cluster_version_unknown = FailedPrecondition, "cluster version not found during downgrade";
-    /// One downgrade at a time.
+    /// A downgrade is already in progress.
     downgrade_in_process = FailedPrecondition, "cluster has a downgrade job in progress";
-    /// Nobody took over.
+    /// The target did not become leader in time.
     transfer_timed_out = Unknown, "request timed out, leader transfer took too long";
-    /// A learner does not serve this.
+    /// A learner does not serve this method.
     learner = FailedPrecondition, "rpc not supported for learner";
-    /// Nobody has logged in, or a user is to have no name.
+    /// The request has no credentials, or a user name is empty.
     user_empty = InvalidArgument, "user name is empty";
-    /// The caller lacks a right.
+    /// The caller lacks a permission.
     permission_denied = PermissionDenied, "permission denied";
-    /// Users or roles have changed since the token was given out.
+    /// Users or roles have changed since the token was issued.
     auth_old_revision = InvalidArgument, "revision of auth store is old";
-    /// A token that nobody gave out, or that is forgotten.
+    /// The token is unknown or has expired.
     invalid_auth_token = Unauthenticated, "invalid auth token";
-    /// Authorization is off.
+    /// Auth is disabled.
     auth_not_enabled = FailedPrecondition, "authentication is not enabled";
-    /// A wrong name or password.
+    /// The user name or password is wrong.
     auth_failed = InvalidArgument, "authentication failed, invalid user ID or password";
-    /// Authorization cannot be switched on without a user `root`.
+    /// Auth cannot be enabled without the user `root`.
     root_user_missing = FailedPrecondition, "root user does not exist";
-    /// Nor without its role.
+    /// Auth cannot be enabled unless the user `root` has the role `root`.
     root_role_missing = FailedPrecondition, "root user does not have root role";
-    /// The user is there already.
+    /// The user already exists.
     user_exists = FailedPrecondition, "user name already exists";
     /// No such user.
     user_not_found = FailedPrecondition, "user name not found";
-    /// A role is to have no name.
+    /// The role name is empty.
     role_empty = InvalidArgument, "role name is empty";
-    /// The role is there already.
+    /// The role already exists.
     role_exists = FailedPrecondition, "role name already exists";
     /// No such role.
     role_not_found = FailedPrecondition, "role name not found";
-    /// The user has not got the role.
+    /// The user does not have the role.
     role_not_granted = FailedPrecondition, "role is not granted to the user";
-    /// The role has not got the permission.
+    /// The role does not have the permission.
     permission_not_granted = FailedPrecondition, "permission is not granted to the role";
-    /// A grant without a permission in it.
+    /// A grant request has no permission.
     permission_not_given = InvalidArgument, "permission not given";
-    /// A permission on no key, or `root` would lose its power.
+    /// The permission's key range is invalid, or the change would remove root access.
     invalid_auth_management = InvalidArgument, "invalid auth management";
-    /// A transaction reads more than `ANSWER_BYTES`.
+    /// The ranges of a transaction exceed the response size limit.
     response_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
-    /// The same where something has been changed, or deleted pairs that were asked for.
+    /// A write was applied, but the key-values in its response exceed the size limit.
     applied_but_too_large = ResourceExhausted, "the request was applied, but its response exceeds 256 MiB";
     /// The client ended the watch.
     watch_canceled = Canceled, "watch canceled";
@@ -161,7 +160,7 @@ impl From<Refusal> for Status {
             Refusal::PeerUrlExists => peer_url_exists(),
             Refusal::MemberNotLearner => member_not_learner(),
             Refusal::TooManyLearners => too_many_learners(),
-            // etcd would not survive it.
+            // Removing the last voter would leave the cluster without a quorum forever.
             Refusal::LastVoter => not_enough_started(),
             Refusal::Corrupt => corrupt(),
             Refusal::NoSpace => no_space(),
@@ -213,7 +212,7 @@ impl From<Failure> for Status {
             Failure::NoSpace => no_space(),
             Failure::NotLeader => not_leader(),
             Failure::BadTransferee => bad_transferee(),
-            // Whoever changes members tries again; others do not meet it.
+            // Membership changes retry on this, and no other request gets it.
             Failure::Busy => timed_out(),
             Failure::TimedOut => timed_out(),
             Failure::LeaderFailed => timed_out_leader_failed(),
@@ -238,7 +237,7 @@ mod tests {
         assert_eq!(Status::from(Refusal::DuplicateKey), duplicate_key());
     }
 
-    /// Clients decide by the code whether to try again.
+    /// Clients decide by the code whether to retry.
     #[test]
     fn codes_match_what_etcd_sends_rather_than_its_table() {
         let status = Status::from(Failure::TooManyRequests);

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as the messages of requests: what is accepted becomes a command that says the same once it is encoded.
+//! Arbitrary bytes as request messages. Every accepted request must become a command that survives encoding and parsing unchanged.
 
 use super::convert;
 use crate::fuzz;
@@ -6,7 +6,7 @@ use prost::Message;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::command::{Body, Command, Encoder, Header, check};
 
-/// The largest number of operations that a transaction may have here.
+/// The limit on operations per transaction.
 const OPERATIONS: usize = 128;
 
 fn round_trip(body: &Body<'_>) {

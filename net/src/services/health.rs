@@ -1,4 +1,4 @@
-//! grpc.health.v1, and what the HTTP endpoints ask.
+//! The `grpc.health.v1` service, and the member state behind the HTTP health endpoints.
 
 use super::kv::check_leader;
 use super::{alarm, readings};
@@ -15,7 +15,7 @@ use reeve_engine::mvcc::State;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Registers the service. It knows one service name, the empty one.
+/// Registers the service. The only known service name is the empty one.
 pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     let gate_check = Rc::clone(gate);
     router.unary_message(
@@ -80,7 +80,7 @@ pub(crate) fn endpoints(gate: &Rc<Gate>) -> Endpoints {
     Endpoints::new(Rc::new(Member(Rc::clone(gate))))
 }
 
-/// What this member says of itself.
+/// Provides this member's state to the HTTP endpoints.
 struct Member(Rc<Gate>);
 
 impl Source for Member {
@@ -136,7 +136,7 @@ impl Source for Member {
     }
 }
 
-/// What `/version` answers, on the client's port and on the peers'.
+/// The response of `/version`, on both the client and the peer port.
 pub(crate) fn versions(is_settled: bool) -> Versions {
     let settled = |unsettled: &str| {
         if is_settled {
@@ -166,7 +166,7 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
     if is_full && counts("NOSPACE") {
         return unhealthy("ALARM NOSPACE".to_owned());
     }
-    // A member that differs and is named does not serve any more; the others are well.
+    // A diverged member that has been identified no longer serves requests, and the others are healthy.
     if alarms.is_corrupt() && counts("CORRUPT") {
         return unhealthy("ALARM CORRUPT".to_owned());
     }
@@ -182,7 +182,7 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
     }
 }
 
-/// A failure as clients of gRPC are told it.
+/// The message that a gRPC client would get for this failure.
 fn error_text(failure: Failure) -> String {
     Status::from(failure).message.into_owned()
 }

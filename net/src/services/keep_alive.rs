@@ -1,4 +1,4 @@
-//! The LeaseKeepAlive stream, and requests about leases to the leader.
+//! The LeaseKeepAlive stream, and forwarding of lease requests to the leader.
 //!
 //! A renewal takes a round trip to a quorum, and clients renew all their leases through one stream. So the requests that have
 //! arrived are renewed as one batch, and several batches are in flight at once. Responses keep the order of the requests.
@@ -42,7 +42,7 @@ struct Stream {
     requests: RequestStream,
     sink: ResponseSink,
     in_flight: VecDeque<Task<Renewed>>,
-    /// How the requests ended, once they have.
+    /// The outcome of the request stream, once it has ended.
     end: Option<Result<(), Status>>,
 }
 
@@ -202,7 +202,7 @@ pub(super) async fn ask_leader(
     }
 }
 
-/// etcd's error for a lease request that the leader did not answer.
+/// etcd's error for a lease request that got no response from the leader.
 pub(super) fn leader_error(failure: Failure) -> Status {
     match failure {
         Failure::Blocked => errors::no_leader(),

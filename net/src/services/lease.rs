@@ -23,7 +23,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Keys that are listed before others have their turn.
+/// Attached keys that are listed per slice.
 const SLICE: u32 = 512;
 
 /// Registers the service.
@@ -65,20 +65,20 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>, ids: &Rc<LeaseIds>)
     );
 }
 
-/// Draws ids for leases whose clients leave the choice to the server.
+/// Generates lease IDs for clients that do not choose their own.
 pub(crate) struct LeaseIds {
     numbers: RefCell<SplitMix64>,
 }
 
 impl LeaseIds {
-    /// Ids from a random seed.
+    /// Creates a generator from a random seed.
     pub(crate) fn new(seed: u64) -> Self {
         LeaseIds {
             numbers: RefCell::new(SplitMix64::new(seed)),
         }
     }
 
-    /// A positive id.
+    /// A random positive ID.
     pub(super) fn next(&self) -> i64 {
         loop {
             let id = (self.numbers.borrow_mut().draw() >> 1).cast_signed();
@@ -116,7 +116,7 @@ pub(super) async fn grant_lease(
     id: i64,
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    // A grant is not authorized when it is applied, and locks and elections get here without the router's check.
+    // A grant is not authorized when it is applied, and locks and elections call this without going through the router's check.
     gate.confirm_for_leases().await?;
     gate.require_user(context)?;
     let ttl = clamp_ttl(ttl, gate.settings.minimum_lease_ttl);
@@ -125,7 +125,7 @@ pub(super) async fn grant_lease(
     match gate.propose(proposer, &body, Priority::Client).await {
         Ok(Applied::LeaseGranted { revision, id, ttl }) => {
             count(Count::LeasesGranted, 1);
-            // A few that are to last for centuries must not be too much for the sum.
+            // Cap the TTL so that a few very long leases cannot overflow the histogram's sum.
             let ttl_seen = ttl.unsigned_abs().min(1 << 30);
             observe(Time::LeaseTtl, Duration::from_secs(ttl_seen));
             Ok(pb::LeaseGrantResponse {
@@ -183,7 +183,7 @@ async fn time_to_live(
     };
     (response.granted_ttl, response.ttl) = (granted, remaining);
     if request.keys {
-        // The leader may be ahead of this member, whose keys are shown.
+        // The keys are read locally, so first catch up with the leader.
         gate.linearizable().await?;
         response.keys = attached_keys(&gate, &context, request.id).await?;
     }

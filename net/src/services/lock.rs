@@ -1,4 +1,4 @@
-//! The Lock service: one client at a time.
+//! The Lock service: distributed mutexes.
 
 use super::errors;
 use super::kv::unexpected;

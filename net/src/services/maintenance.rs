@@ -1,4 +1,4 @@
-//! The Maintenance service: Status, Hash, HashKV, MoveLeader; the other methods have files of their own.
+//! The Maintenance service: Status, Hash, HashKV and MoveLeader. The other methods have their own modules.
 
 mod defragment;
 mod permit;
@@ -18,10 +18,10 @@ use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are hashed before others have their turn.
+/// Records that are hashed per slice.
 const SLICE: u32 = 512;
 
-/// Registers the methods that one member has.
+/// Registers the service.
 pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     defragment::register(router, gate);
     snapshot::register(router, gate);
@@ -95,7 +95,7 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
     })
 }
 
-/// Hands leadership over, and returns when the other member leads. The answer has no header.
+/// Transfers leadership and waits until the target is the leader. The response has no header.
 async fn move_leader(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -114,7 +114,7 @@ async fn move_leader(
     Ok(pb::MoveLeaderResponse::default())
 }
 
-/// The right to compute a hash: one call has it.
+/// Waits for the permit to compute a hash. Only one hash is computed at a time.
 async fn permit_to_hash(gate: &Gate) -> Result<Permit, Status> {
     Permit::take(&gate.published, |published| &published.hashes, 1, || false).await
 }
@@ -138,7 +138,7 @@ async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashRespons
     })
 }
 
-/// The hash of the history up to a revision; 0 for the current one.
+/// The hash of the history up to `revision`, or up to the current revision if that is 0.
 pub(super) async fn hash_up_to(gate: &Gate, revision: i64) -> Result<KvHash, Status> {
     let _permit = permit_to_hash(gate).await?;
     let state = gate.read(|reader| State::load(&reader.view())).await?;
@@ -184,7 +184,7 @@ async fn hash_kv(
     })
 }
 
-/// Steps a task to its end; `None` from `step` means that the pinned root was given up.
+/// Runs a task to completion. `step` returns `None` if the pin on its root was revoked.
 async fn finish<T>(
     store: &StoreSide,
     step: &mut dyn FnMut() -> Option<Outcome<Step<T>>>,

@@ -1,4 +1,4 @@
-//! The gRPC services: messages become commands and reads, results become messages.
+//! The gRPC services. They translate requests into commands and reads, and results into responses.
 
 mod alarm;
 mod auth;
@@ -45,7 +45,7 @@ use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
 use reeve_requests as convert;
 use std::rc::Rc;
 
-/// All services of a reactor.
+/// Builds the router and the HTTP endpoints of one reactor.
 pub(crate) fn serve(
     gate: &Rc<Gate>,
     hub: &Rc<Hub>,
@@ -74,8 +74,8 @@ pub(crate) fn serve(
     (router, health::endpoints(gate))
 }
 
-/// A learner serves only what does not ask the cluster: the status, reads of what it has (`range` looks at those), and
-/// snapshots.
+/// Restricts a learner to the methods that need no quorum: Status, Snapshot and serializable reads. `range` rejects linearizable
+/// ones.
 fn guard(router: &mut Router, gate: &Rc<Gate>) {
     const SERVED: [&str; 3] = [
         maintenance_methods::STATUS,

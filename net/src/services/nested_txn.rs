@@ -1,7 +1,7 @@
-//! Decoding transactions that lie deep in each other.
+//! Decodes deeply nested transactions.
 //!
-//! A message may hold another one in it a hundred levels deep at most, as prost decodes it: 49 transactions. etcd takes as
-//! many as `--max-txn-ops` allows. So where that limit is met, the levels are taken apart here, one by one.
+//! prost limits nesting to 100 messages, which is 49 transactions, whereas etcd accepts as many as `--max-txn-ops` allows. When
+//! prost reaches its limit, the transaction is decoded here one level at a time.
 
 use crate::grpc::{Status, decode};
 use bytes::{Buf, Bytes};
@@ -16,16 +16,19 @@ const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 const REQUEST_TXN: u32 = 4;
 
-/// The operations of a larger request are counted before it is decoded: two bytes on the wire become more than a hundred.
+/// The operations of a larger request are counted before it is decoded, because two bytes on the wire can decode to more than a
+/// hundred.
 const UNCOUNTED_BYTES: usize = 32 * 1024;
 
-/// A smaller excess is cheap to decode, and is left to the checks, which report the first of several errors as etcd does.
+/// A transaction that exceeds the limit by less than this is cheap to decode. It is left to the regular validation, which reports
+/// the first of several errors as etcd does.
 const EXCESS_OPERATIONS: usize = 1024;
 
-/// Levels in which they are counted. Deeper ones are left to the decoder, which has its own error for excessive nesting.
+/// The depth up to which operations are counted. Deeper levels are left to the decoder, which has its own error for excessive
+/// nesting.
 const COUNTED_DEPTH: usize = 100;
 
-/// Decodes a transaction that may have `max_operations` (`--max-txn-ops`).
+/// Decodes a transaction that may have up to `max_operations` (`--max-txn-ops`) operations.
 pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
     if message.len() > UNCOUNTED_BYTES
         && has_too_many_operations(
@@ -87,21 +90,21 @@ fn decode_nested(message: Bytes) -> Result<TxnRequest, Status> {
     }
 }
 
-/// prost tells its errors apart by their texts only.
+/// prost's errors can be distinguished only by their text.
 fn is_too_deep(status: &Status) -> bool {
     status.message.ends_with("recursion limit reached")
 }
 
-/// A field of a message, with its key and its length before it.
+/// One encoded field of a message. `whole` includes its tag and length.
 struct Part {
     number: u32,
     wire_type: WireType,
     whole: Bytes,
-    /// What lies behind key and length.
+    /// The field without its tag and length.
     content: Bytes,
 }
 
-/// Takes the first field off a message that is not empty.
+/// Removes the first field from a non-empty message.
 fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
     let start = message.clone();
     let (number, wire_type) = decode_key(message)?;
@@ -122,7 +125,7 @@ fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
 
 fn decode_level(mut message: Bytes, levels_left: usize) -> Result<TxnRequest, Status> {
     if levels_left == 0 {
-        // Far deeper than `--max-txn-ops` ever allows, etcd's decoder gives up as well.
+        // This is far deeper than any `--max-txn-ops` allows, and etcd's decoder fails here too.
         let text = "grpc: error unmarshalling request: transactions are nested too deeply";
         return Err(Status::internal(text));
     }
@@ -150,11 +153,11 @@ fn decode_operation(message: Bytes, levels_left: usize) -> Result<RequestOp, Sta
     while rest.has_remaining() {
         let part = take_part(&mut rest)?;
         match (part.number, part.wire_type) {
-            // One that is given in parts is their sum.
+            // Protobuf merges repeated occurrences of a message field.
             (REQUEST_TXN, WireType::LengthDelimited) => {
                 nested.get_or_insert_default().push(part.content);
             }
-            // The last of several operations counts.
+            // In a oneof, the last field wins.
             (..REQUEST_TXN, WireType::LengthDelimited) => nested = None,
             _ => {}
         }
@@ -188,7 +191,7 @@ mod tests {
         }
     }
 
-    /// Transactions in each other, with something before and behind each.
+    /// Nested transactions, each with other operations before and after it.
     fn nested(levels: usize) -> TxnRequest {
         let mut txn = TxnRequest::default();
         for level in 0..levels {
@@ -244,7 +247,7 @@ mod tests {
         let txn = nested(MAX_TXN_DEPTH).encode_to_vec();
         let refused = decode_nested(txn.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
-        // As deep as the largest request allows, made without a recursion of this test's own.
+        // A much deeper message, built iteratively so that the test itself does not overflow the stack.
         let mut message = Vec::new();
         while message.len() < 60_000 {
             let mut operation = vec![0x22];

@@ -1,10 +1,10 @@
-//! Counts what requests ask of the store as etcd does: each operation for itself, and a transaction where there are several.
-//! Kubernetes, for one, writes by transactions alone.
+//! Counts store operations for the metrics as etcd does: each operation individually, plus one transaction if there are several.
+//! This matters because Kubernetes writes only through transactions.
 
 use crate::metrics::{Count, count};
 use reeve_engine::mvcc::{OperationResult, TxnResult};
 
-/// Operations that belong together.
+/// The operations of one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Operations {
     pub(super) ranges: u64,
@@ -13,7 +13,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    /// Takes them into `/metrics`.
+    /// Adds the operations to the metrics.
     pub(super) fn count(self) {
         count(Count::Ranges, self.ranges);
         count(Count::Puts, self.puts);
@@ -29,7 +29,7 @@ impl Operations {
         for result in &result.results {
             match result {
                 OperationResult::Range { .. } => self.ranges += 1,
-                // What was there before had to be read.
+                // Reading the previous value counts as a range.
                 OperationResult::Put { previous, .. } => {
                     self.puts += 1;
                     self.ranges += u64::from(previous.is_some());
@@ -44,7 +44,7 @@ impl Operations {
     }
 }
 
-/// Each compare counts as a range. Those after the first that failed are not evaluated; that is assumed to be the first of all.
+/// Each evaluated compare counts as a range. Evaluation stops at the first failure, which is assumed to be the first compare.
 fn evaluated_compares(compares: usize, succeeded: bool) -> u64 {
     if succeeded { compares as u64 } else { 1 }
 }

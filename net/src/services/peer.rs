@@ -1,4 +1,4 @@
-//! What the HTTP paths of the peer port answer.
+//! The member state behind the HTTP endpoints of the peer port.
 
 use super::cluster::{Cluster, refusal};
 use super::survey::Surveyor;
@@ -16,7 +16,7 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// On top of the service of the same reactor.
+    /// Uses the Cluster service of the same reactor.
     pub(crate) fn new(cluster: &Rc<Cluster>, surveyor: Rc<Surveyor>) -> Rc<Self> {
         Rc::new(PeerService {
             cluster: Rc::clone(cluster),
@@ -66,7 +66,7 @@ impl PeerSource for PeerService {
         let cluster = Rc::clone(&self.cluster);
         Box::pin(async move {
             require_root(cluster.gate(), token.as_deref(), is_forwarded).await?;
-            // Two members that each take the other for the leader must not forward it back and forth.
+            // Never forward twice: two members that each think the other is the leader would loop.
             let promoted = if is_forwarded {
                 cluster.promote_here(id).await
             } else {
@@ -121,7 +121,7 @@ async fn require_root(
 ) -> Result<(), PeerRefusal> {
     let token = token.map(str::as_bytes);
     let check = async {
-        // A full read barrier, because a simple token may have been issued at another member just now.
+        // A full read barrier, because another member may have just issued the simple token.
         gate.linearizable().await?;
         gate.read(|reader| gate.access.root_refusal(&reader.view(), token))
             .await
@@ -136,7 +136,7 @@ async fn require_root(
     })
 }
 
-/// The text as etcd knows it inside, without what it puts before it towards clients.
+/// etcd's internal error text, without the `etcdserver: ` prefix that clients see.
 fn inner(status: &Status) -> String {
     let text = status.message.strip_prefix("etcdserver: ");
     text.unwrap_or(&status.message).to_owned()

@@ -1,4 +1,4 @@
-//! Long reads of one root, so that a compaction does not affect them.
+//! Long reads of one pinned root, so that a concurrent compaction does not affect them.
 
 use crate::grpc::Status;
 use crate::reactor::{self, yield_to_requests};
@@ -11,16 +11,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A pin keeps pages from being reused, so it is given up when the client reads nothing for this long,
+/// A pin keeps pages from being reused, so it is released when the client reads nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// or reads so slowly that the response takes this long.
+/// The pin is also released when a slow client makes the response take this long in total.
 const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The root that was current when a read began.
 ///
-/// If the client is too slow, the read continues on newer roots. It must name its revision, and then gives the same result
-/// unless that revision has been compacted.
+/// If the client is too slow, the read continues on newer roots. It must therefore specify its revision, and then gives the same
+/// result unless that revision has been compacted.
 pub(super) struct PinnedRead {
     store: Rc<StoreSide>,
     pin: RefCell<Option<Pinned>>,
@@ -48,7 +48,7 @@ impl PinnedRead {
         slice(&pinned.unwrap_or_else(|| self.store.view()))
     }
 
-    /// The result of a slice; `None` if the read goes on. Waits for missing pages, and yields to other requests.
+    /// The result of a slice; `None` if the read is not finished. Waits for missing pages, and yields to other requests.
     pub(super) async fn finish_slice<T>(
         &self,
         step: Outcome<Step<T>>,
@@ -63,7 +63,7 @@ impl PinnedRead {
         Ok(None)
     }
 
-    /// Waits for something that depends on the client, and gives up the pin if that takes too long.
+    /// Awaits a future that depends on the client, and releases the pin if that takes too long.
     pub(super) async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> T {
         let unpin = async {
             let left = PIN_TIMEOUT.saturating_sub(self.begun.elapsed());

@@ -1,7 +1,7 @@
-//! Queues of keys, which is what locks and elections have in common.
+//! The queues of keys that implement locks and elections.
 //!
-//! Below a name each client has a key of its own, bound to a lease. It is the turn of the client with the oldest key. Each of
-//! the others looks only at the key before its own, so that an end wakes one of them and not all.
+//! Each client creates one key under the lock's or election's name, attached to a lease. The client with the oldest key holds the
+//! lock or is the leader. Every other client watches only the key before its own, so a release wakes one waiter instead of all.
 
 use super::kv::{check_leader, unexpected};
 use super::lease::{LeaseIds, grant_lease};
@@ -23,17 +23,17 @@ use reeve_engine::command::{
 use reeve_engine::mvcc::OperationResult;
 use std::rc::Rc;
 
-/// Time to live of a lease that is granted for a client that names none, in seconds. Nobody keeps it alive.
+/// The TTL, in seconds, of the lease that is granted to a client that specifies none. It is not kept alive.
 const OWN_LEASE_TTL: i64 = 60;
 
-/// What the services need.
+/// The state shared by the Lock and Election services.
 pub(super) struct Queues {
     pub(super) gate: Rc<Gate>,
     pub(super) hub: Rc<Hub>,
     pub(super) lease_ids: Rc<LeaseIds>,
 }
 
-/// All keys below a name.
+/// The key range of one lock or election.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     start: Bytes,
@@ -43,7 +43,7 @@ pub(super) struct Queue {
 impl Queue {
     /// The keys of this lock or election.
     pub(super) fn new(name: &[u8]) -> Self {
-        // The first key that is not below `name/`.
+        // The first key after the prefix `name/`.
         let end = [name, b"0"].concat();
         Queue {
             start: [name, b"/"].concat().into(),
@@ -53,18 +53,18 @@ impl Queue {
 
     /// The key of the client with this lease.
     fn key(&self, lease: i64) -> Bytes {
-        // In Go's way to write a negative number in hexadecimal.
+        // Go formats a negative number in hexadecimal as a sign and a magnitude.
         let sign = if lease < 0 { "-" } else { "" };
         let name = format!("{sign}{:x}", lease.unsigned_abs());
         [&self.start[..], name.as_bytes()].concat().into()
     }
 
-    /// The keys as a watch names them.
+    /// The range to watch.
     pub(super) fn watched(&self) -> Watched {
         Watched::Range(self.start.clone(), self.end.clone())
     }
 
-    /// The oldest key.
+    /// A request for the oldest key.
     fn first(&self) -> RangeRequest<'_> {
         RangeRequest {
             key: &self.start,
@@ -76,7 +76,7 @@ impl Queue {
         }
     }
 
-    /// The youngest key that is older than this revision.
+    /// A request for the newest key that was created before `revision`.
     fn last_before(&self, revision: i64) -> RangeRequest<'_> {
         RangeRequest {
             sort_order: SortOrder::Descend,
@@ -87,24 +87,24 @@ impl Queue {
     }
 }
 
-/// A client's key in a queue. A client that goes away while it waits gives up its place: that happens when this is dropped.
+/// A client's key in a queue. If the client disconnects while it waits, dropping this deletes the key.
 pub(super) struct QueueEntry {
     gate: Rc<Gate>,
-    /// The call for which it was taken.
+    /// The call that created or found the key.
     context: RequestContext,
     pub(super) key: Bytes,
-    /// When the key was created; nothing later has that key's place.
+    /// The key's create revision, which distinguishes it from a later key with the same name.
     pub(super) revision: i64,
-    /// The store's revision when the place was taken or found.
+    /// The store's revision when the key was created or found.
     pub(super) seen: i64,
-    /// What the key held if it was there before.
+    /// The key's value, if it already existed.
     pub(super) value_before: Option<Bytes>,
-    /// The key goes with this.
+    /// Whether dropping this deletes the key.
     delete_on_drop: bool,
 }
 
 impl Queues {
-    /// Serves one call. Its failures have lost their codes, as in etcd, where a client of the server's own stands between.
+    /// Serves one call. Errors lose their gRPC codes, as in etcd, which implements these services with an embedded client.
     pub(super) async fn serve<A>(
         &self,
         context: &RequestContext,
@@ -117,7 +117,7 @@ impl Queues {
         })
     }
 
-    /// The lease of a client: the one that it names, or one that is granted for it.
+    /// The lease that the client specified, or a newly granted one if `named` is 0.
     pub(super) async fn lease(&self, context: &RequestContext, named: i64) -> Result<i64, Status> {
         if named != 0 {
             return Ok(named);
@@ -127,7 +127,7 @@ impl Queues {
         Ok(granted.id)
     }
 
-    /// Takes a place at the end of the queue, or finds the one that the lease has in it.
+    /// Adds a key at the end of the queue, or finds the existing key of the lease.
     pub(super) async fn enter(
         &self,
         context: &RequestContext,
@@ -151,7 +151,7 @@ impl Queues {
             success: vec![Operation::Put(put)],
             failure: vec![Operation::Range(get)],
         };
-        // The place is made where the answer arrives: if the client has gone by then, it is given up there.
+        // Create the entry in the callback, so that it is dropped and its key deleted if the client has disconnected by then.
         let (sender, receiver) = oneshot();
         let (gate, caller, own) = (Rc::clone(&self.gate), context.clone(), key.clone());
         let waiter =
@@ -164,8 +164,8 @@ impl Queues {
             .unwrap_or_else(|| Err(super::errors::stopped()))
     }
 
-    /// Waits until every older key of the queue is gone; the revision at which that was so. `None` if the client's own key is
-    /// gone, with its lease or without.
+    /// Waits until all older keys of the queue are deleted, and returns the revision at which that was observed. Returns `None` if
+    /// the client's own key was deleted, directly or with its lease.
     pub(super) async fn wait(
         &self,
         queue: &Queue,
@@ -200,7 +200,7 @@ impl Queues {
         }
     }
 
-    /// Whether the place is still the client's.
+    /// Whether the entry's key still exists with the same create revision.
     async fn has(&self, entry: &QueueEntry) -> Result<bool, Status> {
         let own = RangeRequest {
             key: &entry.key,
@@ -212,7 +212,7 @@ impl Queues {
             .is_some_and(|pair| pair.create_revision == entry.revision))
     }
 
-    /// The client whose turn it is, and the revision at which that was so.
+    /// The current revision, and the oldest key of the queue.
     pub(super) async fn first(
         &self,
         context: &RequestContext,
@@ -223,7 +223,7 @@ impl Queues {
         Ok((revision, pairs.into_iter().next()))
     }
 
-    /// Carries out an operation on a key if that was created at this revision; the store's revision, and whether it was.
+    /// Runs `operation` if the key has this create revision. Returns the store's revision and whether the comparison succeeded.
     pub(super) async fn if_created_at(
         &self,
         context: &RequestContext,
@@ -242,13 +242,13 @@ impl Queues {
         }
     }
 
-    /// The header of an answer at `revision`.
+    /// A response header with `revision`.
     pub(super) fn header(&self, revision: i64) -> Option<ResponseHeader> {
         Some(self.gate.header(revision))
     }
 }
 
-/// Whether an event is the end of a key.
+/// Whether an event is a deletion.
 pub(super) fn is_delete(event: &Event) -> bool {
     event.r#type() == EventType::Delete
 }
@@ -263,7 +263,7 @@ fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
 }
 
 impl QueueEntry {
-    /// The place that the transaction of [`Queues::enter`] has made or found.
+    /// The entry that the transaction in [`Queues::enter`] has created or found.
     fn found(
         gate: Rc<Gate>,
         context: RequestContext,
@@ -288,13 +288,13 @@ impl QueueEntry {
             key,
             revision,
             seen,
-            // Somebody may rely on a key that was there before.
+            // Another call may rely on a key that already existed.
             delete_on_drop: result.succeeded,
             value_before,
         })
     }
 
-    /// Gives the place up.
+    /// Deletes the key.
     pub(super) fn leave(mut self) {
         self.delete_on_drop = true;
     }
@@ -314,7 +314,7 @@ impl Drop for QueueEntry {
             success: vec![Operation::DeleteRange(delete)],
             failure: Vec::new(),
         };
-        // If it fails, the lease ends it later.
+        // If the deletion fails, the key expires with its lease.
         let proposer = Proposer::Client(&self.context);
         self.gate
             .propose_with(proposer, &Body::Txn(txn), Priority::Client, |_| {});

@@ -1,4 +1,4 @@
-//! The metrics that are looked up when somebody asks for them.
+//! The metrics that are computed at scrape time.
 
 use super::alarm;
 use crate::budget::budget;
@@ -11,14 +11,14 @@ use reeve_engine::btree::{TreeId, View as _};
 use reeve_engine::mvcc::State;
 use std::sync::atomic::Ordering;
 
-/// Looks all of them up.
+/// Computes the metrics, in the Prometheus text format.
 pub(super) async fn take(gate: &Gate) -> String {
     let mut to = Exposition::default();
     let (published, own) = (&gate.published, gate.identity.member);
     member(published, own, &mut to);
     peers(published, own, &mut to);
     client_memory(&mut to);
-    // A member that cannot read its store says less.
+    // The store's metrics are omitted if it cannot be read.
     let states = gate.read(|reader| {
         let view = reader.view();
         let keys = view.count_live(TreeId::Keys, &[], None)?;
@@ -65,7 +65,7 @@ fn client_memory(to: &mut Exposition) {
     }
 }
 
-/// A version without its patch level: etcd shows that of the cluster so.
+/// A version without its patch level, which is how etcd reports the cluster version.
 fn short(version: &str) -> &str {
     version.rsplit_once('.').map_or(version, |(short, _)| short)
 }

@@ -1,6 +1,6 @@
-//! What the log tells of slow requests, in etcd's lines.
+//! Logs slow requests in etcd's format.
 //!
-//! Values never stand there, only their sizes; of requests about users nothing does.
+//! Only the sizes of values are logged, never their contents. The contents of auth requests are not logged at all.
 
 mod entries;
 mod stages;
@@ -20,10 +20,10 @@ use reeve_api::etcdserverpb::request_op::Request;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// Longer descriptions of requests are cut, in bytes.
+/// Descriptions of requests are truncated to this many bytes.
 const CONTENT_BYTES: usize = 4 * 1024;
 
-/// Requests that take longer than `--warning-unary-request-duration`, and those whose stages are told.
+/// The hooks that log requests slower than `--warning-unary-request-duration`, and the stages of slow key-value requests.
 pub(super) fn calls(settings: &RequestSettings) -> SlowCalls {
     let limit = settings.slow_request;
     SlowCalls {
@@ -33,7 +33,7 @@ pub(super) fn calls(settings: &RequestSettings) -> SlowCalls {
     }
 }
 
-/// How much a request asked for and got, as etcd counts it; -1 where it does not.
+/// The counts and sizes of a request and its response, as etcd computes them; -1 where it has none.
 #[derive(Debug, PartialEq, Eq)]
 struct Stats {
     request_count: i64,
@@ -103,7 +103,7 @@ impl Stats {
     }
 }
 
-// What is counted of the answers. They may have millions of pairs, which are passed over.
+// Partial response messages with only the counted fields. Decoding them skips the key-values, of which there may be millions.
 
 #[derive(Clone, PartialEq, Message)]
 struct RangeCount {
@@ -139,7 +139,7 @@ fn operation_count(message: &Bytes) -> i64 {
     decode_response::<TxnResponses>(message).responses.len() as i64
 }
 
-/// A request as text.
+/// Describes a request.
 fn content(path: &str, request: &Bytes) -> String {
     let mut text = String::new();
     let request = request.clone();
@@ -154,7 +154,7 @@ fn content(path: &str, request: &Bytes) -> String {
     text.trim_end().to_owned()
 }
 
-/// Appends a field, unless it is as it is without it. Of a long one there is no more than is shown: keys may have megabytes.
+/// Appends a field unless it is empty. Keys may be megabytes long, so only as much is escaped as can be logged.
 fn bytes(name: &str, value: &[u8], to: &mut String) {
     if !value.is_empty() {
         let remaining = CONTENT_BYTES.saturating_sub(to.len());
@@ -180,7 +180,7 @@ fn switch(name: &str, value: bool, to: &mut String) {
     }
 }
 
-/// The text of a request for a range.
+/// Appends the description of a range request.
 pub(super) fn range(request: &pb::RangeRequest, to: &mut String) {
     bytes("key", &request.key, to);
     bytes("range_end", &request.range_end, to);
@@ -257,7 +257,7 @@ fn close(to: &mut String) {
     to.push_str("> ");
 }
 
-/// Tells of a range that was read for longer than `--warning-apply-duration`.
+/// Logs a range that took longer than `--warning-apply-duration` to read.
 pub(super) fn log_slow_range(
     settings: &RequestSettings,
     took: Duration,

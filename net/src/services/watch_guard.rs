@@ -1,9 +1,9 @@
-//! Keeps events from watchers that were authorized against a stale auth state.
+//! Withholds events from watchers that were authorized against a stale auth state.
 //!
-//! A watcher is created at once, also without a quorum, but it outlives the state that authorized it. So it stays unconfirmed
-//! until a confirmation of the auth state that began after its creation completes. If the auth state changes before that, it is
-//! authorized again before anything more is sent. If it fails, the stream ends with `Unavailable`: clients then create their
-//! watchers again, and each is accepted or refused on its own. A confirmed watcher is never checked again, as in etcd.
+//! A watcher is created immediately, even without a quorum, but it outlives the state that authorized it. So it stays unconfirmed
+//! until a confirmation of the auth state, started after its creation, has completed. If the auth state changes before that, the
+//! watcher is authorized again before anything more is sent. If that fails, the stream ends with `Unavailable`: clients then
+//! recreate their watchers, and each is accepted or rejected individually. A confirmed watcher is never checked again, as in etcd.
 
 use super::errors;
 use crate::grpc::{RequestContext, Status};

@@ -1,4 +1,4 @@
-//! Two sides that meet over TLS, with certificates of many kinds.
+//! TLS connections between two members, with many kinds of certificates.
 
 use super::test_certificates::{Authority, Files, Subject};
 use super::{Credentials, check_origin};
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes that are sent there and back: more than fits into the buffers on the way.
+/// The size of the echoed payload, which exceeds all buffers on the way.
 const BYTES: usize = 3 << 20;
 
 fn config(security: TransportSecurity) -> Config {
@@ -29,7 +29,7 @@ fn credentials(security: TransportSecurity) -> Arc<Credentials> {
     Credentials::for_peers(&config(security)).unwrap()
 }
 
-/// Somebody with this certificate who believes this authority.
+/// The settings of a member that presents this certificate and trusts this CA.
 fn security(files: &Files, authority: &Path) -> TransportSecurity {
     TransportSecurity {
         cert_file: files.certificate.clone(),
@@ -52,7 +52,7 @@ fn socket(stream: TcpStream) -> Rc<Socket> {
     Rc::new(Socket::new(Stream::Tcp(stream)))
 }
 
-/// Lets two meet, and say something to each other. What each says about it: first the one that is dialled as `host`.
+/// Connects two members and echoes a payload. Returns both outcomes, starting with that of the member dialed as `host`.
 fn exchange(
     listening: &Arc<Credentials>,
     dialling: &Arc<Credentials>,
@@ -60,7 +60,7 @@ fn exchange(
 ) -> (Result<(), String>, Result<(), String>) {
     let (listening, dialling) = (Arc::clone(listening), Arc::clone(dialling));
     let url = Url::parse(&format!("https://{host}:1")).unwrap();
-    reactor::run_apart(move || async move {
+    reactor::run_on_thread(move || async move {
         let (near, far) = sockets();
         let served = serve(socket(far), &listening);
         let dialled = dial(socket(near), &dialling, &url);
@@ -109,7 +109,7 @@ async fn dial(socket: Rc<Socket>, credentials: &Credentials, url: &Url) -> Resul
     let said: Vec<u8> = (0..BYTES)
         .map(|number| ((number * 31) >> 3) as u8)
         .collect();
-    // Where this side's certificate is refused, the other says so after its handshake.
+    // The server's rejection of this certificate arrives only after the client's handshake has finished.
     let _ = stream.write_all(&said).await;
     let (mut received, mut piece) = (Vec::new(), vec![0; 70_000]);
     loop {
@@ -135,7 +135,7 @@ fn assert_error(said: &Result<(), String>, words: &str) {
 struct Fixture {
     folder: tempfile::TempDir,
     authority: Authority,
-    /// A member that all believe.
+    /// A member whose certificate all others trust.
     member: TransportSecurity,
 }
 
@@ -152,13 +152,13 @@ impl Fixture {
         }
     }
 
-    /// Another member, of the same authority.
+    /// Another member with a certificate from the same CA.
     fn with(&self, subject: Subject<'_>) -> TransportSecurity {
         let files = self.authority.certify(self.folder.path(), "other", subject);
         security(&files, &self.member.trusted_ca_file)
     }
 
-    /// Lets the member be dialled by another one.
+    /// Connects to the member from one with the settings `other`.
     fn dialled_by(&self, other: TransportSecurity) -> (Result<(), String>, Result<(), String>) {
         let member = credentials(self.member.clone());
         exchange(&member, &credentials(other), "127.0.0.1")
@@ -190,7 +190,7 @@ fn an_unknown_ca_is_rejected_by_both_sides() {
     let elsewhere = tempfile::tempdir().unwrap();
     let stranger = Authority::new("another authority");
     let files = stranger.certify(elsewhere.path(), "stranger", LOCAL);
-    // It believes the member, so that it is the member that refuses.
+    // The other side trusts the member, so the member is the one that rejects.
     let trusting = security(&files, &fixture.member.trusted_ca_file);
     let (member, stranger_says) = fixture.dialled_by(trusting);
     assert_error(&member, "x509: certificate signed by unknown authority");
@@ -260,7 +260,7 @@ fn only_allowed_names_are_accepted() {
         "client certificate authentication failed: the common name \"nobody\"",
     );
     assert_error(&other, "remote error: tls: bad certificate");
-    // The one that dials has its own list.
+    // The dialing side has its own allow list.
     let strict = TransportSecurity {
         allowed_names: vec!["somebody".to_owned()],
         ..fixture.with(Subject {
@@ -344,7 +344,7 @@ fn one_certificate_may_be_both_ca_and_leaf() {
         &other,
         "x509: certificate is valid for 127.0.0.1, not 127.0.0.2",
     );
-    // That of another authority is as good as any other stranger's.
+    // A different CA certificate is rejected like any other unknown one.
     let elsewhere = tempfile::tempdir().unwrap();
     let stranger = Authority::new("both").itself(elsewhere.path());
     let stranger = TransportSecurity {
@@ -366,7 +366,7 @@ fn a_trusted_leaf_cannot_sign_other_certificates() {
     let elsewhere = tempfile::tempdir().unwrap();
     let files = member.certify(elsewhere.path(), "stranger", LOCAL);
     let stranger = credentials(security(&files, &fixture.member.trusted_ca_file));
-    // Somebody has put it beside its authority.
+    // The member's own certificate was added to the CA file.
     let trusted = elsewhere.path().join("trusted.pem");
     std::fs::write(&trusted, fixture.authority.pem.clone() + &member.pem).unwrap();
     fixture.member.trusted_ca_file = trusted;
@@ -377,7 +377,7 @@ fn a_trusted_leaf_cannot_sign_other_certificates() {
     assert_error(&other, "remote error: tls: unknown certificate authority");
     let (_, said) = exchange(&stranger, &member, "127.0.0.1");
     assert_error(&said, why);
-    // It is good for itself all the same, even where its authority is unknown.
+    // The trusted leaf itself is still valid, even if its CA is unknown.
     let alone = credentials(security(&own, &own.certificate));
     assert_eq!(exchange(&alone, &alone, "127.0.0.1"), (Ok(()), Ok(())));
 }
@@ -412,7 +412,7 @@ fn members_with_auto_tls_connect() {
     };
     let ((one, _one), (two, _two)) = (made(Default::default()), made(Default::default()));
     assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
-    // What is said about the certificates of others is of no effect, as with etcd: nobody vouches for these.
+    // As in etcd, the verification flags have no effect, because no CA signs these certificates.
     let fixture = Fixture::new();
     let judging = || TransportSecurity {
         client_cert_auth: true,
@@ -424,7 +424,7 @@ fn members_with_auto_tls_connect() {
     assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
 }
 
-/// A connection between two who believe each other, after its handshake: who was dialled, and who dialled.
+/// An established connection between two members: the accepting side, then the dialing side.
 async fn connected(fixture: &Fixture) -> (TlsStream, TlsStream) {
     let credentials = credentials(fixture.member.clone());
     let url = Url::parse("https://127.0.0.1:1").unwrap();
@@ -440,7 +440,7 @@ async fn connected(fixture: &Fixture) -> (TlsStream, TlsStream) {
 #[test]
 fn a_short_read_leaves_no_data_buffered() {
     const RECORD: usize = 3000;
-    reactor::run_apart(|| async {
+    reactor::run_on_thread(|| async {
         let fixture = Fixture::new();
         for (records, capacity) in [(2, 64 << 10), (15, 64 << 10), (15, 20_000)] {
             let (far, near) = connected(&fixture).await;
@@ -452,7 +452,7 @@ fn a_short_read_leaves_no_data_buffered() {
             }
             far.readable().await.unwrap();
             reactor::sleep(Duration::from_millis(50)).await;
-            // As long as it is filled there may be more; after that whoever reads waits for the socket.
+            // A full buffer means that there may be more data. After a short read, the reader waits for the socket.
             let (mut received, mut piece) = (Vec::new(), vec![0; capacity]);
             loop {
                 let count = far.try_read(&mut piece).unwrap();
@@ -481,7 +481,7 @@ fn a_short_read_leaves_no_data_buffered() {
 fn input_that_is_not_tls_is_rejected() {
     let fixture = Fixture::new();
     let member = credentials(fixture.member.clone());
-    reactor::run_apart(move || async move {
+    reactor::run_on_thread(move || async move {
         let (near, far) = sockets();
         let plain = TransportStream::plain(socket(near));
         plain.write_all(reeve_peer::MAGIC).await.unwrap();

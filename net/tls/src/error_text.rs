@@ -1,4 +1,4 @@
-//! TLS errors in the words of Go's `crypto/tls`, which etcd operators know and search for.
+//! TLS errors with the messages of Go's `crypto/tls`, which etcd operators know and search for.
 
 use crate::x509::Rejection;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};

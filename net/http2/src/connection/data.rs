@@ -1,4 +1,4 @@
-//! DATA that arrives, and the windows that bound it.
+//! Incoming DATA frames and the receive windows.
 
 use super::{Connection, Event, Piece, StreamClosed};
 use crate::{
@@ -9,21 +9,21 @@ use crate::{
     streams::{Ending, StreamHandle},
 };
 
-/// A DATA frame that is being received. Its payload is handed on as it comes, never gathered.
+/// A DATA frame that is being received. Its payload is passed on as it arrives, without buffering.
 #[derive(Debug)]
 pub(super) struct IncomingData {
-    /// None if nobody wants the payload.
+    /// The receiving stream; `None` if the payload is discarded.
     stream: Option<StreamHandle>,
-    /// The length of the padding has still to come.
+    /// The pad length byte has not arrived yet.
     padded: bool,
-    /// Payload that has still to come; before `padded` is settled, the whole frame.
+    /// The remaining payload bytes. While `padded` is set, this includes the padding.
     left: usize,
     padding_left: usize,
     end_stream: bool,
 }
 
 impl Connection {
-    /// Judges a DATA frame by its header.
+    /// Validates the header of a DATA frame and charges it to the windows.
     #[inline]
     pub(super) fn begin_data(
         &mut self,
@@ -66,7 +66,7 @@ impl Connection {
         }
     }
 
-    /// The stream that gets the payload of a DATA frame, if any does.
+    /// The stream that receives the payload of a DATA frame, if any.
     #[inline]
     fn data_stream(
         &mut self,
@@ -116,7 +116,7 @@ impl Connection {
         }
     }
 
-    /// Hands on what there is of the payload; returns where it stopped.
+    /// Delivers the available part of the payload. Returns the new position in `input`.
     #[inline]
     pub(super) fn take_data(
         &mut self,
@@ -160,7 +160,7 @@ impl Connection {
         Ok(at + taken)
     }
 
-    /// Padding is never seen by the host, so its window is given back here.
+    /// The host never sees padding, so its window is replenished here.
     fn return_padding(
         &mut self,
         stream: Option<StreamHandle>,
@@ -177,7 +177,7 @@ impl Connection {
         if left < MIN_DATA_BYTES && !end_stream {
             self.spend_control()?;
         }
-        // A stream that is gone by now needs no window.
+        // A closed stream needs no window.
         let _ = self.consumed(stream, padding + 1);
         if left == 0 && end_stream && self.is_open(stream) {
             return self.end_of_body(stream, Piece::EMPTY, events);
@@ -201,7 +201,7 @@ impl Connection {
         end_stream: bool,
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        // The host may have answered or reset the stream since the frame began.
+        // The host may have finished or reset the stream since the frame began.
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
         };
@@ -222,7 +222,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The client has said all: the body must be as long as announced.
+    /// Handles END_STREAM. The body's length must match any `content-length`.
     #[inline]
     pub(super) fn end_of_body(
         &mut self,
@@ -245,10 +245,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Gives the connection window back to the client, in batches.
+    /// Replenishes the connection window, in batches.
     #[inline]
     pub(super) fn credit_connection(&mut self) {
-        // Until the client obeys smaller stream windows, only the connection window bounds what it sends.
+        // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
         let is_held = self.receive_held || self.is_shrinking;
         if self.receive_owed >= self.config.connection_window / 2 && !is_held {
             self.receive_window += i64::from(self.receive_owed);
@@ -257,9 +257,8 @@ impl Connection {
         }
     }
 
-    /// With `true` the client gets no more connection window until this is called with `false`: when the host's memory for
-    /// requests is used up. What is in flight, at most [`Config::connection_window`](super::Config::connection_window),
-    /// still arrives.
+    /// Stops or resumes replenishing the connection window. The host holds it when its memory for requests is exhausted. Data in
+    /// flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
     pub fn hold_receiving(&mut self, hold: bool) {
         self.receive_held = hold;
         if self.error.is_none() {
@@ -291,7 +290,7 @@ impl Connection {
     /// The stream is no longer open.
     pub fn raise_window(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
-        // Leaves space for a later increase of all windows.
+        // Leave headroom for a later increase of all stream windows.
         let most = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
         let wanted = i64::try_from(bytes).unwrap_or(most).min(most);
         let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
@@ -299,7 +298,7 @@ impl Connection {
         self.grant(stream, credit as u32)
     }
 
-    /// Lets the client send `bytes` more on this stream, at once: the rest of a message that is larger than the window.
+    /// Immediately lets the client send `bytes` more on this stream, such as the rest of a message that is larger than the window.
     pub fn grant(&mut self, stream: StreamHandle, bytes: u32) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let most = MAX_WINDOW - entry.receive_window;
@@ -312,7 +311,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Says that `bytes` of this stream are used up. The client may send as much again; it is told in batches.
+    /// Records that the host has consumed `bytes` of this stream. The window is replenished in batches.
     pub fn consumed(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

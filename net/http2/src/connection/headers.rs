@@ -12,22 +12,22 @@ use crate::{
 };
 use std::{rc::Rc, time::Duration};
 
-/// What a HEADERS frame says besides the block.
+/// The fields of a HEADERS frame other than its header block.
 #[derive(Clone, Copy, Debug)]
 struct Opening {
     id: u32,
     end_stream: bool,
-    /// It names its own stream as the one it depends on.
+    /// The stream declares a priority dependency on itself.
     self_dependent: bool,
 }
 
-/// A header block of which the end has not come.
+/// A header block that waits for CONTINUATION frames.
 #[derive(Debug)]
 pub(super) struct PendingBlock {
     opening: Opening,
     block: Vec<u8>,
     continuations: u32,
-    /// When it began.
+    /// When its HEADERS frame arrived.
     pub(super) since: Duration,
 }
 
@@ -102,7 +102,7 @@ impl Connection {
         self.header_block(pending.opening, &pending.block, events)
     }
 
-    /// A whole header block: of a new request, or of trailers.
+    /// Handles a complete header block, which is either a new request or trailers.
     #[inline]
     fn header_block(
         &mut self,
@@ -156,7 +156,7 @@ impl Connection {
                 own_bytes,
             } => (head, timeout, own_bytes),
             Block::Malformed => return self.reject(id, ErrorCode::PROTOCOL_ERROR),
-            // The code that grpc-go gives.
+            // grpc-go uses the same code.
             Block::TooLarge => return self.reject(id, ErrorCode::FRAME_SIZE_ERROR),
         };
         let bodiless = end_stream && head.content_length().is_some_and(|length| length > 0);
@@ -206,7 +206,7 @@ impl Connection {
         });
     }
 
-    /// Resets a stream that was never opened, because of a fault of the client.
+    /// Resets a stream before it is opened, because of a client error.
     fn reject(&mut self, id: u32, code: ErrorCode) -> Result<(), ConnectionError> {
         self.rate_limits
             .provoked_resets
@@ -217,7 +217,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Trailers of a request: checked, and then dropped, for nothing in gRPC uses them.
+    /// Validates and discards request trailers, which gRPC does not use.
     fn trailers(
         &mut self,
         stream: StreamHandle,
@@ -239,7 +239,7 @@ impl Connection {
         self.end_of_body(stream, super::Piece::EMPTY, events)
     }
 
-    /// Resets an open stream because of a fault of the client.
+    /// Resets an open stream because of a client error.
     #[cold]
     pub(super) fn stream_error(
         &mut self,
@@ -264,7 +264,7 @@ impl Connection {
     }
 }
 
-/// Takes padding and priority off a HEADERS payload.
+/// Removes the padding and priority fields from a HEADERS payload.
 fn strip<'a>(
     frame: &FrameHeader,
     payload: &'a [u8],

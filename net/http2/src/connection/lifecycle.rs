@@ -1,4 +1,4 @@
-//! Beginning, time, and end of a connection.
+//! The lifecycle of a connection: handshake, timeouts, keepalive and shutdown.
 
 use super::{Config, Connection, Event, receive::Phase};
 use crate::{
@@ -10,25 +10,25 @@ use crate::{
 };
 use std::time::Duration;
 
-/// Payload of the ping that follows the first GOAWAY of a graceful end.
+/// The payload of the ping that follows the first GOAWAY of a graceful shutdown.
 const SHUTDOWN_PING: [u8; 8] = *b"reeve-go";
-/// Payload of the ping to a silent client.
+/// The payload of keepalive pings.
 const KEEPALIVE_PING: [u8; 8] = *b"reeve-ka";
-/// The stream number of a first GOAWAY, which promises nothing yet.
+/// The last stream ID in the first GOAWAY, which excludes no stream yet.
 const ANY_STREAM: u32 = (1 << 31) - 1;
 
-/// The pings of both sides.
+/// The ping state of both sides.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     accepted: Duration,
     last_received: Duration,
-    /// When an own ping was sent that is not answered.
+    /// When the server sent its unacknowledged keepalive ping.
     own_ping: Option<Duration>,
     last_peer_ping: Option<Duration>,
     strikes: u32,
-    /// HEADERS or DATA were sent since the client's last ping, which may be a consequence.
+    /// HEADERS or DATA were sent since the client's last ping. They may prompt a legitimate ping.
     pub(super) sent: bool,
-    /// When something first waited for the client, with the progress made until then.
+    /// When output began to wait for the client, and the progress counter at that time.
     stalled: Option<(Duration, u64)>,
 }
 
@@ -51,8 +51,8 @@ impl Keepalive {
         self.own_ping = None;
     }
 
-    /// Judges a ping of the client as grpc-go does: one per `min_ping_interval` while there are streams, one per two hours
-    /// otherwise, anything after HEADERS or DATA were sent, and two strikes.
+    /// Applies grpc-go's ping policy: one ping per `min_ping_interval` while streams are open, and one per two hours otherwise.
+    /// Sending HEADERS or DATA clears the strikes. Returns false after more than two strikes.
     fn peer_ping(&mut self, now: Duration, config: &Config, streams: usize) -> bool {
         let before = self.last_peer_ping.replace(now);
         if std::mem::take(&mut self.sent) {
@@ -72,14 +72,14 @@ impl Keepalive {
     }
 }
 
-/// How far a graceful end is.
+/// The progress of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     /// Not begun.
     None,
-    /// The client is asked to open no more streams; those on their way are still served.
+    /// The first GOAWAY was sent. Streams that are already in flight are still served.
     Announced,
-    /// Streams after the last one are ignored.
+    /// The final GOAWAY was sent. New streams are ignored.
     Final,
 }
 
@@ -90,7 +90,7 @@ impl Shutdown {
 }
 
 impl Connection {
-    /// The server's SETTINGS and the connection window.
+    /// Writes the server's SETTINGS and its initial connection window update.
     pub(super) fn announce(&mut self) {
         let buffer = self.output.buffer();
         settings::announce(
@@ -106,7 +106,7 @@ impl Connection {
         }
     }
 
-    /// Takes a stream out of all books.
+    /// Removes a stream and releases everything that is accounted to it.
     #[inline]
     pub(super) fn retire(&mut self, handle: StreamHandle, ending: Ending) {
         let Some(stream) = self.streams.remove(handle) else {
@@ -120,10 +120,10 @@ impl Connection {
         }
     }
 
-    /// To be called about once a second: ends connections that do not get on, and pings silent clients.
+    /// Checks the timeouts and pings an idle client. Call it about once a second.
     ///
     /// # Errors
-    /// The connection is over: no handshake in time, a header block that takes too long, or no answer to a ping.
+    /// The connection is closed because the handshake, a header block or a keepalive ping timed out.
     pub fn tick(&mut self, now: Duration) -> Result<(), ConnectionError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
@@ -167,7 +167,7 @@ impl Connection {
         }
     }
 
-    /// Notes since when data waits for the client without any of it getting on.
+    /// Tracks since when output has been waiting for the client without any progress.
     fn track_stall(&mut self, now: Duration) {
         let waiting = self.scheduler.has_waiters() || !self.output.is_empty();
         let progress = self.scheduler.progress();
@@ -178,8 +178,9 @@ impl Connection {
         };
     }
 
-    /// Since when responses wait for a client that opens no window or does not read, as seen by [`Connection::tick`]. The
-    /// memory here is bounded all the same; the host decides by what it holds for those responses how long it waits.
+    /// Since when responses have been waiting for a client that opens no window or does not read, as observed by
+    /// [`Connection::tick`]. This crate's memory stays bounded regardless. The host decides how long to wait, based on the memory
+    /// that it holds for those responses.
     pub fn stalled_since(&self) -> Option<Duration> {
         self.keepalive.stalled.map(|(since, _)| since)
     }
@@ -215,9 +216,9 @@ impl Connection {
         Err(ConnectionError::enhance_your_calm("too_many_pings"))
     }
 
-    /// Begins a graceful end: the client is told to open no more streams. Streams that it opened before it knew are still
-    /// served; once it has answered a ping (or the host, tired of waiting, calls [`Connection::finish_shutdown`]), later
-    /// ones are ignored.
+    /// Starts a graceful shutdown by telling the client to open no more streams. Streams that are already in flight are still
+    /// served. Later ones are ignored once the client has acknowledged a ping, or once the host calls
+    /// [`Connection::finish_shutdown`].
     pub fn shut_down(&mut self) {
         if self.error.is_none() && self.shutdown == Shutdown::None {
             self.shutdown = Shutdown::Announced;
@@ -226,7 +227,7 @@ impl Connection {
         }
     }
 
-    /// The second step of a graceful end: streams after the last one seen are ignored.
+    /// Sends the final GOAWAY of a graceful shutdown. Streams after the last one seen are ignored.
     pub fn finish_shutdown(&mut self) {
         if self.error.is_none() && self.shutdown != Shutdown::Final {
             self.shutdown = Shutdown::Final;
@@ -234,12 +235,12 @@ impl Connection {
         }
     }
 
-    /// Whether a graceful end is complete: once the output is written, the socket can be closed.
+    /// Whether a graceful shutdown is complete, so that the socket can be closed once the output is written.
     pub fn is_drained(&self) -> bool {
         self.shutdown.is_final() && self.streams.len() == 0
     }
 
-    /// Ends the connection at once with GOAWAY; all streams are gone.
+    /// Closes the connection immediately with GOAWAY, and drops all streams.
     pub fn close(&mut self, code: ErrorCode, reason: &'static str) -> ConnectionError {
         match &self.error {
             Some(error) => error.clone(),

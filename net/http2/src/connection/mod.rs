@@ -1,4 +1,4 @@
-//! One connection: what it is told, what it tells, and its state.
+//! The connection state machine, its configuration and its events.
 
 mod control;
 mod data;
@@ -25,7 +25,7 @@ use receive::Phase;
 use scheduler::Scheduler;
 use std::{ops::Range, rc::Rc, time::Duration};
 
-/// What a host may choose; the limits that are the same for everybody are in [`limits`](crate::limits).
+/// The settings that a host may choose. The fixed limits are in [`limits`](crate::limits).
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Streams that a client may have open at once; more are refused with REFUSED_STREAM. Each costs about 100 bytes here.
@@ -37,15 +37,15 @@ pub struct Config {
     /// Bytes of request heads that the open streams may hold; beyond it streams are refused. Heads that repeat an earlier
     /// one do not count.
     pub held_head_bytes: usize,
-    /// Pings of the client that come faster than this are a violation (etcd: 5 s).
+    /// Client pings at shorter intervals violate the ping policy (etcd: 5 s).
     pub min_ping_interval: Duration,
     /// Whether the client may ping at that rate without an open stream (etcd: no).
     pub permit_ping_without_stream: bool,
-    /// After this long without a byte from the client it is pinged; [`Duration::MAX`] for never.
+    /// The client is pinged after being idle for this long; [`Duration::MAX`] disables that.
     pub keepalive_time: Duration,
-    /// After this long without an answer to that ping the connection is dead.
+    /// The connection is closed if that ping is not acknowledged within this time.
     pub keepalive_timeout: Duration,
-    /// A client has to have sent its preface and SETTINGS within this time.
+    /// A client must send its preface and SETTINGS within this time.
     pub handshake_timeout: Duration,
 }
 
@@ -65,7 +65,7 @@ impl Default for Config {
     }
 }
 
-/// A range of the input that was given to [`Connection::receive`].
+/// A range of the input that was passed to [`Connection::receive`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
     start: u32,
@@ -87,70 +87,70 @@ impl Piece {
         (self.end - self.start) as usize
     }
 
-    /// Whether it holds nothing.
+    /// Whether the range is empty.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.start == self.end
     }
 }
 
-/// What a client did.
+/// An event for the host to handle.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A request; its stream is open.
     Request {
-        /// The stream, for the answer.
+        /// The stream on which to respond.
         stream: StreamHandle,
-        /// Its headers.
+        /// The request headers.
         head: Rc<RequestHead>,
-        /// The `grpc-timeout` as it came.
+        /// The unparsed `grpc-timeout` header.
         timeout: Option<Rc<Field>>,
         /// There is no body.
         end_stream: bool,
     },
-    /// Some of the body. The bytes are in the caller's input; they are not kept here.
+    /// A part of a request body. The bytes are in the caller's input and are not copied.
     Data {
         /// The stream.
         stream: StreamHandle,
-        /// Where in the input; may be empty at the end of the stream.
+        /// The position in the input. It may be empty at the end of the stream.
         piece: Piece,
         /// The body ends here.
         end_stream: bool,
     },
-    /// The stream is gone: reset by the client, or here because of a fault of the client. The handle is void.
+    /// The stream was reset, either by the client or because of a client error. The handle is no longer valid.
     Reset {
         /// The stream.
         stream: StreamHandle,
-        /// Why.
+        /// The error code of the reset.
         code: ErrorCode,
     },
-    /// It is the stream's turn: [`Connection::send_data`] will take something again. What is not used before the next
-    /// call of [`Connection::resume`] or [`Connection::receive`] goes to others.
+    /// The stream may send again with [`Connection::send_data`]. Capacity that it does not use before the next call of
+    /// [`Connection::resume`] or [`Connection::receive`] goes to other streams.
     WindowOpened {
         /// The stream.
         stream: StreamHandle,
     },
-    /// The answer to a [`Connection::ping`].
+    /// The acknowledgement of a [`Connection::ping`].
     Pong {
-        /// The bytes of that ping.
+        /// The payload of that ping.
         payload: [u8; 8],
     },
     /// The client will open no more streams.
     PeerGoAway {
-        /// Why.
+        /// The error code of its GOAWAY.
         code: ErrorCode,
     },
 }
 
-/// The stream is no longer open: it was answered, reset, or the connection is over. Nothing is left to be done for it.
+/// The stream is no longer open: its response is complete, it was reset, or the connection is closed. No cleanup is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream is no longer open")]
 pub struct StreamClosed;
 
 /// The server side of one HTTP/2 connection.
 ///
-/// See the [crate documentation](crate) for the cycle in which a host uses it. All times are durations since an origin of
-/// the host's choice, and must not run backwards.
+/// The [crate documentation](crate) describes how a host drives it. All times are durations since an origin of the host's choice,
+/// and must be monotonic.
 #[derive(Debug)]
 pub struct Connection {
     config: Config,
@@ -161,7 +161,7 @@ pub struct Connection {
     keepalive: Keepalive,
     shutdown: Shutdown,
 
-    /// A frame of which not all has arrived; never DATA.
+    /// An incomplete frame of any type except DATA.
     partial: Vec<u8>,
     incoming: Option<IncomingData>,
     pending_block: Option<PendingBlock>,
@@ -170,7 +170,7 @@ pub struct Connection {
 
     streams: Streams,
     ended: Ended,
-    /// The highest stream number seen.
+    /// The highest stream ID seen.
     last_stream: u32,
 
     receive_window: i64,
@@ -191,10 +191,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A connection that was accepted at `now`. The server's SETTINGS are in the output at once.
+    /// Creates a connection that was accepted at `now`, with the server's SETTINGS already in the output.
     ///
     /// # Panics
-    /// If a window of `config` is out of its range.
+    /// If a window in `config` is out of range.
     pub fn new(config: Config, now: Duration) -> Self {
         let windows = 65_535..=(1 << 31) - 1;
         assert!(
@@ -254,12 +254,12 @@ impl Connection {
         self.streams.get(stream).is_some()
     }
 
-    /// Why the connection is over, if it is.
+    /// Why the connection was closed, if it was.
     pub fn error(&self) -> Option<&ConnectionError> {
         self.error.as_ref()
     }
 
-    /// Whether the host should read more: not while the client leaves unread what it has caused.
+    /// Whether the host should read more input. False while too much output waits for the client.
     pub fn wants_input(&self) -> bool {
         self.error.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
     }

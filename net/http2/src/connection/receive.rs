@@ -1,4 +1,4 @@
-//! From bytes to frames.
+//! Parses input bytes into frames.
 
 use super::{Connection, Event};
 use crate::{
@@ -11,25 +11,25 @@ use std::time::Duration;
 /// A buffer for partial frames is kept up to this capacity.
 const KEPT_PARTIAL_BYTES: usize = 1_024;
 
-/// How far the handshake is.
+/// The progress of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// This many bytes of the preface have come.
+    /// This many bytes of the preface have arrived.
     Preface(usize),
-    /// The client's SETTINGS have to come next.
+    /// The next frame must be the client's SETTINGS.
     Settings,
-    /// Any frame may come.
+    /// The handshake is complete.
     Open,
 }
 
 impl Connection {
-    /// Takes all of `input` and appends to `events` what the client did.
+    /// Processes all of `input` and appends the resulting events to `events`.
     ///
-    /// Frames may be cut anywhere between calls. DATA is not copied: [`Event::Data`] holds ranges of `input`, so the host
-    /// handles the events before it reuses the buffer.
+    /// Frames may be split anywhere between calls. DATA is not copied: [`Event::Data`] holds ranges of `input`, so the host must
+    /// handle the events before it reuses the buffer.
     ///
     /// # Errors
-    /// The connection is over. Events before the fault are in `events`; the stream handles in them are void.
+    /// The connection is closed. `events` holds the events before the error, but their stream handles are no longer valid.
     ///
     /// # Panics
     /// If `input` is 4 GiB or longer.
@@ -92,7 +92,7 @@ impl Connection {
         Ok(taken)
     }
 
-    /// Takes the frame that begins at `at`, or what there is of it; returns where the next one begins.
+    /// Processes the frame that starts at `at`, or buffers it if it is incomplete. Returns the new position in `input`.
     fn take_frame(
         &mut self,
         input: &[u8],
@@ -121,7 +121,7 @@ impl Connection {
         }
     }
 
-    /// Continues a frame of which the beginning came before.
+    /// Continues a frame that started in earlier input.
     fn take_partial(
         &mut self,
         input: &[u8],
@@ -166,7 +166,7 @@ impl Connection {
         at + taken
     }
 
-    /// What can be said from the header alone.
+    /// The checks that need only the frame header.
     #[inline]
     fn check_frame(&mut self, frame: &FrameHeader) -> Result<(), ConnectionError> {
         if frame.length > MAX_FRAME_BYTES {
@@ -209,7 +209,7 @@ impl Connection {
         }
     }
 
-    /// Counts a frame that carries nothing.
+    /// Charges a frame without useful payload to the rate limit for control frames.
     #[inline]
     pub(super) fn spend_control(&mut self) -> Result<(), ConnectionError> {
         self.rate_limits

@@ -1,8 +1,8 @@
-//! Whose turn it is to send.
+//! Round-robin scheduling of the streams that wait to send.
 //!
-//! A stream that cannot send all it has is queued. When connection window or output room appears, the streams at the
-//! head of the queue get equal shares of it, reserved for the host's turn; what they do not use goes to the next. So a
-//! huge response takes turns with small ones, and a stream that never had to wait is only held up while others do.
+//! A stream that cannot send all its data is queued. When connection window or output space becomes available, the streams at the
+//! head of the queue get equal shares of it, reserved for the host's current turn. What they do not use goes to the next streams.
+//! So a huge response is interleaved with small ones, and a stream is delayed only while others are waiting.
 
 use super::{Connection, Event};
 use crate::{
@@ -11,11 +11,11 @@ use crate::{
 };
 use std::collections::VecDeque;
 
-/// The queue of streams that wait, and what is reserved for those whose turn it is.
+/// The queue of waiting streams, and the capacity reserved for those that were scheduled.
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
     queue: VecDeque<StreamHandle>,
-    /// Places in the queue whose streams have ended.
+    /// The number of queue entries whose streams have closed.
     vacated: usize,
     granted: Vec<StreamHandle>,
     reserved: usize,
@@ -24,7 +24,7 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// The window of a stream has changed: if the stream waits for that alone, it may queue now.
+    /// Queues a stream that was blocked only by its own window, if that is now open.
     #[inline]
     pub(super) fn window_changed(&mut self, handle: StreamHandle, stream: &mut Stream) {
         if stream.starved && stream.send_window > 0 {
@@ -41,7 +41,7 @@ impl Scheduler {
         }
     }
 
-    /// A stream has more than it may send.
+    /// Makes a stream wait, because it has more data than it may send.
     pub(super) fn wait(&mut self, handle: StreamHandle, stream: &mut Stream) {
         if stream.send_window > 0 {
             self.enqueue(handle, stream);
@@ -51,8 +51,8 @@ impl Scheduler {
         }
     }
 
-    /// A stream has ended and is no longer among `streams`. Its place in the queue is skipped when it comes up, or swept
-    /// when such places are the majority.
+    /// Accounts for a stream that was removed from `streams`. Its queue entry is skipped when it is reached, or purged once such
+    /// entries are the majority.
     #[inline]
     pub(super) fn leave(&mut self, stream: &Stream, streams: &Streams) {
         self.reserved -= stream.grant;
@@ -64,7 +64,7 @@ impl Scheduler {
         }
     }
 
-    /// What is reserved for a stream is settled: it has had its turn.
+    /// Ends a stream's reservation after its turn.
     #[inline]
     pub(super) fn release(&mut self, stream: &mut Stream) {
         self.reserved -= stream.grant;
@@ -81,7 +81,7 @@ impl Scheduler {
         self.starved > 0 || !self.is_idle()
     }
 
-    /// Counts something that got on.
+    /// Records that output was sent.
     #[inline]
     pub(super) fn note_progress(&mut self) {
         self.progress += 1;
@@ -93,9 +93,9 @@ impl Scheduler {
 }
 
 impl Connection {
-    /// Says whose turn it is: appends [`Event::WindowOpened`] for streams that had to wait and may send now.
+    /// Appends [`Event::WindowOpened`] for the waiting streams that may send now.
     ///
-    /// To be called after output was written, and again after the events were handled, until it says nothing.
+    /// Call it after output was written, and again after handling its events, until it appends none.
     #[inline]
     pub fn resume(&mut self, events: &mut Vec<Event>) {
         if !self.scheduler.granted.is_empty() {
@@ -106,7 +106,7 @@ impl Connection {
         }
     }
 
-    /// Takes back what was granted and not used.
+    /// Reclaims the grants that were not used.
     fn reclaim_grants(&mut self) {
         for handle in self.scheduler.granted.drain(..) {
             if let Some(stream) = self.streams.get_mut(handle) {
@@ -120,7 +120,7 @@ impl Connection {
         );
     }
 
-    /// Bytes that may be sent over all streams and are not reserved.
+    /// The unreserved bytes that all streams together may send.
     #[inline]
     pub(super) fn free_bytes(&self) -> usize {
         let window = usize::try_from(self.send_window).unwrap_or_default();
@@ -143,7 +143,7 @@ impl Connection {
             let window = usize::try_from(stream.send_window).unwrap_or_default();
             let grant = window.min(share).min(free);
             if grant == 0 {
-                // SETTINGS have taken the window away since it queued.
+                // SETTINGS have reduced the stream's window since it was queued.
                 self.scheduler.wait(handle, stream);
                 continue;
             }

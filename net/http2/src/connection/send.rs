@@ -1,4 +1,4 @@
-//! Responses.
+//! Sending responses.
 
 use super::{Connection, StreamClosed};
 use crate::{
@@ -12,21 +12,20 @@ use crate::{
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Larger DATA frames are not made, even for clients that take them, so that others get their turn.
+/// The size limit of DATA frames, even if the client accepts larger ones, so that streams are interleaved.
 const LARGEST_FRAME_BYTES: usize = 64 * 1024;
 
 impl Connection {
-    /// Answers a unary gRPC call in one go: headers, one message made of `message`'s slices, and status OK.
+    /// Sends a complete unary gRPC response: the headers, one message concatenated from `message`, and status OK.
     ///
-    /// Answers false, with nothing sent, if the message does not fit the windows, one frame, or the output at the moment:
-    /// then the host goes the longer way of [`Connection::send_headers_grpc`], [`Connection::send_data`] and
-    /// [`Connection::send_trailers`].
+    /// Returns false without sending anything if the message does not currently fit in the windows, in one frame or in the output.
+    /// The host must then use [`Connection::send_headers_grpc`], [`Connection::send_data`] and [`Connection::send_trailers`].
     ///
     /// # Errors
     /// The stream is no longer open.
     ///
     /// # Panics
-    /// If headers were sent on this stream.
+    /// If headers were already sent on this stream.
     pub fn respond_unary(
         &mut self,
         stream: StreamHandle,
@@ -57,8 +56,8 @@ impl Connection {
         Ok(true)
     }
 
-    /// Sends one gRPC message of a stream, with the headers before it if they are not sent yet. All or nothing, as
-    /// [`Connection::respond_unary`].
+    /// Sends one gRPC message, preceded by the headers if they are not sent yet. Like [`Connection::respond_unary`], it sends the
+    /// whole message or returns false.
     ///
     /// # Errors
     /// The stream is no longer open.
@@ -77,7 +76,7 @@ impl Connection {
         Ok(true)
     }
 
-    /// Takes the windows for a message, if it can go as one frame at once.
+    /// Charges a message to the windows, if it can be sent immediately as one frame.
     #[inline]
     fn reserve_message(
         &mut self,
@@ -113,7 +112,7 @@ impl Connection {
         Ok(capacity)
     }
 
-    /// What connection window and output room leave to this stream at the moment.
+    /// The bytes of connection window and output space that this stream may use now.
     #[inline]
     fn share(&self, entry: &Stream) -> usize {
         if entry.grant == 0 && !self.scheduler.is_idle() {
@@ -133,7 +132,7 @@ impl Connection {
         debug_assert!(entry.send_window >= 0 && self.send_window >= 0);
     }
 
-    /// Notes that `frames` of HEADERS and DATA were written.
+    /// Records that `frames` HEADERS or DATA frames were written.
     #[inline]
     fn sent(&mut self, frames: u32) {
         self.keepalive.sent = true;
@@ -141,8 +140,8 @@ impl Connection {
         self.rate_limits.control.earn(CONTROL_CREDIT * frames);
     }
 
-    /// This side has sent END_STREAM. A client that still has something to say is told that nobody listens (RFC 9113,
-    /// section 8.1).
+    /// Closes a stream after sending END_STREAM. If the request is not complete, RST_STREAM with NO_ERROR tells the client to stop
+    /// sending (RFC 9113, section 8.1).
     #[inline]
     fn finish_local(&mut self, stream: StreamHandle) {
         if self
@@ -205,9 +204,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends as much of `data` as windows and output take, off its front, and says how much that was. The rest stays with
-    /// the caller; [`Event::WindowOpened`](super::Event::WindowOpened) says when to go on. With `end_stream` the last byte
-    /// ends the response; an empty `data` then ends it alone.
+    /// Sends as much of `data` as the windows and the output allow, removes it from `data`, and returns its length.
+    /// [`Event::WindowOpened`](super::Event::WindowOpened) reports when the rest can be sent. With `end_stream`, the last byte ends
+    /// the response; if `data` is empty, an empty frame does.
     ///
     /// # Errors
     /// The stream is no longer open.
@@ -223,7 +222,7 @@ impl Connection {
         self.send_from(stream, data.len(), end_stream, |count| data.split_to(count))
     }
 
-    /// [`Connection::send_data`] for data in several pieces. Frames do not end where pieces end.
+    /// [`Connection::send_data`] for data in several pieces. A frame may span pieces.
     ///
     /// # Errors
     /// The stream is no longer open.
@@ -252,7 +251,7 @@ impl Connection {
         sent
     }
 
-    /// Sends what is allowed of `length` bytes. `take` gives up to the number of bytes it is asked for, off the front.
+    /// Sends as many of `length` bytes as are allowed. `take(n)` removes and returns up to `n` bytes from the front of the data.
     fn send_from(
         &mut self,
         stream: StreamHandle,
@@ -282,7 +281,7 @@ impl Connection {
         Ok(accepted)
     }
 
-    /// Writes `length` bytes as DATA frames; an empty one only if it ends the stream.
+    /// Writes `length` bytes as DATA frames. An empty frame is written only to end the stream.
     fn write_data(
         &mut self,
         id: u32,
@@ -315,8 +314,8 @@ impl Connection {
         }
     }
 
-    /// Ends a gRPC response with a status; the headers go with it if they are not sent yet. The text is percent-encoded
-    /// here. It does not wait for windows: data that the caller still holds is lost.
+    /// Ends a gRPC response with a status, including the response headers if they are not sent yet. `message` is percent-encoded
+    /// here. Trailers are not subject to flow control, so any data that the caller still holds can no longer be sent.
     ///
     /// # Errors
     /// The stream is no longer open.
@@ -348,7 +347,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes a header block of any length, in as many frames as the client's frame size demands.
+    /// Writes a header block of any length, with CONTINUATION frames if it exceeds the client's frame size.
     fn write_long_block(
         &mut self,
         id: u32,
@@ -377,7 +376,7 @@ impl Connection {
     }
 }
 
-/// Writes a header block that surely fits one frame.
+/// Writes a header block that is known to be shorter than 256 bytes.
 #[inline]
 fn write_block(buffer: &mut Vec<u8>, flags: u8, id: u32, encode: impl FnOnce(&mut Vec<u8>)) {
     let start = buffer.len();

@@ -1,7 +1,7 @@
-//! The headers that a server sends.
+//! The HPACK encoder for response headers.
 //!
-//! Two fields occur in nearly every gRPC response: `content-type: application/grpc` and `grpc-status: 0`. Each is put
-//! once into the client's dynamic table and costs one byte from then on; nothing else ever enters that table.
+//! Two fields occur in nearly every gRPC response: `content-type: application/grpc` and `grpc-status: 0`. Each is added once to the
+//! client's dynamic table and costs one byte from then on. No other field is ever added to that table.
 
 use super::{integer, static_table};
 
@@ -11,9 +11,9 @@ const STATUS_200: u8 = 0x88;
 const CONTENT_TYPE: usize = 31;
 /// First index of the dynamic table.
 const DYNAMIC: usize = static_table::ENTRIES.len() + 1;
-/// What both fields need in the client's table (RFC 7541, section 4.1).
+/// The table size that both fields need together (RFC 7541, section 4.1).
 const NEEDED_BYTES: u32 = (12 + 16 + 32) + (11 + 1 + 32);
-/// The size of the client's table that is used at most; also the size before any SETTINGS.
+/// The largest table size that the encoder uses, which is also the default before any SETTINGS.
 const USED_BYTES: u32 = 4_096;
 
 /// The two fields that go into the client's table.
@@ -26,11 +26,11 @@ enum IndexedField {
 /// The encoding half of a connection's header compression.
 #[derive(Debug)]
 pub(crate) struct ResponseEncoder {
-    /// The client's table as it follows from what was written, the newest first.
+    /// A mirror of the client's dynamic table, newest entry first.
     table: [Option<IndexedField>; 2],
-    /// Table size that is in force.
+    /// The current table size.
     capacity: u32,
-    /// A size change that the next block has to begin with: the smallest value since the last block, and the last.
+    /// A pending size update for the start of the next block: the smallest size since the last block, and the latest size.
     resize: Option<(u32, u32)>,
 }
 
@@ -43,7 +43,7 @@ impl ResponseEncoder {
         }
     }
 
-    /// The client has announced the size of its table.
+    /// Applies the client's SETTINGS_HEADER_TABLE_SIZE.
     pub(crate) fn set_peer_capacity(&mut self, announced: u32) {
         let capacity = announced.min(USED_BYTES);
         self.resize = match self.resize {
@@ -68,7 +68,8 @@ impl ResponseEncoder {
         self.indexed(IndexedField::StatusOk, into);
     }
 
-    /// `grpc-status` and, if there is one, `grpc-message` (already percent-encoded); after `grpc_headers` if `headers`.
+    /// `grpc-status` and, if it is not empty, `grpc-message` (already percent-encoded). If `headers` is set, the response headers
+    /// come first.
     pub(crate) fn grpc_status(
         &mut self,
         headers: bool,
@@ -114,7 +115,7 @@ impl ResponseEncoder {
         }
     }
 
-    /// RFC 7541, section 4.2: the smallest size in between, so that the client evicts, then the final one.
+    /// RFC 7541, section 4.2: signal the smallest intermediate size, so that the client evicts, and then the final size.
     #[cold]
     fn announce_resize(&mut self, into: &mut Vec<u8>) {
         let Some((lowest, last)) = self.resize.take() else {
@@ -138,7 +139,7 @@ impl ResponseEncoder {
         }
     }
 
-    /// Writes the field in full; to be remembered, if the client's table has room for both.
+    /// Writes the field as a literal, with incremental indexing if the client's table can hold both fields.
     #[cold]
     fn introduce(&mut self, field: IndexedField, into: &mut Vec<u8>) {
         let remember = self.capacity >= NEEDED_BYTES;
@@ -160,14 +161,14 @@ impl ResponseEncoder {
     }
 }
 
-/// A literal that is not to be remembered.
+/// A literal without indexing.
 fn literal(name: &[u8], value: &[u8], into: &mut Vec<u8>) {
     into.push(0);
     string(name, into);
     string(value, into);
 }
 
-/// A literal that is not to be remembered, with a name of the static table.
+/// A literal without indexing, whose name is in the static table.
 fn indexed_name(index: usize, value: &[u8], into: &mut Vec<u8>) {
     integer::encode(index, 4, 0, into);
     string(value, into);

@@ -1,4 +1,4 @@
-//! HPACK as a whole: examples of RFC 7541, and random headers against other encoders and decoders.
+//! HPACK tests: the examples of RFC 7541, and random headers checked against another implementation.
 
 use super::*;
 use crate::{field::Field, limits::HEADER_TABLE_BYTES};
@@ -77,7 +77,7 @@ fn requests_of_the_rfc() {
 #[test]
 fn the_table_evicts_the_oldest() {
     let mut decoder = Decoder::new();
-    // Room for two fields of 40 bytes.
+    // Capacity for two fields of 40 bytes.
     let mut block = vec![0x3f, 80 - 31];
     for name in [b'a', b'b', b'c'] {
         block.extend([0x40, 1, name, 7]);
@@ -87,7 +87,7 @@ fn the_table_evicts_the_oldest() {
     let both = decode(&mut decoder, &[0xbe, 0xbf]).unwrap();
     assert_eq!(both, owned(&[("c", "ccccccc"), ("b", "bbbbbbb")]));
     assert_eq!(decode(&mut decoder, &[0xc0]), Err(HpackError::BadIndex));
-    // One that is larger than the table empties it.
+    // A field larger than the table empties it.
     let mut block = vec![0x40, 1, b'd', 60];
     block.extend([b'd'; 60]);
     assert_eq!(decode(&mut decoder, &block).unwrap().len(), 1);
@@ -161,7 +161,7 @@ fn table_sizes_are_checked() {
     );
 }
 
-/// Any header, drawn from few so that they repeat.
+/// A random header, drawn from a small set so that headers repeat.
 fn field() -> impl Strategy<Value = (Vec<u8>, Vec<u8>, u8)> {
     let name = prop_oneof![
         3 => prop::sample::select(&static_table::ENTRIES[..]).prop_map(|entry| entry.0.into()),
@@ -187,7 +187,7 @@ fn field() -> impl Strategy<Value = (Vec<u8>, Vec<u8>, u8)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// What another implementation encodes is decoded, over many blocks and size changes.
+    /// The output of another encoder is decoded correctly, across many blocks and table size changes.
     #[test]
     fn blocks_of_another_encoder(
         blocks in prop::collection::vec((prop::collection::vec(field(), 0..12), any::<u16>()), 1..30),
@@ -211,7 +211,7 @@ proptest! {
         }
     }
 
-    /// What is encoded for clients, another implementation decodes, while the client changes its table size.
+    /// Another decoder understands the encoded responses while the client changes its table size.
     #[test]
     fn responses_for_another_decoder(steps in prop::collection::vec((0..6, 0..5_000_u32), 1..60)) {
         let mut encoder = ResponseEncoder::new();
@@ -266,7 +266,7 @@ proptest! {
         }
     }
 
-    /// Nothing that a client sends makes the decoder panic or hold more than its table.
+    /// No input makes the decoder panic or exceed its table size.
     #[test]
     fn any_bytes(blocks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..20)) {
         let mut decoder = Decoder::new();

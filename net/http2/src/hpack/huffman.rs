@@ -1,7 +1,7 @@
 //! The Huffman code of RFC 7541, Appendix B.
 //!
-//! The code is canonical: codes of one length are consecutive, in the order of their symbols, and follow those of the
-//! length before. So the lengths alone define it, and all tables are computed from them at compile time.
+//! The code is canonical: codes of the same length are consecutive in symbol order, and follow those of the next shorter length. So
+//! the lengths alone define it, and all tables are computed from them at compile time.
 
 use super::HpackError;
 
@@ -24,10 +24,10 @@ const LENGTHS: [u8; 257] = [
 
 const END_OF_STRING: u16 = 256;
 
-/// Codes up to this length are found in one step; all printable ASCII but a few is shorter.
+/// Codes up to this length are decoded with one table lookup. That covers almost all printable ASCII.
 const DIRECT_BITS: u32 = 10;
 
-/// A code: its symbol, and its length (0: no code of up to [`DIRECT_BITS`] bits begins so).
+/// An entry of the direct lookup table. A length of 0 means that the code is longer than [`DIRECT_BITS`].
 #[derive(Clone, Copy)]
 struct Code {
     symbol: u8,
@@ -37,7 +37,7 @@ struct Code {
 /// The longer codes of one length, left-aligned in 32 bits.
 #[derive(Clone, Copy)]
 struct Length {
-    /// The first value beyond the codes of this and of all shorter lengths; they cover the values without a gap.
+    /// The first value beyond the codes of this and all shorter lengths, which together cover a contiguous range.
     end: u64,
     /// The first code of this length.
     first: u32,
@@ -127,7 +127,7 @@ struct Bits<'a> {
 }
 
 impl Bits<'_> {
-    /// Fills up to at least 32 bits, if the input has them.
+    /// Buffers at least 32 bits, if the input has that many.
     #[inline]
     fn refill(&mut self) {
         if self.count >= 32 {
@@ -146,13 +146,13 @@ impl Bits<'_> {
         }
     }
 
-    /// RFC 7541, section 5.2: less than one byte of the most significant bits of end-of-string, which are ones.
+    /// RFC 7541, section 5.2: padding is fewer than eight bits, all of them ones.
     fn is_padding(&self) -> bool {
         self.count < 8 && self.value == !(u64::MAX >> self.count)
     }
 }
 
-/// Appends the decoded text of `input` to `into`, at most 8/5 of its length.
+/// Decodes `input` and appends it to `into`. The output is at most 8/5 of the input's length.
 pub(crate) fn decode(input: &[u8], into: &mut Vec<u8>) -> Result<(), HpackError> {
     into.reserve(input.len() * 8 / 5);
     let mut bits = Bits {

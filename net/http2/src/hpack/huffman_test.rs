@@ -1,6 +1,6 @@
 use super::*;
 
-/// The code of a symbol, from its definition: counted up over lengths and symbols.
+/// Computes the code of a symbol from the definition of a canonical Huffman code.
 fn code_of(symbol: u16) -> (u32, u32) {
     let mut code = 0_u32;
     let mut length = 0;

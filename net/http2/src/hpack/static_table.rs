@@ -78,7 +78,7 @@ thread_local! {
         .collect();
 }
 
-/// The entries, made once per thread.
+/// The entries, created once per thread.
 pub(crate) fn fields() -> StaticFields {
     FIELDS.with(Rc::clone)
 }

@@ -1,4 +1,4 @@
-//! Random numbers from a seed, the same on every machine.
+//! A seeded random number generator that gives the same results on every machine.
 #![allow(
     dead_code,
     unreachable_pub,

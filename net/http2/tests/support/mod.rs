@@ -1,4 +1,4 @@
-//! A client made of raw frames, for tests that say byte by byte what arrives.
+//! A test client that sends raw frames, for byte-exact control of the server's input.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -61,7 +61,7 @@ pub fn setting(name: u16, value: u32) -> Vec<u8> {
     [&name.to_be_bytes()[..], &value.to_be_bytes()].concat()
 }
 
-/// A header block of literals that are not remembered.
+/// A header block of literals without indexing.
 pub fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in fields {
@@ -114,7 +114,7 @@ pub struct Client {
     pub connection: Connection,
     pub now: Duration,
     pub events: Vec<Event>,
-    /// Everything that was ever passed to `receive` in the last call.
+    /// The input of the last `receive` call.
     pub input: Vec<u8>,
 }
 
@@ -130,7 +130,7 @@ impl Client {
         }
     }
 
-    /// A connection after the handshake, its output taken.
+    /// A connection after the handshake, with its output drained.
     pub fn with(config: Config, settings: &[(u16, u32)]) -> Client {
         let mut client = Client::mute(config);
         let settings: Vec<u8> = settings
@@ -154,13 +154,13 @@ impl Client {
             .receive(self.now, &self.input, &mut self.events)
     }
 
-    /// Sends and takes the events.
+    /// Sends valid input and returns the events.
     pub fn ok(&mut self, bytes: &[u8]) -> Vec<Event> {
         self.send(bytes).unwrap();
         std::mem::take(&mut self.events)
     }
 
-    /// Sends what must end the connection; returns the code and takes the events.
+    /// Sends input that must close the connection. Returns the error code and clears the events.
     pub fn dies(&mut self, bytes: &[u8]) -> ErrorCode {
         let error = self.send(bytes).unwrap_err();
         let frames = self.output();
@@ -177,7 +177,7 @@ impl Client {
         error.code
     }
 
-    /// Sends what must reset a stream, and nothing else; returns the code.
+    /// Sends input that must cause exactly one stream reset. Returns the error code.
     pub fn resets(&mut self, bytes: &[u8]) -> ErrorCode {
         self.send(bytes).unwrap();
         let frames: Vec<Frame> = self
@@ -249,7 +249,7 @@ pub fn parse(mut bytes: &[u8]) -> Vec<Frame> {
     frames
 }
 
-/// Bytes of DATA in `frames`, prefix and all.
+/// The concatenated DATA payloads of `frames`, including message prefixes.
 pub fn body(frames: &[Frame]) -> Vec<u8> {
     let data = frames.iter().filter(|frame| frame.kind == DATA);
     data.flat_map(|frame| frame.payload.clone()).collect()

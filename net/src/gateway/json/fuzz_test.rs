@@ -1,4 +1,4 @@
-//! Arbitrary bytes as JSON requests, and as answers.
+//! Arbitrary bytes as JSON requests and as protobuf responses.
 
 use super::{Progress, Scanner, to_json, to_protobuf};
 use crate::fuzz;

@@ -1,4 +1,4 @@
-//! Translations beside prost's own encoding, and what is refused with which words.
+//! Compares the JSON conversion with prost's encoding, and checks the error messages.
 
 use super::{JsonWriter, Progress, Scanner, to_json, to_protobuf};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use reeve_api::{
     schema,
 };
 
-/// What Go's two parsers make of a text: first `encoding/json`, then `protojson`.
+/// Parses `text` in the same two passes as Go: first `encoding/json`, then `protojson`.
 fn read<M: Message + Default>(
     text: &str,
     descriptor: &'static schema::Message,
@@ -88,7 +88,7 @@ fn nested_messages_get_their_lengths() {
     };
     let descriptor = &schema::ETCDSERVERPB_TXNREQUEST;
     assert_eq!(read(text, descriptor), Ok(expected.clone()));
-    // Nor are the bytes more than they have to be.
+    // The encoding is also minimal.
     let bytes = to_protobuf(text.as_bytes(), descriptor).unwrap();
     assert_eq!(bytes.len(), expected.encoded_len());
     let filters = r#"{"create_request":{"filters":["NOPUT",1,"UNKNOWN"],"watch_id":"-1"}}"#;
@@ -212,7 +212,7 @@ fn responses_are_written_whole_and_in_pieces() {
     );
     let text = |text: Vec<u8>| String::from_utf8(text).unwrap();
     assert_eq!(text(to_json(&message, descriptor).unwrap()), expected);
-    // The server writes some answers with the header behind the rest.
+    // The server encodes some responses with the header last.
     let (header, rest) = message.split_at(message[1] as usize + 2);
     let turned = [rest, header].concat();
     assert_eq!(text(to_json(&turned, descriptor).unwrap()), expected);

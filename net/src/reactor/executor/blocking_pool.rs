@@ -1,4 +1,4 @@
-//! Threads that do what may block, in place of an executor.
+//! A thread pool that runs blocking work for an executor.
 
 use crate::thread_reply::ThreadReply;
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use std::thread::Builder;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// They begin when they are needed, and end with the executor.
+/// Threads start on demand and exit with the executor.
 pub(super) struct BlockingPool {
     shared: Arc<Shared>,
     limit: usize,
@@ -39,7 +39,7 @@ impl BlockingPool {
         }
     }
 
-    /// Has one of them do this. It is done even if nobody waits for it any more.
+    /// Runs `work` on a pool thread. It runs even if the returned future is dropped.
     pub(super) fn spawn<T, W>(&self, work: W) -> impl Future<Output = T> + use<T, W>
     where
         T: Send + 'static,
@@ -53,7 +53,7 @@ impl BlockingPool {
         async move {
             match reply.wait().await {
                 Ok(done) => done,
-                // A panic of this thread, too: what ends the process looks at those of reactors.
+                // Propagate the panic, because only a panic on a reactor thread aborts the process.
                 Err(_) => panic!("a blocking task of this reactor has panicked"),
             }
         }
@@ -70,7 +70,7 @@ impl BlockingPool {
             let thread = Builder::new().name("blocking".to_owned());
             match thread.spawn(move || shared.serve()) {
                 Ok(_) => self.started.set(self.started.get() + 1),
-                // Better late than never.
+                // No thread can be started, so block the reactor rather than never run the work.
                 Err(_) if self.started.get() == 0 => self.shared.serve_once(),
                 Err(_) => {}
             }
@@ -109,14 +109,14 @@ impl Shared {
 }
 
 impl Drop for BlockingPool {
-    /// What one of them does at this moment may take any time.
+    /// Does not join the threads, because their current work may block indefinitely.
     fn drop(&mut self) {
         guard(&self.shared.queue).is_stopped = true;
         self.shared.work.notify_all();
     }
 }
 
-/// What a lock guards. It is never left half changed.
+/// Locks a mutex and ignores poisoning, since a panic cannot leave the data inconsistent.
 fn guard<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }

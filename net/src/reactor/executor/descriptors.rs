@@ -1,8 +1,7 @@
-//! Waiting for descriptors.
+//! Waiting for file descriptors with level-triggered epoll.
 //!
-//! The kernel is asked to tell of a descriptor as long as it is ready, and a task that has been woken usually reads all there is
-//! and waits again: so what was asked for stays, and costs no further call. If the next look tells of something that nobody
-//! waits for, the kernel is asked not to.
+//! A woken task usually reads all available data and then waits again, so its interest stays registered, which saves `epoll_ctl`
+//! calls. The interest is removed when a later poll reports an event that no task waits for.
 
 use super::remote::Remote;
 use nix::errno::Errno;
@@ -16,16 +15,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What one look can tell of.
+/// The maximum number of events per `epoll_wait`.
 const MAX_EVENTS: usize = 1024;
 
-/// The data of the events of the bell.
+/// The epoll token of the eventfd that other threads use to wake the executor.
 const WAKE_TOKEN: u64 = u64::MAX;
 
-/// What ends every wait: the one who waits finds out by reading or writing.
+/// Events that wake both readers and writers, which then get the error from their next read or write.
 const ERROR_EVENTS: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
 
-/// What is waited for.
+/// The direction that a task waits for.
 #[derive(Clone, Copy)]
 enum Readiness {
     Readable,
@@ -44,13 +43,13 @@ struct Slots {
     free: Vec<usize>,
 }
 
-/// A descriptor that may be waited for, or room for one.
+/// The state of one watched descriptor, or a vacant slot.
 #[derive(Default)]
 struct Slot {
     descriptor: Option<Rc<dyn AsFd>>,
-    /// Counts the descriptors that were here, so that nobody is told of another one.
+    /// Incremented when the slot is freed, so that stale events do not reach its next descriptor.
     generation: u32,
-    /// What the kernel tells of; `None` if it does not know the descriptor.
+    /// The events registered with epoll; `None` if the descriptor is not registered.
     interest: Option<EpollFlags>,
     readable: Waiting,
     writable: Waiting,
@@ -59,7 +58,7 @@ struct Slot {
 #[derive(Default)]
 struct Waiting {
     wakers: Vec<Waker>,
-    /// How often it has become ready.
+    /// The number of times that the descriptor has become ready.
     times: u64,
 }
 
@@ -71,7 +70,7 @@ impl Slot {
         }
     }
 
-    /// Has the kernel tell of this from now on; of nothing if it is empty.
+    /// Registers interest in `wanted`, or removes the descriptor from epoll if that is empty.
     fn set_interest(&mut self, epoll: &Epoll, index: usize, wanted: EpollFlags) -> io::Result<()> {
         let Some(descriptor) = &self.descriptor else {
             return Ok(());
@@ -80,7 +79,7 @@ impl Slot {
         let mut event = EpollEvent::new(wanted, data(index, self.generation));
         match self.interest {
             Some(interest) if interest == wanted => return Ok(()),
-            // Even when asked for nothing, the kernel would go on to tell of errors.
+            // epoll reports errors and hangups even with an empty interest set.
             Some(_) if wanted.is_empty() => {
                 self.interest = None;
                 epoll.delete(descriptor)?;
@@ -94,7 +93,7 @@ impl Slot {
         Ok(())
     }
 
-    /// Takes in what the kernel tells of; who is to be woken goes into `woken`.
+    /// Handles an epoll event, and moves the wakers of the affected tasks to `woken`.
     fn handle_event(
         &mut self,
         epoll: &Epoll,
@@ -115,7 +114,7 @@ impl Slot {
                 woken.append(&mut waiting.wakers);
             }
         }
-        // Fails only if the descriptor is unknown to it, and then it is silent anyway.
+        // Fails only if the descriptor is not registered, and then it causes no events anyway.
         let _ = self.set_interest(epoll, index, wanted);
     }
 }
@@ -139,11 +138,11 @@ impl Descriptors {
         })
     }
 
-    /// Wakes those whose descriptors are ready. Waits for so long if none is; `None` is for ever.
+    /// Wakes the tasks whose descriptors are ready. Blocks for up to `max_wait` if there are none; `None` means no limit.
     pub(super) fn poll_events(&self, max_wait: Option<Duration>) {
         let timeout = match max_wait {
             None => EpollTimeout::NONE,
-            // Rounded up: to wake too early would be in vain.
+            // Round up, because an early wakeup would be wasted.
             Some(max_wait) => {
                 let milliseconds = max_wait.as_nanos().div_ceil(1_000_000);
                 u16::try_from(milliseconds).unwrap_or(u16::MAX).into()
@@ -173,7 +172,7 @@ impl Descriptors {
         woken.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether it has become ready since `seen`, the number of times that it was before; if not, the task is woken when it is.
+    /// Ready if the descriptor has become ready since the count in `seen` was recorded. Otherwise registers the task's waker.
     fn poll(
         &self,
         index: usize,
@@ -217,7 +216,7 @@ impl Descriptors {
         let Some(slot) = slots.all.get_mut(index) else {
             return;
         };
-        // It may live on as a copy, of which nobody here wants to hear.
+        // Closing is not enough: epoll keeps reporting events while a duplicate of the descriptor is open.
         let _ = slot.set_interest(&self.epoll, index, EpollFlags::empty());
         let empty = Slot {
             generation: slot.generation.wrapping_add(1),
@@ -226,11 +225,11 @@ impl Descriptors {
         let before = std::mem::replace(slot, empty);
         slots.free.push(index);
         drop(slots);
-        // To free a task may free others, which watch descriptors, too.
+        // Dropping a waker may drop tasks that deregister their own descriptors, so the borrow must end first.
         drop(before);
     }
 
-    /// Descriptors of which the kernel tells.
+    /// The number of descriptors registered with epoll.
     #[cfg(test)]
     pub(super) fn known(&self) -> usize {
         let slots = self.slots.borrow();
@@ -252,7 +251,7 @@ impl Descriptors {
     }
 }
 
-/// A descriptor that tasks of this thread can wait for. It has to be in non-blocking mode.
+/// A descriptor that tasks of this thread can wait for. It must be in non-blocking mode.
 pub(crate) struct Watched<T> {
     descriptor: Rc<T>,
     slot: usize,
@@ -278,12 +277,12 @@ impl<T> Watched<T> {
         &self.descriptor
     }
 
-    /// Waits until a read has something to say.
+    /// Waits until the descriptor is readable.
     pub(crate) fn readable(&self) -> impl Future<Output = io::Result<()>> {
         self.ready(Readiness::Readable)
     }
 
-    /// Waits until a write has room.
+    /// Waits until the descriptor is writable.
     pub(crate) fn writable(&self) -> impl Future<Output = io::Result<()>> {
         self.ready(Readiness::Writable)
     }

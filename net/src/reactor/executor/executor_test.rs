@@ -1,4 +1,4 @@
-//! What tasks can rely on. What they have of several reactors stands in `reactor_test`.
+//! Tests of a single executor. Those with several reactors are in `reactor_test`.
 
 use super::*;
 use futures_lite::FutureExt;
@@ -34,7 +34,7 @@ fn unread_data_is_reported_again() {
         near.write_all(b"ab").unwrap();
         for expected in *b"ab" {
             far.readable().await.unwrap();
-            // It is told of while nobody waits.
+            // The event is reported while no task waits for it.
             sleep(DELAY).await;
             assert_eq!(read(&far), Some(expected));
         }
@@ -63,7 +63,7 @@ fn a_descriptor_without_waiters_leaves_epoll() {
         assert_eq!(known(), 2);
         near.write_all(b"a").unwrap();
         drop(broken);
-        // The first look wakes those who have waited, though they have gone; the next finds nobody.
+        // The first poll wakes the stale wakers. The next one finds no waiter and deregisters the descriptor.
         for _ in 0..3 {
             sleep(DELAY).await;
         }
@@ -86,7 +86,7 @@ fn timers_fire_in_deadline_order() {
             };
             spawn(wait)
         });
-        // One that was given up wakes nobody.
+        // A cancelled timer wakes no task.
         assert!(poll_once(sleep(DELAY)).await.is_none());
         for wait in waits {
             wait.await;
@@ -115,7 +115,7 @@ fn tasks_end_with_their_executor() {
         sleep(DELAY).await;
     });
     assert_eq!(Rc::strong_count(&held), 2, "one is kept by its waker");
-    // Its thread alone could free it, but has ended with it: whoever wakes it elsewhere does no harm.
+    // Only the executor's thread could drop the task, and it has exited. Waking the task from another thread must be harmless.
     let wakers: Vec<Waker> = woken.try_iter().collect();
     let elsewhere = std::thread::spawn(move || wakers.into_iter().for_each(Waker::wake));
     elsewhere.join().unwrap();

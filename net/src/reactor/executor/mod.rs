@@ -1,8 +1,8 @@
-//! The executor: it gives the tasks of one thread their turns, and asks epoll what has arrived for them.
+//! A single-threaded executor on epoll.
 //!
-//! It sees what has arrived and which waits are over, then gives each task that is ready its turn, those too that become ready
-//! meanwhile, until nothing is or [`TIME_SLICE`] has passed. So much is done for each look at the sockets, and each of them writes
-//! once.
+//! Each turn polls for I/O events and expired timers, then runs the ready tasks, including those that become ready meanwhile, until
+//! none is left or [`TIME_SLICE`] has passed. This batches the work per `epoll_wait`, and each connection writes to its socket once
+//! per turn.
 
 mod blocking_pool;
 mod descriptors;
@@ -33,7 +33,7 @@ pub(crate) use self::task::Background;
 pub use self::task::{Detached, Task, spawn};
 pub use self::timers::sleep;
 
-/// Work between two looks at what has arrived.
+/// How long tasks run between two polls for events.
 const TIME_SLICE: Duration = Duration::from_micros(500);
 
 /// A reactor that has not polled its sockets for this long is overdue.
@@ -45,18 +45,18 @@ const MAX_BULK_SLICE: Duration = Duration::from_millis(4);
 thread_local! {
     /// The executor that runs on this thread.
     static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
-    /// Its number; 0 if there is none. Readable until the thread is gone.
+    /// The ID of that executor, or 0 if there is none. It has no destructor, so it stays readable during thread exit.
     static EXECUTOR_ID: Cell<u64> = const { Cell::new(0) };
 }
 
-/// What the tasks of an executor see of it.
+/// The executor state that its tasks can access.
 struct Local {
     remote: Arc<Remote>,
     queues: RunQueues,
     timers: Rc<Timers>,
     descriptors: Rc<Descriptors>,
     blocking_pool: BlockingPool,
-    /// When the spell began that goes on.
+    /// The start of the current time slice.
     begun: Cell<Instant>,
     /// The running task has asked to continue as bulk work.
     yields_to_requests: Cell<bool>,
@@ -65,7 +65,7 @@ struct Local {
 /// The executor of this thread.
 ///
 /// # Panics
-/// If there is none: a task was begun, or something waited for, outside of the reactors.
+/// If there is none, which means that a task was spawned or awaited I/O outside a reactor.
 fn current() -> Rc<Local> {
     let current = CURRENT.with_borrow(Clone::clone);
     let Some(current) = current else {
@@ -74,14 +74,14 @@ fn current() -> Rc<Local> {
     current
 }
 
-/// An executor that is to run on the thread that has made it.
+/// An executor that runs on the thread that created it.
 pub(super) struct Executor(Rc<Local>);
 
 impl Executor {
-    /// One with so many threads for what may block.
+    /// Creates an executor with up to `blocking_threads` threads for blocking work.
     ///
     /// # Errors
-    /// No file descriptor is free.
+    /// No file descriptor is available.
     pub(super) fn new(blocking_threads: usize) -> io::Result<Self> {
         let remote = Remote::new()?;
         Ok(Executor(Rc::new(Local {
@@ -95,7 +95,7 @@ impl Executor {
         })))
     }
 
-    /// Runs until the future ends; what it has spawned ends with it.
+    /// Runs until `future` completes, then drops all remaining tasks.
     pub(super) fn run<T: 'static>(self, future: impl Future<Output = T> + 'static) -> T {
         let local = self.0;
         let _guard = EnterGuard::enter(&local);
@@ -112,7 +112,7 @@ impl Executor {
     }
 }
 
-/// This thread runs an executor, as long as this is there.
+/// Marks this thread as running an executor until it is dropped.
 struct EnterGuard(Rc<Local>);
 
 impl EnterGuard {
@@ -127,7 +127,7 @@ impl EnterGuard {
 impl Drop for EnterGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // What the tasks hold may be half changed. The process ends.
+            // Leak the tasks, because their state may be inconsistent. The process is about to abort.
             std::mem::forget(Rc::clone(&self.0));
         } else {
             self.0.end();
@@ -138,7 +138,7 @@ impl Drop for EnterGuard {
 }
 
 impl Local {
-    /// Sees what has arrived, and waits for it if there is nothing else to do.
+    /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready.
     fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
         let max_wait = if may_sleep {
@@ -153,11 +153,11 @@ impl Local {
             .take(|queue, task| self.queues.push(queue, task));
     }
 
-    /// Gives the tasks that are ready their turns.
+    /// Runs the ready tasks for one time slice.
     fn run_ready(&self) {
         let begun = Instant::now();
         self.begun.set(begun);
-        // Whoever was found by the last look has had his turn before the next one: it would find him again.
+        // Every task woken by the last poll must run before the next poll, which would otherwise report its event again.
         loop {
             let ready = self.queues.ready();
             for task in (0..ready).map_while(|_| self.queues.next()) {
@@ -186,7 +186,7 @@ impl Local {
         }
     }
 
-    /// Frees all tasks. What one of them frees may wake others, which are freed in turn.
+    /// Drops all tasks. Dropping one may wake others, so this repeats until none is left.
     fn end(&self) {
         loop {
             let mut tasks = self.queues.take_all();
@@ -200,7 +200,7 @@ impl Local {
     }
 }
 
-/// Begins a task of this thread.
+/// Spawns a task in `queue` on this thread's executor.
 fn spawn_in<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: QueueId,
@@ -212,7 +212,7 @@ fn spawn_in<T: 'static>(
     handle
 }
 
-/// A task is ready for another turn. On whichever thread that is found out, it runs on its own.
+/// Queues a woken task on its own executor. May be called from any thread.
 fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo) {
     if EXECUTOR_ID.get() != remote.number() {
         remote.push(queue, task);
@@ -231,7 +231,7 @@ fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo)
     });
 }
 
-/// Lets all others that are ready go first, and sees what has arrived if it is time.
+/// Lets all other ready tasks run first. The executor also polls for events if the time slice is over.
 pub async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|context| {
@@ -244,7 +244,7 @@ pub async fn yield_now() {
     .await;
 }
 
-/// The same, if others have waited for a while. For the end of each slice of long work, too.
+/// Yields if the current time slice is over. Long-running work should call this regularly.
 pub async fn yield_if_needed() {
     if current().begun.get().elapsed() >= TIME_SLICE {
         yield_now().await;
@@ -260,7 +260,7 @@ pub(crate) async fn yield_to_requests() {
     }
 }
 
-/// Whether the tasks have run for so long that work which can wait should.
+/// Whether the executor has not polled for so long that deferrable work should be postponed.
 pub(crate) fn is_overdue() -> bool {
     current().begun.get().elapsed() >= OVERDUE
 }
@@ -281,7 +281,7 @@ pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Outp
     .await
 }
 
-/// Has another thread do what may block.
+/// Runs blocking work on another thread.
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {

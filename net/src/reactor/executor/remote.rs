@@ -1,4 +1,4 @@
-//! The way of other threads into an executor: tasks that they have woken, and a bell for when it sleeps.
+//! Cross-thread wakeups: a queue for tasks woken by other threads, and an eventfd that interrupts `epoll_wait`.
 
 use super::run_queues::QueueId;
 use async_task::Runnable;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) struct Remote {
-    /// No other executor of the process has or had it. Not 0.
+    /// The executor's ID. It is unique within the process and never 0.
     number: u64,
     woken: Mutex<Woken>,
     is_asleep: AtomicBool,
@@ -37,7 +37,7 @@ impl Remote {
         self.number
     }
 
-    /// It rings for whoever watches its edges; nobody reads it.
+    /// The eventfd. It is registered as edge-triggered, so it never has to be read.
     pub(super) fn event_fd(&self) -> BorrowedFd<'_> {
         self.event_fd.as_fd()
     }
@@ -46,24 +46,24 @@ impl Remote {
         self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From another thread: this task is ready.
+    /// Queues a task that another thread has woken.
     pub(super) fn push(&self, queue: QueueId, task: Runnable) {
         let mut woken = self.lock();
         if woken.is_closed {
-            // Its thread alone could free it, and has ended.
+            // Leak the task: only its own thread may drop it, and that executor has stopped.
             std::mem::forget(task);
             return;
         }
         woken.tasks.push((queue, task));
         drop(woken);
         if self.is_asleep.swap(false, Ordering::AcqRel) {
-            // It would take centuries to fill the counter.
+            // Fails only if the counter overflows, which would take centuries.
             let _ = self.event_fd.write(1);
         }
     }
 
-    /// From now on the bell rings; false if something has come already. Whoever pushes afterwards has seen under the lock that
-    /// the executor is asleep.
+    /// Makes later pushes signal the eventfd. Returns false if a task is already queued. The lock guarantees that any later push
+    /// sees the flag.
     pub(super) fn prepare_sleep(&self) -> bool {
         self.is_asleep.store(true, Ordering::Release);
         self.lock().tasks.is_empty()
@@ -73,7 +73,7 @@ impl Remote {
         self.is_asleep.store(false, Ordering::Release);
     }
 
-    /// Takes what others have woken.
+    /// Removes the tasks that other threads have woken and passes them to `take`.
     pub(super) fn take(&self, mut take: impl FnMut(QueueId, Runnable)) {
         let tasks = std::mem::take(&mut self.lock().tasks);
         for (queue, task) in tasks {
@@ -81,7 +81,7 @@ impl Remote {
         }
     }
 
-    /// The executor has ended.
+    /// Marks the executor as stopped and drops the queued tasks.
     pub(super) fn close(&self) {
         let mut woken = self.lock();
         woken.is_closed = true;

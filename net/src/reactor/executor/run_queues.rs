@@ -1,20 +1,20 @@
-//! The queues of tasks that are ready for a turn.
+//! The executor's run queues: foreground, bulk and background.
 
 use async_task::Runnable;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Which queue a task belongs to.
+/// Identifies the run queue of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueueId(usize);
 
 impl QueueId {
-    /// That of all tasks which are not in the background.
+    /// The queue of all tasks that do not run in the background.
     pub(super) const FOREGROUND: QueueId = QueueId(0);
 }
 
-/// Time that a queue may save up while it has nothing to do.
+/// The most CPU time that an idle background queue can accumulate as credit.
 const MAX_BURST_CREDIT: Duration = Duration::from_millis(2);
 
 pub(super) struct RunQueues {
@@ -27,7 +27,7 @@ pub(super) struct RunQueues {
 struct Background {
     ready: VecDeque<Runnable>,
     thousandths: u32,
-    /// Nanoseconds that its tasks may take, or have taken too much.
+    /// The nanoseconds that its tasks may still run; negative if they have overrun.
     credit: i64,
 }
 
@@ -61,12 +61,12 @@ impl RunQueues {
         }
     }
 
-    /// How many tasks are ready that are not in the background.
+    /// The number of ready foreground tasks.
     pub(super) fn ready(&self) -> usize {
         self.foreground.borrow().len()
     }
 
-    /// The next task that is not in the background.
+    /// The next ready foreground task.
     pub(super) fn next(&self) -> Option<Runnable> {
         self.foreground.borrow_mut().pop_front()
     }
@@ -94,8 +94,8 @@ impl RunQueues {
         self.background.borrow_mut().get_mut(at).map(visit)
     }
 
-    /// Gives the queues in the background their part, after the others have worked for so long. If those have nothing to do, one
-    /// task of each has a turn, after which it is time to see what has arrived.
+    /// Gives each background queue its share of `others`, the time for which the foreground tasks have run. If no foreground task
+    /// is ready, runs one task per queue and then returns so that the executor can poll for events.
     pub(super) fn run_background(&self, others: Duration) {
         let count = self.background.borrow().len();
         for at in 0..count {
@@ -115,7 +115,7 @@ impl RunQueues {
         }
     }
 
-    /// Takes out all that are ready.
+    /// Removes all ready tasks.
     pub(super) fn take_all(&self) -> Vec<Runnable> {
         let mut all: Vec<Runnable> = self.foreground.borrow_mut().drain(..).collect();
         all.extend(self.bulk.borrow_mut().drain(..));
@@ -132,7 +132,7 @@ impl Background {
         self.credit = (self.credit + earned).min(nanoseconds(MAX_BURST_CREDIT));
     }
 
-    /// The next task, if its time is paid for or nobody else needs it.
+    /// The next task, if the queue has credit or the foreground is idle.
     fn next(&mut self, is_free: bool) -> Option<Runnable> {
         let may_run = is_free || self.credit > 0;
         may_run.then(|| self.ready.pop_front()).flatten()

@@ -1,4 +1,4 @@
-//! What those who begin a task hold of it.
+//! Spawning tasks, and their handles.
 
 use super::run_queues::QueueId;
 use super::{current, spawn_in};
@@ -6,23 +6,23 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// A task of this reactor. It ends when this is dropped.
+/// A handle to a task on this reactor. Dropping it cancels the task.
 #[must_use = "dropping a task cancels it; call `detach` to let it run"]
 #[derive(Debug)]
 pub struct Task<T: 'static>(async_task::Task<T>);
 
-/// Begins a task on the reactor of this thread.
+/// Spawns a task on the current reactor.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     Task(spawn_in(future, QueueId::FOREGROUND))
 }
 
 impl<T: 'static> Task<T> {
-    /// Lets it go on by itself.
+    /// Lets the task run to completion even if its handle is dropped.
     pub fn detach(self) -> Detached<T> {
         Detached(Some(self.0))
     }
 
-    /// Ends it, and waits until it has ended.
+    /// Cancels the task and waits until it has stopped.
     pub async fn cancel(self) {
         drop(self.0.cancel().await);
     }
@@ -36,7 +36,7 @@ impl<T: 'static> Future for Task<T> {
     }
 }
 
-/// A task that goes on by itself; who waits for this knows when it has ended.
+/// A handle to a detached task. Awaiting it waits for the task to finish.
 #[derive(Debug)]
 pub struct Detached<T: 'static>(Option<async_task::Task<T>>);
 
@@ -59,17 +59,17 @@ impl<T: 'static> Drop for Detached<T> {
     }
 }
 
-/// Where tasks run that get only a part of the reactor's time while others need it too.
+/// A run queue whose tasks get only a share of the CPU time while the reactor is busy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Background(pub(super) QueueId);
 
 impl Background {
-    /// On the reactor of this thread, with so many thousandths of the time that the rest has.
+    /// Creates a queue on the current reactor. Its share is given in thousandths of the foreground tasks' time.
     pub(crate) fn new(thousandths: usize) -> Self {
         Background(current().queues.open(thousandths))
     }
 
-    /// Begins a task there.
+    /// Spawns a task in this queue.
     pub(crate) fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> Task<T> {
         Task(spawn_in(future, self.0))
     }

@@ -1,4 +1,4 @@
-//! Waiting for a time.
+//! Timers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// A wait that is over so soon is not worth a sleep, which takes whole milliseconds.
+/// Shorter waits are busy-polled, because `epoll_wait` sleeps for whole milliseconds.
 const MIN_SLEEP: Duration = Duration::from_micros(50);
 
-/// When, and which of those that end at the same time.
+/// The deadline, and a sequence number that distinguishes equal deadlines.
 type Key = (Instant, u64);
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// How long nothing is due; `None` if nothing ever is.
+    /// The time until the next deadline; `None` if there are no timers.
     pub(super) fn until_next(&self) -> Option<Duration> {
         let waiting = self.waiting.borrow();
         let ((at, _), _) = waiting.first_key_value()?;
@@ -33,7 +33,7 @@ impl Timers {
         })
     }
 
-    /// Wakes those whose time has come.
+    /// Wakes the tasks whose timers have expired.
     pub(super) fn wake_due(&self, now: Instant) {
         loop {
             let due = {
@@ -54,7 +54,7 @@ impl Timers {
 
     fn begin(&self, wait: Duration, waker: Waker) -> Key {
         let now = Instant::now();
-        // What is further away than the clock goes comes after a century.
+        // A deadline that overflows the clock is replaced by one in a century.
         let at = now.checked_add(wait);
         let at = at.unwrap_or_else(|| now + Duration::from_secs(100 * 365 * 86_400));
         let key = (at, self.next.replace(self.next.get() + 1));
@@ -63,7 +63,7 @@ impl Timers {
     }
 }
 
-/// Waits for so long, from when it is first polled.
+/// Waits for `wait`, measured from the first poll.
 pub fn sleep(wait: Duration) -> impl Future<Output = ()> {
     Sleep { wait, begun: None }
 }
@@ -84,12 +84,12 @@ impl Future for Sleep {
             return Poll::Pending;
         };
         let before = match timers.waiting.borrow_mut().get_mut(key) {
-            // It was woken.
+            // The timer has fired.
             None => return Poll::Ready(()),
             Some(waker) if waker.will_wake(context.waker()) => return Poll::Pending,
             Some(waker) => std::mem::replace(waker, context.waker().clone()),
         };
-        // To free a task may free others, which have timers, too.
+        // Dropping a waker may drop tasks that remove their own timers, so the borrow must end first.
         drop(before);
         Poll::Pending
     }

@@ -1,4 +1,4 @@
-//! What there is of users and roles. Whoever asks is judged by the root that answers.
+//! The Auth RPCs that read users and roles. Each request is authorized against the root that it reads.
 
 use super::{errors, states};
 use crate::grpc::{RequestContext, Router, Status};
@@ -16,7 +16,7 @@ use reeve_engine::mvcc::{Budget, State, Step};
 use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 
-/// Names that are read before others have their turn.
+/// Names that are read per slice.
 const SLICE: u32 = 512;
 
 /// Registers the methods.
@@ -69,7 +69,7 @@ async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::AuthStatu
     begin(&gate, &context).await?;
     let (state, auth) = states(&gate).await?;
     if auth.enabled {
-        // Nobody need log in for this, but whoever shows a token must have got it here.
+        // This needs no login, but a token that is presented must be valid.
         gate.access.identify(&context, &auth)?;
     }
     Ok(pb::AuthStatusResponse {
@@ -80,11 +80,11 @@ async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::AuthStatu
 }
 
 fn text(name: Vec<u8>) -> String {
-    // Clients can only send text.
+    // Names come from protobuf strings, so they are valid UTF-8.
     String::from_utf8_lossy(&name).into_owned()
 }
 
-/// What is listed.
+/// Which names to list.
 #[derive(Clone, Copy)]
 enum Names {
     OfUsers,
@@ -126,7 +126,7 @@ async fn names(
     }
 }
 
-/// Reads something, unless its caller is neither an administrator nor somebody whom it concerns.
+/// Runs `read` if the caller is an administrator, or if `concerns` says that the data is the caller's own.
 async fn read<T>(
     gate: &Gate,
     context: &RequestContext,
@@ -181,7 +181,7 @@ async fn role(
     let (header, role) = read(&gate, &context, has_role, |view| load_role(view, name)).await?;
     let mut permissions = role.ok_or(errors::role_not_found())?.permissions;
     if name == ROOT {
-        // Whatever was granted to it, it may do everything.
+        // The root role has all permissions, regardless of what was granted to it.
         permissions = vec![Permission {
             access: reeve_engine::auth::Access::ReadWrite,
             key: Vec::new(),

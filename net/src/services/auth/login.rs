@@ -1,4 +1,4 @@
-//! Logging in.
+//! The Authenticate RPC.
 
 use super::{errors, no_password_user, states, wait_for_format};
 use crate::auth::Proposer;
@@ -12,10 +12,10 @@ use reeve_engine::auth::{AuthRefusal, AuthState, Secret, TokenChange, load_user}
 use reeve_engine::command::{AUTH_FORMAT, AuthCommand, Body, Refusal};
 use std::rc::Rc;
 
-/// So often the password is looked at again, because users or roles have changed meanwhile.
+/// How many times the password is checked if users or roles keep changing concurrently.
 const ATTEMPTS: usize = 10;
 
-/// Gives a token for a password.
+/// Checks a password and issues a token.
 pub(super) async fn authenticate(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -42,7 +42,7 @@ pub(super) async fn authenticate(
     Err(errors::auth_old_revision())
 }
 
-/// The revision of users and roles at which the password was that of the user.
+/// Checks the password, and returns the auth revision at which it was valid.
 async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> Result<u64, Status> {
     let read = gate.read(|reader| {
         let view = reader.view();
@@ -76,7 +76,7 @@ async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> R
     }
 }
 
-/// Makes a simple token known to all members. `None` if users or roles have changed since the password was checked.
+/// Replicates a simple token to all members. Returns `None` if users or roles have changed since the password was checked.
 async fn issue(
     gate: &Gate,
     name: &str,
@@ -99,7 +99,7 @@ async fn issue(
     }
 }
 
-/// Signs a token. `None` as above.
+/// Signs a JWT. Returns `None` if users or roles have changed since the password was checked.
 async fn sign(
     gate: &Gate,
     name: &str,

@@ -1,7 +1,6 @@
-//! The Auth service: users, roles, permissions, and logging in.
+//! The Auth service: users, roles, permissions and authentication.
 //!
-//! Changes pass through the log; whether their caller may make them is looked at here before anything costs time, and again
-//! when they are applied.
+//! Changes go through the Raft log. The caller is authorized before any expensive work, and again when the change is applied.
 
 mod listing;
 mod login;
@@ -46,7 +45,7 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-/// Registers a method that is one command, and answers with a header alone.
+/// Registers a method that proposes one command and responds with only a header.
 macro_rules! change {
     ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
         let own = Rc::clone($gate);
@@ -175,7 +174,7 @@ fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Result<AuthCommand<'_>
     })
 }
 
-/// Has a command carried out for a client.
+/// Proposes an auth command on behalf of a client.
 async fn change(
     gate: &Gate,
     context: &RequestContext,
@@ -226,7 +225,7 @@ async fn change_password(
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
     let password = if request.password.is_empty() {
-        // A client may have hashed it.
+        // The client may have hashed the password itself.
         Secret(
             BASE64
                 .decode(&request.hashed_password)
@@ -243,7 +242,7 @@ async fn change_password(
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
 
-/// etcd has no code for it.
+/// etcd has no gRPC code for this error.
 fn no_password_user() -> Status {
     Status::new(
         Code::Unknown,
@@ -251,7 +250,7 @@ fn no_password_user() -> Status {
     )
 }
 
-/// Where the store and authorization stand, in one root.
+/// Reads the store's state and the auth state from the same root.
 async fn states(gate: &Gate) -> Result<(State, AuthState), Status> {
     let read = gate.read(|reader| {
         let view = reader.view();

@@ -1,8 +1,8 @@
-//! The Cluster service: who belongs to the cluster, and how that changes.
+//! The Cluster service: listing and changing the membership.
 //!
-//! A change is an entry of the log; whether it fits is judged when it is applied, on every member alike. Before it is
-//! proposed, `--strict-reconfig-check` looks whether the cluster would keep its quorum (`reconfiguration`). Answers of
-//! this service carry no revision.
+//! A change is a Raft entry, which every member validates identically when it is applied. Before it is proposed,
+//! `--strict-reconfig-check` verifies that the cluster would keep its quorum (`reconfiguration`). The response headers of this
+//! service have no revision.
 
 mod promotion;
 mod reconfiguration;
@@ -29,28 +29,28 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A learner that has so many hundredths of the leader's log is in sync with it (etcd's number).
+/// A learner is in sync once it has this percentage of the leader's log, as in etcd.
 const IN_SYNC_PERCENT: u64 = 90;
 
-/// How long a change waits before it is tried again while another is under way.
+/// The delay before a change is retried while another one is in progress.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// The same for a question to the leader that it has not answered, which occupies a thread each time.
+/// The delay before a forwarded promotion is retried. It is longer because each attempt occupies a thread.
 const FORWARD_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What the service needs of the configuration.
+/// The settings of the Cluster service.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterOptions {
     /// `--strict-reconfig-check`.
     pub(crate) strict: bool,
     /// `--max-learners`.
     pub(crate) max_learners: u32,
-    /// For requests to other members.
+    /// The TLS credentials for requests to other members.
     pub(crate) credentials: Arc<Credentials>,
 }
 
 impl ClusterOptions {
-    /// As the flags say.
+    /// Takes the options from the configuration.
     pub(crate) fn new(config: &Config, credentials: &Arc<Credentials>) -> Self {
         ClusterOptions {
             strict: config.strict_reconfig_check,
@@ -161,7 +161,7 @@ impl Cluster {
     ) -> Result<pb::MemberUpdateResponse, Status> {
         check_leader(&self.gate, &context)?;
         self.gate.require_current_root(&context).await?;
-        // As with etcd, nobody looks whether these are URLs.
+        // As in etcd, the URLs are not validated.
         let peer_urls = request.peer_ur_ls;
         self.change(request.id, MemberAction::Update { peer_urls })
             .await?;
@@ -208,7 +208,7 @@ impl Cluster {
     /// asked to check, and this member proposes the change.
     pub(crate) async fn promote_anywhere(&self, id: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.gate.settings.patience;
-        // Each reason once, however often it is asked again.
+        // Log each error only once, however often the request is retried.
         let warnings = RepeatedLines::every(Duration::MAX);
         loop {
             match self.promote_here(id).await {
@@ -240,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Returns when this member has applied the promotion.
+    /// Waits until this member has applied the promotion.
     async fn await_vote(&self, id: u64, deadline: Instant) -> Result<(), Status> {
         while self
             .table()
@@ -257,7 +257,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a learner a vote, if this member leads: only the leader knows how far the learner is.
+    /// Promotes a learner if this member is the leader. Only the leader knows the learner's progress.
     pub(crate) async fn promote_here(&self, id: u64) -> Result<(), Status> {
         let promotion = async {
             self.check_promotion(id).await?;
@@ -266,7 +266,7 @@ impl Cluster {
         count_promotion(promotion.await)
     }
 
-    /// Fails unless this member leads and the learner may be promoted now.
+    /// Fails unless this member is the leader and the learner may be promoted now.
     pub(crate) async fn check_promotion(&self, id: u64) -> Result<(), Status> {
         let progress = self.gate.learner_progress(id).await?;
         let Some(learner) = progress.member else {
@@ -279,8 +279,8 @@ impl Cluster {
         self.check(|safety| safety.check_promotion(&table))
     }
 
-    /// Has a change carried out, and returns when it is applied here. While another change is under way, or nobody leads,
-    /// it is tried again.
+    /// Proposes a change and waits until this member has applied it. Retries while another change is in progress or there is no
+    /// leader.
     async fn change(&self, member: u64, action: MemberAction) -> Result<(), Status> {
         let deadline = Instant::now() + self.gate.settings.patience;
         loop {
@@ -322,7 +322,7 @@ impl Cluster {
             .await
     }
 
-    /// The members, by id.
+    /// The members, ordered by ID.
     pub(crate) async fn records(&self) -> Result<Vec<MemberRecord>, Failure> {
         Ok(self.table().await?.members.into_values().collect())
     }
@@ -332,7 +332,7 @@ impl Cluster {
         Ok(records.iter().map(to_message).collect())
     }
 
-    /// The reactor's way to the sequencer.
+    /// The reactor's handle to the sequencer.
     pub(crate) fn gate(&self) -> &Gate {
         &self.gate
     }
@@ -349,7 +349,7 @@ fn count_promotion(outcome: Result<(), Status>) -> Result<(), Status> {
     outcome
 }
 
-/// Peer URLs as etcd takes them: at least one, and sorted.
+/// Validates and sorts peer URLs, as etcd does. There must be at least one.
 fn read_urls(texts: &[String]) -> Result<Vec<String>, Status> {
     let urls: Result<Vec<Url>, String> = texts.iter().map(|text| Url::parse(text)).collect();
     let mut urls: Vec<String> = match urls {
@@ -360,7 +360,7 @@ fn read_urls(texts: &[String]) -> Result<Vec<String>, Status> {
     Ok(urls)
 }
 
-/// A member as clients see it.
+/// Converts a member record to its API message.
 fn to_message(record: &MemberRecord) -> pb::Member {
     pb::Member {
         id: record.id,

@@ -1,4 +1,4 @@
-//! Promoting a learner by way of the leader, which alone knows how far the learner is: members ask each other over HTTP.
+//! Forwards a learner's promotion over HTTP to the leader, which is the only member that knows the learner's progress.
 
 use crate::config::Url;
 use crate::grpc::{Code, Status};
@@ -8,13 +8,13 @@ use crate::reactor;
 use crate::services::errors;
 use reeve_node::MemberRecord;
 
-/// The statuses of HTTP with which a promotion is refused.
+/// The HTTP statuses of a failed promotion.
 const NOT_FOUND: u16 = 404;
 const TIMED_OUT: u16 = 408;
 const FAILED: u16 = 412;
 const INTERNAL: u16 = 500;
 
-/// A failed promotion over HTTP. The texts are etcd's where etcd has one.
+/// The HTTP error for a failed promotion. The texts match etcd's where it has one.
 pub(crate) fn refusal(status: &Status) -> PeerRefusal {
     let (code, text) = if *status == errors::member_not_found() {
         (NOT_FOUND, "membership: ID not found".to_owned())
@@ -33,7 +33,7 @@ pub(crate) fn refusal(status: &Status) -> PeerRefusal {
     PeerRefusal { status: code, text }
 }
 
-/// Refusals that mean the same wherever the promotion was asked for.
+/// The leader's errors that are passed on to the client unchanged.
 fn forwarded() -> [Status; 3] {
     [
         errors::learner_not_ready(),
@@ -51,8 +51,8 @@ pub(super) enum Forwarded {
     Ready,
 }
 
-/// Forwards a promotion to the leader. `None` if it cannot be told what became of it: the leader may have changed, so it
-/// is worth while to ask again. `warnings` are for this promotion alone.
+/// Forwards a promotion to the leader. Returns `None` if the outcome is unknown; the caller should then retry, since the leader may
+/// have changed. `warnings` deduplicates the log lines of this promotion.
 pub(super) async fn promote_at(
     client: PeerClient,
     leader: &MemberRecord,
@@ -88,7 +88,7 @@ pub(super) async fn promote_at(
     None
 }
 
-/// What a leader has answered; `None` if it did not carry the promotion out for a reason of its own.
+/// Interprets the leader's response. Returns `None` for errors that are worth retrying, such as lost leadership.
 fn promoted(answer: &PeerAnswer) -> Option<Result<Forwarded, Status>> {
     let text = String::from_utf8_lossy(&answer.body);
     let text = text.trim_end();

@@ -1,18 +1,19 @@
-//! `--strict-reconfig-check`: a change that would, or might, leave the cluster without a quorum is refused before it is
-//! proposed. The rules are etcd's. A member counts as started once it has a name, and as connected when this member has
-//! been in touch with it for five seconds without interruption.
+//! `--strict-reconfig-check`: rejects a membership change that could cost the cluster its quorum, before it is proposed.
+//!
+//! The rules are etcd's. A member counts as started once it has a name, and as connected once this member has had an uninterrupted
+//! connection to it for five seconds.
 
 use crate::grpc::Status;
 use crate::services::errors;
 use reeve_engine::members::{MemberRecord, MemberTable};
 use std::time::{Duration, Instant};
 
-/// How long a peer has to have been connected to count (etcd's number).
+/// How long a peer must have been connected to count as active, as in etcd.
 const MIN_CONNECTED_TIME: Duration = Duration::from_secs(5);
 
-/// What the rules go by besides the members.
+/// The connectivity information that the checks need in addition to the member table.
 pub(super) struct ReconfigCheck<'a> {
-    /// This member.
+    /// This member's ID.
     pub(super) own: u64,
     /// Since when a peer has been connected without interruption; `None` if it is not.
     pub(super) active_since: &'a dyn Fn(u64) -> Option<Instant>,
@@ -25,7 +26,7 @@ impl ReconfigCheck<'_> {
         let voters: Vec<&MemberRecord> = voters(table).collect();
         let started = started(&voters);
         let next = voters.len() + 1;
-        // A cluster of one may always grow: there is no other way out of it.
+        // A single-member cluster may always add a member, since it could never grow otherwise.
         let from_one = started == 1 && next == 2;
         if !learner && !from_one && started < quorum(next) {
             return Err(errors::not_enough_started());
@@ -56,7 +57,7 @@ impl ReconfigCheck<'_> {
             return Err(errors::not_enough_started());
         }
         if member != self.own && (self.active_since)(member).is_none() {
-            // It is down, so the active quorum does not rest on it.
+            // The member is down, so the active quorum does not depend on it.
             return Ok(());
         }
         let active = self.connected(&voters);
@@ -66,7 +67,7 @@ impl ReconfigCheck<'_> {
         Ok(())
     }
 
-    /// Whether a learner may get a vote.
+    /// Whether a learner may be promoted.
     pub(super) fn check_promotion(&self, table: &MemberTable) -> Result<(), Status> {
         let voters: Vec<&MemberRecord> = voters(table).collect();
         // The learner counts as started.
@@ -102,7 +103,7 @@ fn quorum(members: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// Voters by id, with a name if they have started; the learner is called so.
+    /// Builds a member table. An empty name means not started, and the name "learner" makes a learner.
     fn table(members: &[(u64, &str)]) -> MemberTable {
         let record = |&(id, name): &(u64, &str)| MemberRecord {
             name: name.to_owned(),
@@ -118,7 +119,7 @@ mod tests {
         }
     }
 
-    /// Judges as member 1, six seconds after the peers named first and one second after those named last were connected.
+    /// Runs a check as member 1. The peers in `long` have been connected for six seconds, and those in `short` for one.
     fn check<T>(long: &[u64], short: &[u64], rule: impl FnOnce(&ReconfigCheck<'_>) -> T) -> T {
         let begin = Instant::now();
         let active_since = |peer| {
@@ -148,7 +149,7 @@ mod tests {
         let refused = Err(errors::not_enough_started());
         check(&[], &[], |safety| {
             assert_eq!(safety.check_addition(&waiting, false), refused);
-            // A learner changes no quorum, but the member is not connected to one.
+            // A learner does not change the quorum, but this member is not connected to a quorum.
             assert_eq!(
                 safety.check_addition(&waiting, true),
                 Err(errors::unhealthy())

@@ -1,4 +1,4 @@
-//! Defragment: the room of this member's page file that is not needed goes back to the file system, while it serves.
+//! The Defragment RPC: returns the unused space of this member's page file to the file system, while the member keeps serving.
 
 use super::check_leader;
 use crate::grpc::{RequestContext, Router, Status};
@@ -17,7 +17,7 @@ pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-/// Counts a request that has ended, also one whose client has gone.
+/// Decrements the gauge of running defragmentations when dropped, so that cancelled requests are covered too.
 struct InProgress;
 
 impl Drop for InProgress {
@@ -26,7 +26,7 @@ impl Drop for InProgress {
     }
 }
 
-/// Answers when it is done. The answer has no header.
+/// Responds when the defragmentation is complete. The response has no header.
 async fn defragment(
     gate: Rc<Gate>,
     context: RequestContext,

@@ -1,5 +1,5 @@
-//! Long reads of which only a few go on at the same time, on all reactors together: each keeps a root, and with it the pages that
-//! were changed since, as long as it takes.
+//! Limits concurrent hashes and snapshots across all reactors. Each of them pins a root, which keeps superseded pages from being
+//! reused until it finishes.
 
 use crate::grpc::Status;
 use crate::reactor;
@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// How often it is looked whether one of them has ended.
+/// How often to check for a free permit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Counts the reads of one kind that go on.
+/// Selects the counter of running reads of one kind.
 pub(super) type Counter = fn(&Published) -> &AtomicU32;
 
-/// The right to one more.
+/// Permission to run one long read. Dropping it releases the permit.
 pub(super) struct Permit {
     published: Arc<Published>,
     counter: Counter,
 }
 
 impl Permit {
-    /// Waits until fewer than `limit` go on, or the caller has gone.
+    /// Waits until fewer than `limit` reads are running. Fails if the client disconnects or the member stops.
     pub(super) async fn take(
         published: &Arc<Published>,
         counter: Counter,
@@ -73,9 +73,9 @@ mod tests {
             let _second = take(false).await.unwrap();
             let mut third = std::pin::pin!(take(false));
             assert!(poll_once(&mut third).await.is_none());
-            // Whoever waits and goes has taken nothing.
+            // A cancelled waiter takes no permit.
             assert!(take(true).await.is_err());
-            // A call that was given up leaves the way free.
+            // Dropping a permit lets the next waiter proceed.
             drop(first);
             let _third = third.await.unwrap();
             assert_eq!(published.hashes.load(Ordering::Acquire), 2);

@@ -1,4 +1,4 @@
-//! Entries of the log that took long to be applied, in etcd's line.
+//! Logs Raft entries that were slow to apply, in etcd's format.
 
 use super::{CONTENT_BYTES, bytes, close, number, switch, within};
 use crate::metrics::{self, Count};
@@ -6,7 +6,7 @@ use reeve_engine::command::{Body, Command, DeleteRange, Operation, Put, RangeReq
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Tells of an entry that was being applied for longer than `--warning-apply-duration`.
+/// Logs an entry if it took longer than `--warning-apply-duration` to apply.
 pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
     if took <= limit {
         return;
@@ -27,7 +27,7 @@ pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
     );
 }
 
-/// The text of a command. Of users and roles it says nothing.
+/// Appends the description of a command. Auth commands are logged without any details.
 fn body(body: &Body<'_>, to: &mut String) {
     match body {
         Body::Put(request) => within("put", request, put, to),
@@ -88,7 +88,7 @@ fn txn(txn: &Txn<'_>, to: &mut String) {
     }
     for (name, operations) in [("success", &txn.success), ("failure", &txn.failure)] {
         for operation in operations {
-            // What is cut off need not be written.
+            // The rest would be truncated anyway.
             if to.len() > CONTENT_BYTES {
                 return;
             }

@@ -1,4 +1,4 @@
-//! How long each stage of a slow request took, in the form of etcd's traces.
+//! Logs the duration of each stage of a slow request, in the format of etcd's traces.
 
 use super::Stats;
 use crate::duration::format_duration;
@@ -8,16 +8,16 @@ use reeve_api::etcdserverpb::kv_methods;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
-/// Requests that take longer are told with their stages; etcd's number.
+/// Requests that take longer are logged with their stages. The threshold is etcd's.
 pub(super) const LIMIT: Duration = Duration::from_millis(100);
 
-/// The name of a request's kind, and each stage with its time; `None` if it is not about keys.
+/// The name of the operation and the description of each stage; `None` unless it is a key-value request.
 fn steps(
     path: &str,
     took: Duration,
     stages: &[(&'static str, Duration)],
 ) -> Option<(&'static str, Vec<String>)> {
-    // What its stages do not say of the time: a write waits for a quorum, a read for its turn.
+    // The name for the time outside the recorded stages: a write waits for a quorum, and a read waits to be scheduled.
     let (operation, rest) = match path {
         kv_methods::RANGE => ("range", "queue and send the response"),
         kv_methods::PUT => ("put", "agreement among raft nodes"),
@@ -32,7 +32,7 @@ fn steps(
     Some((operation, all.map(step).collect()))
 }
 
-/// Tells where the time of a request went, if it is one for keys.
+/// Logs the stages of a key-value request.
 pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats) {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
     let Some((operation, steps)) = steps(call.context.path(), call.took, call.stages) else {

@@ -14,26 +14,26 @@ use reeve_engine::pages::Stop;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-/// Main revisions with events that one response may hold (etcd's number).
+/// The most revisions with events in one response, as in etcd.
 const REVISIONS_AT_ONCE: usize = 1000;
 
 /// A scan ends after this many revisions, with or without events, so that live watchers do not wait for it.
 const REVISIONS_PER_SCAN: i64 = 16_384;
 
-/// Changes that are looked at before others have their turn.
+/// Changes that are scanned per slice.
 const SLICE: u32 = 256;
 
-/// The same in bytes of events. Each delivery to a watcher counts as [`DELIVERY_COST`] more.
+/// Bytes of events per slice. Each delivery to a watcher adds [`DELIVERY_COST`].
 const SLICE_BYTES: usize = 256 * 1024;
 const DELIVERY_COST: usize = 64;
 
-/// Events are handed over at this size, in bytes, at the next end of a revision.
+/// Once this many bytes of events are gathered, the scan stops at the end of the current revision and delivers them.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// Why a watch ends whose history is corrupt (etcd's text for a corrupt store).
+/// The cancel reason for a watch whose history is corrupt. It is etcd's text for a corrupt store.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
-/// Lets the lagging watchers whose clients accept more catch up, for one bounded scan. False if there is none.
+/// Runs one bounded scan for the lagging watchers whose streams have capacity. Returns false if there are none.
 pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
     let Some(catch_up) = hub.lagging() else {
         return false;
@@ -60,8 +60,8 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
             };
             scan.step_for(view, &mut Budget::new(SLICE), &mut gatherer)
         });
-        // The scan goes on with the event for which pages were missing: in a large store the pages of all events are never in
-        // memory at once.
+        // The scan resumes at the event whose pages were missing. In a large store, the pages of all events may never be in memory
+        // at once.
         let resolved = match (step, lacks_previous) {
             (Ok(Step::Done(summary)), _) => break summary.next,
             (Ok(Step::Yield), _) => Ok(()),
@@ -103,7 +103,7 @@ struct Gatherer<'a, 'v> {
     catch_up: &'a CatchUp,
     deliveries: &'a mut Deliveries,
     view: &'a ReadView<'v>,
-    /// The event whose previous value needs pages.
+    /// The event whose previous value is not in memory.
     lacks_previous: &'a mut Option<Revision>,
     matched: Vec<&'a Member>,
     previous: Vec<u8>,
@@ -125,7 +125,7 @@ impl Observer for Gatherer<'_, '_> {
                 self.matched.push(member);
             }
         });
-        // Read before any watcher has the event: if pages are missing, the event comes again.
+        // Read this before delivering to any watcher, because the event is retried if pages are missing.
         self.previous.clear();
         if self.matched.iter().any(|member| member.options.prev_kv) {
             read_previous(self.view, event, &mut self.previous)

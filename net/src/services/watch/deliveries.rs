@@ -1,4 +1,4 @@
-//! Events on their way to watchers. Each is stored once, or twice if only some watchers want `prev_kv`.
+//! Buffers events for delivery to many watchers. Each event is stored once, or twice if only some watchers want `prev_kv`.
 
 use super::index::WatcherNumber;
 use super::numbered::Numbered;
@@ -10,7 +10,7 @@ use reeve_engine::mvcc::{Event, Revision};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// A message with events of several revisions is not larger than this, in bytes: many clients accept 4 MiB at most.
+/// The size limit of a message with events of several revisions. Many clients accept at most 4 MiB.
 const MESSAGE_BYTES: usize = 1 << 20;
 
 /// While the budget is exhausted, no more than this many bytes of events are gathered at a time.
@@ -18,7 +18,7 @@ pub(super) const STRICT_BYTES: usize = 64 * 1024;
 
 /// The events for one watcher.
 pub(super) struct Batch {
-    /// Where they are in the shared buffer. Neighbours are merged, so this is usually one range.
+    /// The events' positions in the shared buffer. Adjacent ranges are merged, so there is usually only one.
     ranges: VecDeque<Range<usize>>,
     prev_kv: bool,
     pub(super) layout: Layout,
@@ -33,7 +33,7 @@ pub(super) struct Deliveries {
     buffers: [EventBuffer; 2],
     /// The last event in each buffer.
     last: [Option<(Revision, Range<usize>)>; 2],
-    /// Ranges of all batches beyond their first.
+    /// The number of ranges in all batches, not counting the first of each.
     extra_ranges: usize,
     fragment_bytes: usize,
     /// The events did not fit the budget and are only measured.
@@ -41,7 +41,7 @@ pub(super) struct Deliveries {
 }
 
 impl Deliveries {
-    /// None yet. Watchers that accept fragments get messages of at most `fragment_bytes`.
+    /// Creates an empty set. Watchers that accept fragments get messages of at most `fragment_bytes`.
     pub(super) fn new(fragment_bytes: usize) -> Self {
         Deliveries {
             by_watcher: Numbered::default(),
@@ -53,7 +53,7 @@ impl Deliveries {
         }
     }
 
-    /// Memory of the events.
+    /// The memory used by the events.
     pub(super) fn bytes(&self) -> usize {
         let events: usize = self.buffers.iter().map(EventBuffer::len).sum();
         events + self.extra_ranges * size_of::<Range<usize>>()
@@ -67,7 +67,7 @@ impl Deliveries {
         self.has_overflowed
     }
 
-    /// Frees the events if they are many and the budget is exhausted. From then on they are only measured.
+    /// Frees the events if they are large and the budget is exhausted. From then on, events are only measured.
     pub(super) fn check_budget(&mut self) {
         let pool = &budget().responses;
         let ranges = self.extra_ranges * size_of::<Range<usize>>();
@@ -121,13 +121,13 @@ impl Deliveries {
         }
     }
 
-    /// Takes out the batches.
+    /// Seals the buffers and returns the batches.
     pub(super) fn finish(&mut self) -> Numbered<WatcherNumber, Batch> {
         self.buffers.iter_mut().for_each(EventBuffer::seal);
         std::mem::take(&mut self.by_watcher)
     }
 
-    /// The messages of a batch that [`Deliveries::finish`] has returned, unless the events have overflowed.
+    /// Calls `send` for each message of a batch returned by [`Deliveries::finish`]. Must not be used after an overflow.
     pub(super) fn messages(&self, batch: Batch, mut send: impl FnMut(Part, &[Bytes])) {
         let (mut ranges, mut pieces) = (batch.ranges, Vec::new());
         for part in batch.layout.parts() {

@@ -1,9 +1,8 @@
 //! All watchers of a reactor, and the delivery of events to them.
 //!
-//! A *live* watcher has been given every event up to the hub's revision; new batches of the ring are handed to it as they
-//! come. A *lagging* one starts in the past, or its client takes events more slowly than they come: it is a revision to
-//! continue from, not a queue. Lagging watchers whose clients take more share one scan of the store, until they have
-//! reached the hub's revision.
+//! A *live* watcher ("synced" in etcd) has received every event up to the hub's revision, and gets new batches from the event ring
+//! as they arrive. A *lagging* watcher ("unsynced") started in the past or has a slow client. It has no queue, only a revision to
+//! resume from. Lagging watchers whose streams have capacity share one scan of the store until they reach the hub's revision.
 
 mod lag;
 mod live;
@@ -29,19 +28,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Watchers that are dealt with between two offers to yield.
+/// Watchers that are processed between two yield points.
 const WATCHERS_PER_SLICE: usize = 256;
 
 /// Watchers that are checked for a due progress notification at a time.
 const NOTIFICATIONS_AT_ONCE: usize = 4096;
 
-/// Memory of a watcher besides its group, about.
+/// The approximate memory of a watcher, excluding its group.
 const WATCHER_BYTES: usize = 176;
 
 /// One Watch call.
 struct Stream {
     sink: Sink,
-    /// Watchers by the ids that the client knows them by.
+    /// The stream's watchers by watch ID.
     watchers: BTreeMap<i64, WatcherNumber>,
     next_id: i64,
 }
@@ -55,10 +54,10 @@ pub(super) enum Creation {
     TooMany,
 }
 
-/// A client waits to learn how far its stream is.
+/// A pending progress request.
 struct ProgressRequest {
     stream: u64,
-    /// It is answered when the hub's cursor has reached this batch.
+    /// The response is sent when the hub's cursor reaches this batch.
     cursor: u64,
     answered: Rc<Signal>,
 }
@@ -68,7 +67,7 @@ struct HubState {
     streams: Numbered<u64, Stream>,
     /// Boxed, so that growing the table moves little.
     watchers: Numbered<WatcherNumber, Box<Watcher>>,
-    /// Those that want progress notifications, and the one to check next.
+    /// The watchers that want progress notifications, and the one to check next.
     notified: BTreeSet<WatcherNumber>,
     next_to_notify: WatcherNumber,
     /// The watchers of closed streams that have not been removed yet.
@@ -80,7 +79,7 @@ struct HubState {
     next_to_catch_up: u64,
     next_stream: u64,
     next_watcher: WatcherNumber,
-    /// Live watchers have been given everything up to here.
+    /// Live watchers have received all events up to this revision.
     revision: i64,
     /// Greater than `revision` while the revisions up to this one are being delivered.
     delivering: i64,
@@ -88,13 +87,13 @@ struct HubState {
     cursor: u64,
 }
 
-/// One for each reactor.
+/// The watchers and watch streams of one reactor.
 pub(crate) struct Hub {
     gate: Rc<Gate>,
     state: RefCell<HubState>,
     /// The memory of the watchers.
     charge: RefCell<Charge>,
-    /// The ring has new events, or a watcher starts in the past.
+    /// Wakes the delivery task, for example when the ring has new events or a watcher starts in the past.
     wakeup: Signal,
     progress_interval: Duration,
     fragment_bytes: usize,
@@ -160,10 +159,10 @@ impl Hub {
         true
     }
 
-    /// Creates a watcher and tells the client. `start` is the first revision wanted; 0 for what comes from now on.
+    /// Creates a watcher and sends the confirmation. `start` is the first revision to deliver, or 0 for future events only.
     ///
     /// # Errors
-    /// Pages are needed to know where the store stands; nothing has been done.
+    /// The page with the current revision is not in memory. Nothing has been changed.
     pub(super) fn create(
         &self,
         stream: u64,
@@ -227,12 +226,13 @@ impl Hub {
         Ok(Creation::Created(id))
     }
 
-    /// Has the ring keep events for one more watcher, and answers the revision after which it begins if it begins now.
+    /// Registers a watcher with the event ring, and returns the current revision.
     fn register_watcher(&self, state: &mut HubState) -> Result<i64, Stop> {
         let begins = state.watchers.is_empty();
         self.gate.events.add_watcher();
         if begins {
-            // In this order no batch can be missed: see EventRing.
+            // Reading the cursor after registering and before reading the revision ensures that no batch is missed. See
+            // `EventRing`.
             state.cursor = self.gate.events.next();
         }
         let current = self
@@ -244,7 +244,7 @@ impl Hub {
         Ok(current.max(state.revision))
     }
 
-    /// Ends a watcher and tells the client, if it exists.
+    /// Cancels a watcher, if it exists, and sends the confirmation.
     pub(super) fn cancel(&self, stream: u64, id: i64) {
         let begun = Instant::now();
         let mut state = self.state.borrow_mut();
@@ -268,8 +268,8 @@ impl Hub {
         observe(Time::WatchControl, begun.elapsed());
     }
 
-    /// Answers a progress request once the events that are in the ring now have been delivered: a client that has had the response
-    /// to a write is told at least that revision.
+    /// Responds to a progress request once the events that are now in the ring have been delivered. So a client that has received
+    /// the response to a write gets at least that write's revision.
     pub(super) async fn request_progress(&self, stream: u64) {
         let answered = Rc::<Signal>::default();
         self.state
@@ -284,7 +284,7 @@ impl Hub {
         answered.wait().await;
     }
 
-    /// Only between two revisions.
+    /// Must be called only between revisions.
     fn answer_progress_requests(&self, state: &mut HubState) {
         // Without watchers the cursor does not move.
         let reached = if state.watchers.is_empty() {
@@ -303,7 +303,7 @@ impl Hub {
         }
     }
 
-    /// Tells a client how far it is, if all its watchers are live and have reached their start.
+    /// Sends a progress response if all watchers of the stream are live and have reached their start revisions.
     fn report_progress(&self, state: &HubState, stream: u64) {
         let Some(open) = state.streams.get(&stream) else {
             return;
@@ -350,7 +350,7 @@ impl Hub {
         State::load(&view).map(|state| state.revision)
     }
 
-    /// Somewhere to gather events.
+    /// Creates an empty buffer for events.
     pub(super) fn deliveries(&self) -> Deliveries {
         Deliveries::new(self.fragment_bytes)
     }
@@ -382,12 +382,12 @@ impl Hub {
         }
     }
 
-    /// How the hub is woken.
+    /// The signal that wakes the delivery task.
     pub(crate) fn wakeup(&self) -> &Signal {
         &self.wakeup
     }
 
-    /// Whether time alone may give the hub something to do.
+    /// Whether the delivery task needs periodic wakeups.
     pub(super) fn needs_ticks(&self) -> bool {
         let state = self.state.borrow();
         !state.lagging.is_empty() || !state.notified.is_empty()
@@ -398,17 +398,17 @@ impl Hub {
         !self.state.borrow().lagging.is_empty()
     }
 
-    /// A stream accepts events again.
+    /// Wakes the delivery task for a stream that has capacity again.
     pub(super) fn resume(&self, stream: u64) {
         if self.state.borrow().lagging.has_stream(stream) {
             self.wakeup.raise();
         }
     }
 
-    /// The header for answers of the watch service.
+    /// A response header with the current revision.
     ///
     /// # Errors
-    /// Pages are needed to know where the store stands.
+    /// The page with the current revision is not in memory.
     pub(super) fn header(&self) -> Result<ResponseHeader, Stop> {
         Ok(self.gate.header(self.current_revision()?))
     }

@@ -1,4 +1,4 @@
-//! Where a watch begins.
+//! Tests of a watch's start revision.
 
 use super::*;
 use crate::reactor::{Capacity, mailbox};
@@ -82,8 +82,8 @@ fn hub(store: &Store) -> Rc<Hub> {
     Hub::new(Rc::new(gate), Duration::from_secs(1))
 }
 
-/// After a checkpoint the page that names the revision may not be in memory. A watch of what comes from now on must not
-/// begin in the past then.
+/// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for it
+/// rather than start in the past.
 #[test]
 fn a_new_watch_waits_for_the_page_with_the_current_revision() {
     let folder = tempfile::tempdir().unwrap();

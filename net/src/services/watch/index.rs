@@ -1,6 +1,6 @@
-//! Which watchers does an event concern?
+//! Finds the watchers of a key.
 //!
-//! Watchers of the same keys form a group. Groups of single keys are found by hash, the others in an interval tree.
+//! Watchers of the same keys form a group. Single-key groups are in a hash map, and the others in an interval tree.
 
 mod intervals;
 
@@ -10,10 +10,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
-/// Number of a watcher on its reactor.
+/// Identifies a watcher within its reactor.
 pub(crate) type WatcherNumber = usize;
 
-/// Memory of a group besides its keys and members, about.
+/// The approximate memory of a group, excluding its keys and members.
 const GROUP_BYTES: usize = 400;
 
 /// The keys that a watcher watches.
@@ -21,16 +21,16 @@ const GROUP_BYTES: usize = 400;
 pub(crate) enum Watched {
     /// One key.
     Key(Bytes),
-    /// From the first (included) to the second (excluded).
+    /// A half-open key range.
     Range(Bytes, Bytes),
-    /// From this key on.
+    /// All keys from this one on.
     From(Bytes),
 }
 
 impl Watched {
-    /// The keys that an etcd request names; `None` if it names none at all.
+    /// The keys for a request's `key` and `range_end`; `None` if the range is empty.
     pub(crate) fn new(key: Bytes, range_end: Bytes) -> Option<Self> {
-        // Watching the empty key is watching the first key that can exist.
+        // The empty key stands for the smallest possible key.
         let key = if key.is_empty() {
             Bytes::from_static(&[0])
         } else {
@@ -51,7 +51,7 @@ impl Watched {
         }
     }
 
-    /// The key after the last one, if there is a bound; empty for a single key.
+    /// The exclusive upper bound, if there is one. It is empty for a single key.
     fn end(&self) -> Option<&[u8]> {
         match self {
             Watched::Key(_) => Some(&[]),
@@ -82,7 +82,7 @@ pub(crate) struct Group {
     members: RefCell<BTreeSet<WatcherNumber>>,
 }
 
-/// Watchers by what they watch. Adding and removing one takes logarithmic time.
+/// An index of watchers by their keys. Adding or removing a watcher takes logarithmic time.
 #[derive(Debug, Default)]
 pub(crate) struct WatcherIndex {
     keys: HashMap<Bytes, Rc<Group>>,
@@ -131,7 +131,7 @@ impl WatcherIndex {
         }
     }
 
-    /// Memory of the groups, about.
+    /// The approximate memory of the groups.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -191,7 +191,7 @@ mod tests {
         );
     }
 
-    /// The index must find what a look at every watcher finds, through any history of additions and removals.
+    /// The index must agree with a linear search after any sequence of additions and removals.
     #[test]
     fn the_index_agrees_with_a_plain_list() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;

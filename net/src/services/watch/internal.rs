@@ -1,4 +1,4 @@
-//! Watches that this server keeps for services of its own.
+//! Watches that the Lock and Election services use internally.
 
 use super::OpenStream;
 use super::hub::Hub;
@@ -45,14 +45,14 @@ impl Inbox {
     }
 }
 
-/// A watch of one service: like a Watch call, but without a client. It ends when it is dropped.
+/// A watch stream without a client connection. Dropping it cancels the watch.
 pub(crate) struct InternalWatch {
     stream: OpenStream,
     inbox: Rc<Inbox>,
 }
 
 impl InternalWatch {
-    /// Follows nothing yet.
+    /// Creates a stream without watchers.
     pub(crate) fn new(hub: &Rc<Hub>) -> Self {
         let inbox = Rc::<Inbox>::default();
         let number = hub.open_stream(Sink::Service(Rc::clone(&inbox)));
@@ -63,7 +63,7 @@ impl InternalWatch {
         }
     }
 
-    /// Follows these keys as well, from a revision on.
+    /// Adds a watcher for these keys, starting at revision `from`.
     pub(crate) async fn add(&self, watched: Watched, from: i64) -> Result<(), Status> {
         let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
@@ -73,8 +73,7 @@ impl InternalWatch {
         Ok(())
     }
 
-    /// The next message with events; `None` if the watch cannot go on, because what it would show next is compacted or cannot
-    /// be read.
+    /// The next response with events; `None` if the watch was cancelled because its next events are compacted or unreadable.
     pub(crate) async fn next(&self) -> Result<Option<WatchResponse>, Status> {
         loop {
             let response = WatchResponse::decode(self.inbox.next().await)?;

@@ -37,11 +37,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use watcher::WatchOptions;
 
-/// How often slow watchers and progress notifications are looked after.
+/// How often lagging watchers and progress notifications are checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// One task delivers the events that all writers cause. With the usual slice, which other tasks may have used up before it runs,
-/// it would fall behind under load.
+/// The delivery task's time slice. One task delivers the events of all writers, so under load it would fall behind with the usual
+/// slice, which other tasks may already have used up.
 const TIME_SLICE: Duration = Duration::from_millis(3);
 
 /// Registers the service.
@@ -58,7 +58,7 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
     });
 }
 
-/// Delivers events for ever.
+/// Delivers events. Never returns.
 pub(crate) async fn run(hub: Rc<Hub>) {
     reactor::with_time_slice(TIME_SLICE, deliver(&hub)).await;
 }
@@ -70,7 +70,7 @@ async fn deliver(hub: &Hub) {
         let mut busy = hub.deliver_live(&mut scratch).await;
         busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
         busy |= hub.remove_closed();
-        // It looks at many watchers, so not for each event.
+        // This checks many watchers, so it does not run for each event.
         if notified.elapsed() >= TICK / 2 {
             notified = Instant::now();
             hub.notify_progress(notified);
@@ -115,10 +115,10 @@ async fn serve(
         number: hub.open_stream(Sink::Client(Rc::clone(&outbox))),
         hub,
     };
-    // A client that has asked for all it wants goes on listening until it resets the call.
+    // A client that has closed its side of the stream keeps receiving events until it resets the call.
     let mut has_requests = true;
     loop {
-        // A client that asks for more than it reads has to wait.
+        // Apply back-pressure to a client that sends requests without reading the responses.
         outbox.flush().await.map_err(|status| {
             if status.code == Code::Canceled {
                 super::errors::watch_canceled()
@@ -167,9 +167,9 @@ async fn handle(
     Ok(())
 }
 
-/// Why the caller may not watch these keys, if so.
+/// The cancel reason, if the caller may not watch these keys.
 fn refusal(guard: &WatchGuard, request: &pb::WatchCreateRequest) -> Result<Option<String>, Stop> {
-    // Watching the empty key is watching the first key that can exist.
+    // The empty key stands for the smallest possible key.
     let key = match request.key.as_ref() {
         [] => &[0],
         key => key,
@@ -207,7 +207,7 @@ fn create(
     if let Some(refusal) = refusal(guard, request)? {
         return refuse(&refusal);
     }
-    // Copies, so that the watcher does not keep the whole request in memory.
+    // Copy the keys, so that the watcher does not keep the whole request in memory.
     let (key, range_end) = (
         Bytes::copy_from_slice(&request.key),
         Bytes::copy_from_slice(&request.range_end),

@@ -1,9 +1,10 @@
-//! Maps whose keys this server has counted out. No client chooses them, so they need no hash that resists one.
+//! Hash maps for sequential numbers that the server assigns. Clients cannot choose these keys, so the hash need not resist
+//! collision attacks.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A map from such numbers.
+/// A hash map with server-assigned numbers as keys.
 pub(super) type Numbered<N, V> = HashMap<N, V, BuildHasherDefault<NumberHasher>>;
 
 /// Fibonacci hashing (Knuth, "The Art of Computer Programming", section 6.4).
@@ -25,7 +26,7 @@ impl Hasher for NumberHasher {
         self.write_u64(number as u64);
     }
 
-    /// The high bits are the well mixed ones, and tables begin with the low ones.
+    /// The high bits are mixed best, but the table indexes by the low bits.
     fn finish(&self) -> u64 {
         self.0.rotate_left(26)
     }

@@ -1,4 +1,4 @@
-//! Where the messages of a watch stream go.
+//! The sending side of watch streams, and their back-pressure.
 
 use super::internal::Inbox;
 use super::response::Head;
@@ -12,24 +12,24 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Bytes that a stream may have unread before its watchers lag: a sixteenth of the budget for responses, within these bounds.
+/// The unsent bytes above which a stream's watchers start to lag: a sixteenth of the response budget, within these bounds.
 const UNSENT_BYTES: std::ops::RangeInclusive<usize> = 1 << 20..=4 << 20;
 
-/// The same while that budget is exhausted.
+/// The threshold while the response budget is exhausted.
 const STRICT_UNSENT_BYTES: usize = 4 * 1024;
 
-/// Events of up to this size are copied into a message that can be sent at once.
+/// Events up to this size are copied into one buffer with their header, if the message can be sent immediately.
 const COPIED_BYTES: usize = 2 * 1024;
 
 /// The receiver of a stream's messages.
 pub(super) enum Sink {
     Client(Rc<Outbox>),
-    /// A service of this reactor.
+    /// An internal watch of a service on this reactor.
     Service(Rc<Inbox>),
 }
 
 impl Sink {
-    /// Queues a message, however many wait.
+    /// Queues a message, regardless of how many are already queued.
     pub(super) fn push(&self, message: Vec<u8>) {
         self.push_pieces(message, &[]);
     }
@@ -62,7 +62,7 @@ impl Sink {
             Sink::Client(outbox) if outbox.is_busy.get() => {
                 outbox.defer(Deferred::Message(first, rest.to_vec()))
             }
-            // A client that has gone is noticed where its stream is served.
+            // The stream's task detects a disconnected client.
             Sink::Client(outbox) => {
                 if let Err(status) = outbox.send(first, rest) {
                     outbox.defer(Deferred::Failure(status));
@@ -80,7 +80,7 @@ impl Sink {
         }
     }
 
-    /// Has the hub woken when the client has read enough.
+    /// Arranges for the hub to be woken once the client has read enough.
     pub(super) fn wake_hub_when_read(&self) {
         if let Sink::Client(outbox) = self {
             outbox.needs_attention.raise();
@@ -100,7 +100,7 @@ fn unsent_limit() -> usize {
     (pool.limit() / 16).clamp(*UNSENT_BYTES.start(), *UNSENT_BYTES.end())
 }
 
-/// What the task of a stream has to send, in order.
+/// An item that the stream's task must send, in queue order.
 enum Deferred {
     Streamed(Box<StreamedEvents>),
     Message(Vec<u8>, Vec<Bytes>),
@@ -110,10 +110,10 @@ enum Deferred {
 /// The sending side of a Watch call.
 pub(super) struct Outbox {
     sink: ResponseSink,
-    /// Nothing is sent once it objects; it then ends the stream.
+    /// Blocks all further messages and ends the stream if a watcher loses its permission.
     guard: Rc<WatchGuard>,
     deferred: RefCell<VecDeque<Deferred>>,
-    /// Something is deferred or in the middle of being sent; further messages have to queue behind it.
+    /// An item is deferred or being sent, so further messages must queue behind it.
     is_busy: Cell<bool>,
     /// The task of the stream should call [`Outbox::flush`].
     pub(super) needs_attention: Signal,
@@ -153,7 +153,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Sends what is deferred, and waits until the client has read enough for more to be queued.
+    /// Sends the deferred items, and waits until the client has read enough for more to be queued.
     pub(super) async fn flush(&self) -> Result<(), Status> {
         loop {
             let next = self.deferred.borrow_mut().pop_front();

@@ -12,11 +12,11 @@ use reeve_engine::pages::Stop;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::rc::Rc;
 
-/// Changes, and bytes of them, whose previous values are prefetched together.
+/// The limits, in changes and in bytes, of one prefetch of previous values.
 const PREFETCH_CHANGES: u32 = 64;
 const PREFETCH_BYTES: usize = 1 << 20;
 
-/// Replaces `into` by the encoded `prev_kv` field of `event`, which is empty if there is none.
+/// Replaces the contents of `into` with the encoded `prev_kv` field of `event`, which is empty if there is none.
 pub(super) fn read_previous(
     view: &ReadView<'_>,
     event: &Event<'_>,
@@ -26,17 +26,17 @@ pub(super) fn read_previous(
     append_previous_pair(view, &State::load(view)?, event, into)
 }
 
-/// Previous values are scattered over the page file. Reading them from disk one at a time would be slower than the writes that
-/// cause the events, so those of the following events are requested together.
+/// Prefetches previous values, which are scattered over the page file. Reading them from disk one at a time would be slower than
+/// the writes that cause the events, so those of the following events are requested together.
 #[derive(Default)]
 pub(super) struct Prefetcher {
-    /// The changes that were looked at last.
+    /// The changes covered by the last prefetch.
     covered: Option<RangeInclusive<Revision>>,
 }
 
 impl Prefetcher {
-    /// Waits for the pages that the previous value of the change at `revision` lacks. If that takes time, also requests those for
-    /// the next changes of keys that are `wanted`.
+    /// Waits for the missing pages of the previous value at `revision`. If they are not available immediately, also prefetches
+    /// those for the next changes to `wanted` keys.
     pub(super) async fn resolve(
         &mut self,
         store: &Rc<StoreSide>,
@@ -59,7 +59,7 @@ impl Prefetcher {
     }
 }
 
-/// Returns the last change that it has looked at.
+/// Prefetches the previous values of the changes that follow `after`. Returns the last change covered.
 fn prefetch(store: &Rc<StoreSide>, after: Revision, wanted: &dyn Fn(&[u8]) -> bool) -> Revision {
     let view = store.view();
     let mut ahead = LookAhead {
@@ -72,7 +72,7 @@ fn prefetch(store: &Rc<StoreSide>, after: Revision, wanted: &dyn Fn(&[u8]) -> bo
     let next = Revision::new(after.main, after.sub + 1);
     let mut scan =
         WatchScan::new(Interval::From(&[]), after.main, i64::MAX, usize::MAX).starting_at(next);
-    // Whatever stops it is met again by the read that needs it.
+    // Errors are ignored here, because the actual read hits them again.
     let _ = scan.step_for(&view, &mut Budget::new(PREFETCH_CHANGES), &mut ahead);
     ahead.last
 }

@@ -16,7 +16,7 @@ const WATCH_ID_TAG: u8 = 2 << 3;
 /// `WatchResponse.fragment`, field 7, set to true.
 const FRAGMENT: [u8; 2] = [7 << 3, 1];
 
-/// The buffers of an [`EventBuffer`] are closed at this size.
+/// The chunks of an [`EventBuffer`] are sealed at this size.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Appends an event as a field of a response, with its encoded `prev_kv` field or nothing.
@@ -34,7 +34,7 @@ pub(super) fn event_length(event: &[u8], previous: &[u8]) -> usize {
     1 + prost::encoding::encoded_len_varint(length as u64) + length
 }
 
-/// The beginning of responses with the same header.
+/// The encoded header that several responses share.
 pub(super) struct Head(Vec<u8>);
 
 impl Head {
@@ -46,7 +46,7 @@ impl Head {
         Head(response.encode_to_vec())
     }
 
-    /// Everything that a response has before its events, with capacity for `spare` more bytes.
+    /// Encodes the fields that precede the events, with capacity for `spare` more bytes.
     pub(super) fn encode(&self, watch_id: i64, is_fragment: bool, spare: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.0.len() + 13 + spare);
         bytes.extend_from_slice(&self.0);
@@ -61,10 +61,10 @@ impl Head {
     }
 }
 
-/// Encoded events, one after the other, in buffers that responses share.
+/// Consecutive encoded events, in chunks that responses share.
 #[derive(Default)]
 pub(super) struct EventBuffer {
-    /// With the position at which each begins.
+    /// The sealed chunks, each with its start offset.
     chunks: Vec<(usize, Bytes)>,
     open: Vec<u8>,
     len: usize,
@@ -75,7 +75,7 @@ impl EventBuffer {
         self.len
     }
 
-    /// Appends an event, and returns where it is.
+    /// Appends an event and returns its byte range.
     pub(super) fn push(&mut self, event: &[u8], previous: &[u8]) -> Range<usize> {
         let start = self.len;
         put_event(event, previous, &mut self.open);
@@ -120,11 +120,11 @@ pub(super) struct Part {
     pub(super) is_fragment: bool,
 }
 
-/// Divides a watcher's events into messages: as many whole revisions as fit a bound, and at least one.
+/// Divides a watcher's events into messages. Each has as many whole revisions as fit within a size limit, and at least one.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     finished: Vec<Part>,
-    /// Bytes of the last message, and those of them that belong to the last revision.
+    /// The bytes of the last message, and how many of them belong to the last revision.
     bytes: usize,
     revision_bytes: usize,
     /// Main revision of the last event.
@@ -132,7 +132,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Adds an event of `length` bytes. With a `fragment_bound`, messages are also cut between events to stay below that.
+    /// Adds an event of `length` bytes. With a `fragment_bound`, messages are also split within a revision to stay below that size.
     pub(super) fn push(
         &mut self,
         revision: i64,

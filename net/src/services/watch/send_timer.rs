@@ -1,9 +1,9 @@
-//! How long it takes to hand events to watchers.
+//! Metrics for the time that sending events to watchers takes.
 
 use crate::metrics::{Count, Time, count, observe_all};
 use std::time::Instant;
 
-/// Watchers that are given their events one after the other. The clock is read once for all of them.
+/// Times the delivery to a group of watchers. The clock is read once per group rather than per watcher.
 pub(super) struct SendTimer {
     pub(super) begun: Instant,
     watchers: u64,
@@ -19,13 +19,13 @@ impl SendTimer {
         }
     }
 
-    /// One more was given so many events.
+    /// Records a delivery of `events` events to one watcher.
     pub(super) fn note(&mut self, events: u64) {
         self.watchers += 1;
         self.events += events;
     }
 
-    /// Takes them into `/metrics`.
+    /// Adds the measurements to the metrics.
     pub(super) fn end(self) {
         let (Ok(watchers @ 1..), Ok(events @ 1..)) =
             (u32::try_from(self.watchers), u32::try_from(self.events))

@@ -17,7 +17,7 @@ use reeve_engine::pages::Stop;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-/// Changes that are looked at for one piece.
+/// Changes that are scanned for one piece.
 const SLICE: u32 = 512;
 
 /// The measured events of one watcher.
@@ -81,7 +81,7 @@ impl StreamedEvents {
         limit: usize,
         piece: &mut Vec<u8>,
     ) -> Result<Step<()>, Stop> {
-        // Only after the pin was given up. A compaction at the first revision already removes previous values.
+        // This can happen only after the pin was released. A compaction at the first revision is enough to remove previous values.
         let compacted = State::load(view)?.compacted;
         if compacted != self.compacted && compacted >= self.first.main {
             return Ok(Step::Done(()));
@@ -113,7 +113,7 @@ struct Encoder<'a, 'v> {
     view: &'a ReadView<'v>,
     piece: &'a mut Vec<u8>,
     limit: usize,
-    /// The event of which only this many bytes have been produced. It is read again for the next piece.
+    /// A partly encoded event and the number of its bytes already produced. It is read again for the next piece.
     partial: &'a mut Option<(Revision, usize)>,
     previous: Vec<u8>,
 }

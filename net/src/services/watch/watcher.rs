@@ -1,11 +1,11 @@
-//! A watcher, and what its client asked for.
+//! The state and options of a watcher.
 
 use super::index::Group;
 use reeve_engine::mvcc::{ChangeKind, Event};
 use std::rc::Rc;
 use std::time::Instant;
 
-/// What a client asked for.
+/// The options of a watch request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WatchOptions {
     pub(super) prev_kv: bool,
@@ -28,35 +28,35 @@ impl WatchOptions {
 /// One watcher.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    /// The call that it belongs to.
+    /// The stream that it belongs to.
     pub(super) stream: u64,
-    /// What the client calls it.
+    /// The watch ID that the client uses.
     pub(super) id: i64,
     pub(super) group: Rc<Group>,
     pub(super) options: WatchOptions,
-    /// The revision that its client wanted to start at; 0 for what came from then on.
+    /// The requested start revision, or 0 for future events only.
     pub(super) start: i64,
-    /// The first revision whose events it has not been given.
+    /// The first revision whose events it has not received.
     pub(super) next_revision: i64,
-    /// It is given events as they come.
+    /// It receives events as they happen, instead of catching up from the store.
     pub(super) live: bool,
-    /// When it last was told something.
+    /// When it was last sent a message.
     pub(super) last_sent: Instant,
 }
 
 impl Watcher {
-    /// Whether it has been given everything up to this revision, and that is not before its start.
+    /// Whether it is live and has reached its start, so that `revision` may be reported as its progress.
     pub(super) fn is_at(&self, revision: i64) -> bool {
         self.live && self.start <= revision
     }
 
-    /// It is to read from the store, from this revision on at the earliest.
+    /// Makes the watcher catch up from the store, starting no earlier than `revision`.
     pub(super) fn lag_from(&mut self, revision: i64) {
         self.live = false;
         self.next_revision = self.next_revision.max(revision);
     }
 
-    /// Whether it is to have this event, and has not had it.
+    /// Whether the event passes its filters and has not been delivered to it yet.
     pub(super) fn wants(&self, event: &Event<'_>) -> bool {
         self.options.passes(event) && event.revision.main >= self.next_revision
     }

@@ -116,7 +116,7 @@ pub(crate) fn system_trust_store() -> Arc<TrustStore> {
     let found = rustls_native_certs::load_native_certs().certs;
     let parsed = found.iter().filter_map(|der| Certificate::parse(der).ok());
     let store = Arc::new(TrustStore(parsed.collect()));
-    // An empty result may come from a passing error, such as a lack of file descriptors.
+    // An empty result may come from a transient error, such as a lack of file descriptors.
     if store.0.is_empty() {
         return store;
     }

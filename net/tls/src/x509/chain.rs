@@ -46,7 +46,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Extends the chain, which ends with `child`, to a root. If that fails, reports why the likeliest issuer did not do.
+    /// Extends the chain, which ends with `child`, to a root. If that fails, reports why the likeliest issuer was rejected.
     fn complete(&mut self, child: &Certificate) -> Result<(), Rejection> {
         let mut first_failure = None;
         for (issuer, is_root) in self.candidates(child) {

@@ -1,7 +1,7 @@
-//! Snapshot: everything that this member has, as a file of bbolt that etcd's own tools check, restore and serve.
+//! The Snapshot RPC: streams the member's state as a bbolt file that etcd's tools can verify and restore.
 //!
-//! The file is made of a pinned root while it is sent, in slices between the calls of others, and as fast as the client takes it.
-//! No part of it lies on this member's disk, nor more than a few pieces in its memory.
+//! The file is generated from a pinned root while it is sent, in time slices and only as fast as the client reads. It is never
+//! written to disk, and only a few pieces of it are in memory at a time.
 
 use super::check_leader;
 use super::permit::Permit;
@@ -23,16 +23,16 @@ use ring::digest::{Context, SHA256};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are looked at before others have their turn.
+/// Records that are processed per slice.
 const SLICE: u32 = 512;
 
-/// Bytes of a message, as many as etcd sends.
+/// The bytes per response message, as in etcd.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// A client that takes nothing for so long is gone: the pages of its snapshot cannot be used again meanwhile.
+/// The snapshot fails if the client reads nothing for this long, because its pinned pages cannot be reused meanwhile.
 const SEND_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Snapshots that are taken at the same time, for that reason too. Further ones wait.
+/// The limit on concurrent snapshots, which also bounds pinned pages. Further requests wait.
 const MAX_CONCURRENT: u32 = 3;
 
 /// Registers the method.
@@ -60,7 +60,7 @@ async fn snapshot(
     )
     .await?;
     let begun = Instant::now();
-    // During a downgrade the file is written for the target, which would refuse a newer storage version.
+    // During a downgrade the file is written for the target version, which would reject a newer storage version.
     let target = downgrade::target(&gate).await?;
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);
@@ -88,7 +88,7 @@ fn internal_error(error: reeve_bbolt::WriteError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// What the file is made of.
+/// The pinned root that the file is generated from.
 struct Source {
     store: Rc<StoreSide>,
     pin: Pinned,
@@ -100,7 +100,7 @@ impl Source {
         Source { store, pin }
     }
 
-    /// The first pass, over lengths alone.
+    /// The first pass, which computes the file's layout from lengths only.
     async fn measure(&mut self, sink: &ResponseSink, version: Version) -> Result<Layout, Status> {
         let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false, version));
         while !self.step(&mut contents, &mut writer).await? {
@@ -111,7 +111,7 @@ impl Source {
         writer.finish().map_err(internal_error)
     }
 
-    /// One slice; true at the end.
+    /// Runs one slice. Returns true when the pass is complete.
     async fn step(
         &mut self,
         contents: &mut Contents,
@@ -140,11 +140,11 @@ impl Source {
     }
 }
 
-/// The messages on their way.
+/// Splits the file into response messages and computes its checksum.
 struct Sender {
     sink: ResponseSink,
     digest: Context,
-    /// Bytes of the file that no message has yet.
+    /// The bytes of the file that have not been sent yet.
     remaining: u64,
     rest: BytesMut,
     version: Version,
@@ -161,7 +161,7 @@ impl Sender {
         }
     }
 
-    /// Sends whole messages of what there is, or all of it.
+    /// Buffers `bytes` and sends all full messages. With `all`, also sends the remainder.
     async fn send(&mut self, bytes: Vec<u8>, all: bool) -> Result<(), Status> {
         self.rest.extend_from_slice(&bytes);
         drop(bytes);
@@ -175,7 +175,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Sends the checksum, by which clients tell that the file is whole.
+    /// Sends the SHA-256 checksum, with which clients verify the file.
     async fn finish(self) -> Result<(), Status> {
         let digest = self.digest.clone().finish();
         self.message(Bytes::copy_from_slice(digest.as_ref())).await

@@ -1,4 +1,4 @@
-//! The hub's side of catching up: choosing the watchers for a scan, and handing them what it has found.
+//! The hub's part of catching up: selects the watchers for a scan, and delivers its results to them.
 
 use super::{Hub, HubState, Stream, WATCHERS_PER_SLICE, send};
 use crate::reactor::yield_if_needed;
@@ -28,24 +28,24 @@ pub(in super::super) struct CatchUp {
     pub(in super::super) members: Vec<Member>,
     /// Positions in `members` by key.
     pub(in super::super) index: WatcherIndex,
-    /// Services of this server get scans of their own: their events cannot be streamed.
+    /// Internal watchers get separate scans, because their events cannot be streamed in pieces.
     pub(in super::super) is_for_clients: bool,
     pub(in super::super) from: i64,
     pub(in super::super) to: i64,
 }
 
-/// What a scan has found.
+/// The result of a scan.
 pub(in super::super) struct Scanned {
     pub(in super::super) deliveries: Deliveries,
-    /// The first revision that it has not looked at.
+    /// The first revision that was not scanned.
     pub(in super::super) next: i64,
-    /// The root that it has read, and the compacted revision there.
+    /// The root that was read, and its compacted revision.
     pub(in super::super) read: Rc<PinnedRead>,
     pub(in super::super) compacted: i64,
 }
 
 impl Hub {
-    /// Lagging watchers whose streams accept more events. If not all fit one scan, the streams take turns.
+    /// Selects lagging watchers whose streams have capacity. If they do not all fit in one scan, the streams take turns.
     pub(in super::super) fn lagging(&self) -> Option<CatchUp> {
         let state = &mut *self.state.borrow_mut();
         let (mut members, mut index) = (Vec::new(), WatcherIndex::default());
@@ -87,7 +87,7 @@ impl Hub {
         })
     }
 
-    /// Hands over what a scan has found. Watchers that have reached the hub's revision become live.
+    /// Delivers the result of a scan. Watchers that have reached the hub's revision become live.
     pub(in super::super) async fn caught_up(&self, catch_up: &CatchUp, mut scanned: Scanned) {
         let mut batches = scanned.deliveries.finish();
         let revision = self.state.borrow().revision.max(scanned.next - 1);
@@ -104,7 +104,7 @@ impl Hub {
         }
     }
 
-    /// Ends the watchers of a scan that would continue before the compacted revision.
+    /// Cancels the watchers of a scan whose next revision has been compacted.
     pub(in super::super) fn end_compacted(&self, catch_up: &CatchUp, compacted: i64) {
         let response = pb::WatchResponse {
             // The revision is left out, as etcd does.
@@ -120,7 +120,7 @@ impl Hub {
         );
     }
 
-    /// Ends all watchers of a scan: their events cannot be read.
+    /// Cancels all watchers of a scan because their events cannot be read.
     pub(in super::super) fn end_unreadable(&self, catch_up: &CatchUp, reason: &str) {
         let response = pb::WatchResponse {
             header: Some(self.gate.header(0)),
@@ -148,7 +148,7 @@ impl Hub {
 }
 
 impl HubState {
-    /// Gives a watcher its events of a scan, if it has any, and moves it to the end of the scan.
+    /// Sends a watcher its events from a scan, if there are any, and advances it to the end of the scan.
     fn advance(
         &mut self,
         number: WatcherNumber,

@@ -1,7 +1,7 @@
-//! New events on their way from the ring to the live watchers.
+//! Delivers new events from the ring to the live watchers.
 //!
-//! Delivery yields often, also within a revision. Meanwhile watchers come and go, but one that is created does not become live
-//! at the revision that is being delivered, and progress is only reported between revisions.
+//! Delivery yields often, even within a revision, so watchers may be created and cancelled meanwhile. A new watcher never becomes
+//! live at the revision that is being delivered, and progress is reported only between revisions.
 
 use super::lag::WATCHERS_PER_SCAN;
 use super::{Hub, HubState, WATCHERS_PER_SLICE};
@@ -20,11 +20,11 @@ use reeve_engine::mvcc::Event;
 /// Batches that are taken from the ring at a time.
 const BATCHES_AT_ONCE: usize = 64;
 
-/// What the delivery of live events keeps from one event to the next.
+/// Buffers that live delivery reuses from one event to the next.
 #[derive(Default)]
 pub(in super::super) struct Scratch {
     pub(in super::super) prefetcher: Prefetcher,
-    /// The live watchers that want the present event.
+    /// The live watchers that match the current event.
     matched: Vec<(WatcherNumber, WatchOptions)>,
     /// Its encoded `prev_kv` field, if one of them wants that.
     previous: Vec<u8>,
@@ -34,7 +34,7 @@ pub(in super::super) struct Scratch {
 struct Undeliverable;
 
 impl Hub {
-    /// Hands what is new in the ring to the live watchers. True if there may be more.
+    /// Delivers new batches from the ring to the live watchers. Returns true if there may be more.
     pub(in super::super) async fn deliver_live(&self, scratch: &mut Scratch) -> bool {
         let (cursor, is_watched) = {
             let state = self.state.borrow();
@@ -47,7 +47,7 @@ impl Hub {
             self.deliver_batch(&batch, number == first && first > cursor, scratch)
                 .await;
             let state = &mut *self.state.borrow_mut();
-            // Both move ahead by themselves when the last watcher leaves and a new one comes.
+            // Both may already be further ahead, if the last watcher left and a new one was created meanwhile.
             state.cursor = state.cursor.max(number + 1);
             state.revision = state.revision.max(batch.revision);
             self.answer_progress_requests(state);
@@ -60,7 +60,7 @@ impl Hub {
         is_full
     }
 
-    /// `follows_loss`: the ring has dropped the batches before this one.
+    /// `follows_loss` is set if the ring has dropped the batches before this one.
     async fn deliver_batch(&self, batch: &EventBatch, follows_loss: bool, scratch: &mut Scratch) {
         let delivered = self.state.borrow().revision;
         if batch.revision <= delivered {
@@ -75,7 +75,7 @@ impl Hub {
         let Some(events) = events else {
             return self.all_lag(delivered + 1).await;
         };
-        // Each transaction goes in a message of its own, as in etcd.
+        // Each transaction is sent in its own message, as in etcd.
         let mut events = events.iter().peekable();
         while let Some(first) = events.next() {
             let revision = first.revision.main;
@@ -144,7 +144,7 @@ impl Hub {
         }
     }
 
-    /// Delivers a revision with one event. Most have only one, and then nothing has to be gathered.
+    /// Delivers a revision with a single event. This is the common case, and needs no gathering.
     async fn deliver_single(
         &self,
         event: &Event<'_>,
@@ -231,7 +231,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Every live watcher continues from the store, at `revision`.
+    /// Makes every live watcher catch up from the store, starting at `revision`.
     async fn all_lag(&self, revision: i64) {
         let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
         for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
@@ -244,8 +244,8 @@ impl Hub {
 }
 
 impl HubState {
-    /// Notes that a live watcher gets `count` events of `revision`, and returns where they go. If its stream is full, it lags
-    /// instead.
+    /// Records that a live watcher gets `count` events of `revision`, and returns its sink. If the sink is full, the watcher
+    /// becomes lagging instead.
     fn accept_live(
         &mut self,
         number: WatcherNumber,
@@ -267,7 +267,7 @@ impl HubState {
         Some((&**watcher, sink))
     }
 
-    /// Has a watcher that is live continue from the store, at `revision`.
+    /// Makes a live watcher catch up from the store, starting at `revision`.
     fn lag(&mut self, number: WatcherNumber, revision: i64) {
         if let Some(watcher) = self
             .watchers

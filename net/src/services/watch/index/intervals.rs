@@ -10,7 +10,7 @@ type Tree = Option<Box<Node>>;
 #[derive(Debug)]
 struct Node {
     group: Rc<Group>,
-    /// Not less than that of any node below.
+    /// The heap priority, which is at least that of every descendant.
     priority: u64,
     /// The group of this subtree with the greatest end.
     furthest: Rc<Group>,
@@ -22,7 +22,7 @@ struct Node {
 #[derive(Debug, Default)]
 pub(super) struct Intervals {
     root: Tree,
-    /// Makes priorities that clients cannot predict.
+    /// Generates priorities that clients cannot predict.
     random: RandomState,
 }
 
@@ -71,7 +71,7 @@ impl Node {
         (watched.start(), watched.end()).cmp(&(own.start(), own.end()))
     }
 
-    /// This node as a tree, after its children have changed.
+    /// Recomputes `furthest` after the children have changed.
     fn updated(mut self: Box<Self>) -> Tree {
         let mut furthest = &self.group;
         for child in [&self.left, &self.right].into_iter().flatten() {
@@ -105,7 +105,7 @@ fn split(tree: Tree, watched: &Watched) -> (Tree, Tree) {
     }
 }
 
-/// One tree of two, of which all nodes of the first come before those of the second.
+/// Joins two trees. All nodes of `before` must precede those of `after`.
 fn join(before: Tree, after: Tree) -> Tree {
     match (before, after) {
         (None, only) | (only, None) => only,
