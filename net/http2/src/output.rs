@@ -1,30 +1,30 @@
-//! Bytes that wait for the socket.
+//! The output buffer of a connection.
 
 use crate::limits::COPY_BYTES;
 use bytes::{Buf as _, Bytes};
 use std::{collections::VecDeque, io::IoSlice};
 
-/// A buffer of this capacity is kept when it runs empty; larger ones are given back.
+/// A buffer up to this capacity is kept when it becomes empty; a larger one is freed.
 const KEPT_BYTES: usize = 16 * 1024;
 
-/// Written bytes at the head of the copied part are cut off beyond this.
+/// The copy buffer is compacted once more than this many bytes at its front have been written.
 const COMPACT_BYTES: usize = 64 * 1024;
 
-/// What the host writes to the socket, in order.
+/// The bytes that the host must write to the socket, in order.
 ///
-/// Small pieces are copied into one buffer; large ones are kept as the shared [`Bytes`] they came as.
+/// Small pieces are copied into one buffer, and large ones are kept as shared [`Bytes`].
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Copied bytes; those before `consumed` are written.
+    /// The copy buffer. The bytes before `consumed` have been written.
     copied: Vec<u8>,
     consumed: usize,
-    /// Shared pieces and the position in `copied` before which each belongs, ascending.
+    /// The shared pieces in order, each with the position in `copied` at which it is inserted.
     shared: VecDeque<(usize, Bytes)>,
     shared_bytes: usize,
 }
 
 impl Output {
-    /// Bytes that wait.
+    /// The number of unwritten bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.copied.len() - self.consumed + self.shared_bytes
@@ -36,7 +36,7 @@ impl Output {
         self.len() == 0
     }
 
-    /// The buffer into which small things are encoded.
+    /// The buffer into which small frames are encoded.
     #[inline]
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.copied
@@ -52,7 +52,7 @@ impl Output {
         }
     }
 
-    /// The bytes that come next, as far as they lie together; empty if there are none.
+    /// The next contiguous bytes; empty if there are none.
     pub fn first_slice(&self) -> &[u8] {
         match (self.copied_run(), self.shared.front()) {
             ([], Some((_, piece))) => piece,
@@ -60,7 +60,7 @@ impl Output {
         }
     }
 
-    /// Fills `slices` for a vectored write, and says how many were needed.
+    /// Fills `slices` for a vectored write, and returns the number of slices used.
     pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut filled = 0;
         let mut at = self.consumed;
@@ -80,10 +80,10 @@ impl Output {
         filled
     }
 
-    /// Drops the first `count` bytes: they are written.
+    /// Drops the first `count` bytes after they have been written.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `count` exceeds the length.
     pub fn written(&mut self, mut count: usize) {
         assert!(count <= self.len(), "more was written than there was");
         while count > 0 {

@@ -155,10 +155,12 @@ fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
 fn varint(rest: &mut &[u8]) -> Result<Option<u64>, BadMessage> {
     const LONGEST: usize = 10;
     let ends = rest.iter().take(LONGEST).any(|byte| *byte < 0x80);
-    match ends {
-        true => decode_varint(rest).map(Some).map_err(|_| BadMessage),
-        false if rest.len() < LONGEST => Ok(None),
-        false => Err(BadMessage),
+    if ends {
+        decode_varint(rest).map(Some).map_err(|_| BadMessage)
+    } else if rest.len() < LONGEST {
+        Ok(None)
+    } else {
+        Err(BadMessage)
     }
 }
 

@@ -16,7 +16,7 @@ use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Compact};
 use std::rc::Rc;
 
-/// The stage in which a command changes the store.
+/// The name of the apply stage in the slow request log.
 const APPLYING: &str = "apply the request";
 
 /// Registers the service.
@@ -44,7 +44,7 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     range::register(router, gate);
 }
 
-/// Refuses calls that ask for a leader while there is none.
+/// Rejects a call that requires a leader (`hasleader` metadata) while there is none.
 pub(crate) fn check_leader(gate: &Gate, context: &RequestContext) -> Result<(), Status> {
     let wants_leader = context.metadata().get("hasleader") == Some("true");
     if wants_leader && gate.published.leader() == 0 {
@@ -54,7 +54,7 @@ pub(crate) fn check_leader(gate: &Gate, context: &RequestContext) -> Result<(), 
     }
 }
 
-/// Serves a stream; one that asks for a leader ends when there has been none for some time.
+/// Serves a stream. If it requires a leader, it fails once there has been none for some time.
 pub(crate) async fn with_leader(
     gate: &Gate,
     context: &RequestContext,
@@ -70,7 +70,7 @@ pub(crate) async fn with_leader(
     futures_lite::future::or(stream, leaderless).await
 }
 
-/// Decodes a message for a call that is answered through a [`Responder`].
+/// Decodes the request of a call with a [`Responder`]. On failure, sends the error and returns `None`.
 fn decode<M: Message + Default>(
     gate: &Gate,
     context: &RequestContext,
@@ -201,7 +201,7 @@ async fn compact(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Res
             if request.physical {
                 gate.await_compaction(compacted).await?;
             }
-            // For etcd, to learn the revision of the answer is a range as well.
+            // etcd counts reading the response's revision as a range.
             let operations = Operations {
                 ranges: 1,
                 ..Operations::default()
@@ -213,7 +213,7 @@ async fn compact(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Res
     }
 }
 
-/// The failure, or a complaint about an answer that belongs to another command.
+/// The status for an outcome that the caller did not expect: a failure, or the result of a different kind of command.
 pub(crate) fn unexpected(outcome: Outcome) -> Status {
     match outcome {
         Ok(Applied::TooLargeToAnswer) => errors::applied_but_too_large(),

@@ -1,7 +1,7 @@
-//! Reads: Range, RangeStream, and transactions that only read.
+//! Reads: Range, RangeStream and read-only transactions.
 //!
-//! A read runs on the reactor of its connection, in slices. One that needs more than a slice pins the root that it began with.
-//! Small responses are built in memory; large ones are measured in a first pass and then produced in pieces as the client reads.
+//! A read runs in slices on the reactor of its connection. If it needs more than one slice, it pins the root that it started with.
+//! Small responses are built in memory. Large ones are measured in a first pass and then produced in pieces as the client reads.
 
 mod measure;
 mod pieces;
@@ -27,7 +27,7 @@ use reeve_engine::mvcc::{Budget, RangeTask, Step};
 use std::rc::Rc;
 use std::time::Instant;
 
-/// The stages of a read.
+/// The names of a read's stages in the slow request log.
 const AGREEMENT: &str = "agreement among raft nodes before linearized reading";
 const READING: &str = "read the keys";
 
@@ -58,9 +58,9 @@ fn range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: R
     if let Err(refusal) = check::range(&convert::range(&request)) {
         return responder.finish(Err(refusal.into()));
     }
-    // Most reads are short and find all they need: they are answered without a task.
+    // Most reads are short and find their pages in memory, so they are served inline without a task.
     let is_current = request.serializable || gate.published.reads_are_linearizable();
-    // Hundreds of clients may each begin with a full slice, so an overdue reactor puts intervals off.
+    // Hundreds of clients may each start with a full slice, so an overdue reactor defers reads of more than one key.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
     if tries_now && let Some(outcome) = try_at_once(gate, context, &request) {
         return responder.finish(outcome);
@@ -71,7 +71,7 @@ fn range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: R
     reactor::spawn(respond).detach();
 }
 
-/// Responds if one slice without missing pages is enough.
+/// The response, if the read completes in one slice without missing pages.
 fn try_at_once(
     gate: &Gate,
     context: &RequestContext,
@@ -101,7 +101,7 @@ fn try_at_once(
     }
 }
 
-/// Serves a range that has to wait. `was_tried`: one slice has turned out not to be enough.
+/// Serves a range that has to wait. `was_tried` is set if one slice has already proved insufficient.
 async fn range_in_task(
     gate: &Gate,
     context: &RequestContext,
@@ -169,7 +169,7 @@ async fn authorize(
     }
 }
 
-/// The key-values of a range as this member has them, and the revision. For services of this server, which want few.
+/// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys.
 pub(super) async fn read_pairs(
     gate: &Gate,
     context: &RequestContext,

@@ -92,13 +92,13 @@ impl Stats {
             CallOutcome::Pieces(bytes) => bytes,
             CallOutcome::Failure(_) => 0,
         };
-        let text = |request: &Bytes| content(call.context.path(), request);
+        let describe = |request: &Bytes| content(call.context.path(), request);
         Stats {
             request_count,
             request_bytes: call.request_bytes as i64,
             response_count,
             response_bytes: response_bytes as i64,
-            content: call.request.map_or_else(String::new, text),
+            content: call.request.map_or_else(String::new, describe),
         }
     }
 }
@@ -334,9 +334,9 @@ mod tests {
             lease: 7,
             ..Default::default()
         };
-        let text = |path, message: Vec<u8>| content(path, &message.into());
+        let describe = |path, message: Vec<u8>| content(path, &message.into());
         assert_eq!(
-            text(kv_methods::PUT, put.encode_to_vec()),
+            describe(kv_methods::PUT, put.encode_to_vec()),
             "key:\"a\\n\" value_size:6 lease:7"
         );
         let read = pb::RangeRequest {
@@ -357,12 +357,15 @@ mod tests {
             success: vec![operation(Request::RequestTxn(inner))],
             failure: vec![operation(Request::RequestRange(read))],
         };
-        let text = text(kv_methods::TXN, txn.encode_to_vec());
+        let text = describe(kv_methods::TXN, txn.encode_to_vec());
         assert_eq!(
             text,
             "compare:<key:\"c\"> success:<request_txn:<success:<request_put:<key:\"a\\n\" value_size:6 \
              lease:7>>>> failure:<request_range:<key:\"k\" keys_only:true>>"
         );
-        assert_eq!(text("/etcdserverpb.Auth/Authenticate", vec![10, 1, 97]), "");
+        assert_eq!(
+            describe("/etcdserverpb.Auth/Authenticate", vec![10, 1, 97]),
+            ""
+        );
     }
 }

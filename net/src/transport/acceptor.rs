@@ -1,4 +1,4 @@
-//! Accepting connections, and placing each on a reactor.
+//! Accepts connections and assigns each to a reactor.
 
 use super::RemoteAddress;
 use super::listener::{Listener, Traffic, UrlListener};
@@ -13,22 +13,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// A fresh connection on its way to its reactor.
+/// A newly accepted connection, as it is sent to its reactor.
 #[derive(Debug)]
 pub struct Arrival {
     pub(crate) stream: Stream,
     pub(crate) remote: RemoteAddress,
-    /// Whether it begins with the handshake of TLS.
+    /// Whether the connection starts with a TLS handshake.
     pub(crate) is_secure: bool,
-    /// Whether its first byte decides that instead.
+    /// Whether TLS is detected from the first byte instead.
     pub(crate) detects_tls: bool,
-    /// What may be spoken on it.
+    /// The protocols that its listener allows.
     pub(crate) traffic: Traffic,
     /// Held as long as the connection lives.
     pub(crate) slot: ConnectionSlot,
 }
 
-/// Counts the connections of one reactor.
+/// Counts one connection towards its reactor's load until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot(Arc<AtomicUsize>);
 
@@ -53,7 +53,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Placement on the reactors behind `mailboxes`, at most `max_connections` at a time in all.
+    /// Distributes connections over the reactors that own `mailboxes`, with at most `max_connections` open in total.
     pub fn new(mailboxes: Vec<MailboxSender<Arrival>>, max_connections: usize) -> Self {
         let targets = mailboxes
             .into_iter()
@@ -65,7 +65,7 @@ impl Placement {
         }
     }
 
-    /// Connections of all reactors.
+    /// The number of open connections on all reactors.
     pub fn connections(&self) -> usize {
         self.targets
             .iter()
@@ -77,7 +77,7 @@ impl Placement {
         self.connections() >= self.max_connections
     }
 
-    /// Sends a connection to the reactor with the fewest. A reactor that cannot take it drops it, which closes it.
+    /// Sends a connection to the reactor with the fewest connections. If its mailbox is full, the connection is closed.
     fn place(&self, stream: Stream, remote: RemoteAddress, acceptor: &Acceptor) {
         let target = self
             .targets
@@ -92,26 +92,27 @@ impl Placement {
                 traffic: acceptor.traffic,
                 slot: ConnectionSlot::take(load),
             };
-            // Full only if that reactor has stalled for hundreds of connections.
+            // The mailbox is full only if the reactor has stalled while hundreds of connections arrived.
             let _ = mailbox.send(Priority::Client, arrival);
         }
     }
 }
 
-/// How long to wait when connections cannot be accepted, for want of descriptors or because there are too many.
+/// The delay before accepting is retried when descriptors have run out or the connection limit is reached.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A TCP connection without traffic is probed by the kernel this often, as in etcd. It finds clients that vanished
-/// without a word, and keeps what stands between (address translation, firewalls) from forgetting idle watches.
+/// The TCP keepalive interval, as in etcd. The probes detect vanished clients, and keep NAT devices and firewalls from dropping
+/// idle watch connections.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// A client that has acknowledged nothing for so long is gone, as in etcd. The kernel alone would go on for a quarter of an hour.
+/// `TCP_USER_TIMEOUT`, as in etcd: a connection is closed if sent data stays unacknowledged for this long. The kernel's default is
+/// about 15 minutes.
 const USER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often the log is told that connections cannot be accepted.
+/// The minimum interval between warnings that connections cannot be accepted.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Tells the log that connections cannot be accepted: clients see only that nobody answers.
+/// Logs that connections cannot be accepted, because clients only see a hang.
 fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
     if lines.tell(()).is_some() {
         crate::warn!(
@@ -121,7 +122,7 @@ fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
     }
 }
 
-/// Accepts on one listener.
+/// Accepts the connections of one listener.
 #[derive(Debug)]
 pub struct Acceptor {
     listener: Watched<Listener>,
@@ -132,7 +133,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// An acceptor on the executor of this thread.
+    /// Creates an acceptor on the current reactor.
     pub fn new(listener: UrlListener, placement: Placement) -> Acceptor {
         let UrlListener {
             listener,
@@ -156,8 +157,8 @@ impl Acceptor {
         }
     }
 
-    /// Accepts for ever. While the limit of connections is reached, new ones wait in the kernel's backlog. Dropping the
-    /// future closes the listener.
+    /// Accepts connections until the future is dropped, which closes the listener. At the connection limit, new connections wait in
+    /// the kernel's backlog.
     pub async fn run(self) {
         let shortage = RepeatedLines::every(WARNING_INTERVAL);
         loop {
@@ -171,7 +172,7 @@ impl Acceptor {
             match self.accept() {
                 Ok((stream, remote)) => {
                     self.placement.place(stream, remote, &self);
-                    // A storm of connections holds up nobody who is connected.
+                    // A connection storm must not delay established connections.
                     reactor::yield_if_needed().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -179,11 +180,11 @@ impl Acceptor {
                         reactor::sleep(RETRY_DELAY).await;
                     }
                 }
-                // A connection that died in the backlog concerns nobody.
+                // The connection was aborted while it was in the backlog.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
                     reactor::yield_if_needed().await;
                 }
-                // Out of descriptors or memory: it passes as connections end.
+                // Out of descriptors or memory. This resolves itself as connections close.
                 Err(error) => {
                     warn_not_accepting(&shortage, &error.to_string());
                     reactor::sleep(RETRY_DELAY).await;
@@ -197,7 +198,7 @@ impl Acceptor {
             Listener::Tcp(listener) => {
                 let (stream, remote) = listener.accept()?;
                 prepare(&stream)?;
-                // A listener for both families shows IPv4 clients as IPv6 ones.
+                // A dual-stack listener reports IPv4 clients with IPv4-mapped IPv6 addresses.
                 let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
                 Ok((Stream::Tcp(stream), RemoteAddress::Ip(remote)))
             }

@@ -1,17 +1,17 @@
-//! A place that drops what comes, for tests: like an address behind which nobody is any more.
+//! A TCP address that silently drops connection attempts, like an unreachable host. For tests.
 
 use socket2::{Domain, Socket, Type};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The kernel drops what comes as long as this lives.
+/// A listener with a full accept queue. The kernel drops SYNs to it as long as it exists.
 pub(crate) struct BlackHole {
     _listener: Socket,
     _waiting: Vec<TcpStream>,
 }
 
 impl BlackHole {
-    /// At this address, until connections to it do not come about any more.
+    /// Listens at `address`, and connects to it until further attempts time out.
     pub(crate) fn at(address: SocketAddr) -> BlackHole {
         let listener = Socket::new(Domain::for_address(address), Type::STREAM, None).unwrap();
         listener.set_reuse_address(true).unwrap();

@@ -1,40 +1,40 @@
-//! What the connections of one reactor share: a buffer to read into, one write for each of them and turn, and somebody who
-//! looks at their deadlines.
+//! The state that the connections of one reactor share: a read buffer, the queue for one batched write per connection and turn, and
+//! a timer for their deadlines.
 
 use crate::reactor::{self, Signal};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-/// How often deadlines of calls are looked at.
+/// How often the deadlines of calls are checked.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Ticks between looks at whole connections.
+/// The number of ticks between checks of connection-level timeouts.
 const TICKS_PER_SWEEP: u32 = 10;
 
 /// Size of the buffer that all reads of a reactor go through.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Something with deadlines, looked at on every tick from outside its own tasks: a connection, or its beginning.
+/// A connection or handshake whose deadlines are checked on every tick by the reactor's timer task.
 pub(crate) trait Supervised {
-    /// A tick; `sweep` once a second or so.
+    /// Checks the deadlines. `sweep` is set about once a second.
     fn tick(&self, now: Instant, sweep: bool);
-    /// No further request is taken; it ends when those that run have ended.
+    /// Stops accepting requests, and closes once those in flight have finished.
     fn drain(&self);
-    /// It ends now.
+    /// Closes immediately.
     fn close(&self);
 }
 
 /// A connection with output that waits for the end of the turn.
 pub(crate) trait Unwritten {
-    /// Writes it.
+    /// Writes the output.
     fn write(&self);
 }
 
 pub(crate) struct Connections {
     /// All reads go through this buffer, so an idle connection needs none.
     pub(crate) read_buffer: RefCell<Vec<u8>>,
-    /// Whoever makes output puts its connection here; one task writes for all of them at the end of the turn.
+    /// The connections with new output. One task writes all of them at the end of the turn.
     unwritten: RefCell<Vec<Rc<dyn Unwritten>>>,
     to_write: Signal,
     supervised: RefCell<Vec<Weak<dyn Supervised>>>,
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Connections {
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates the shared state, without connections.
     pub(crate) fn new() -> Rc<Self> {
         Rc::new(Connections {
             read_buffer: RefCell::new(vec![0; READ_BYTES]),
@@ -61,7 +61,7 @@ impl Connections {
         })
     }
 
-    /// Begins to look at deadlines and to write, on the executor of this thread, for ever.
+    /// Spawns the timer task and the writer task on the current reactor.
     pub(crate) fn run(self: &Rc<Self>) {
         reactor::spawn(Rc::clone(self).run_ticks()).detach();
         reactor::spawn(Rc::clone(self).run_writes()).detach();
@@ -91,25 +91,25 @@ impl Connections {
         }
         let mut queue = self.unwritten.borrow_mut();
         if queue.is_empty() {
-            // Keeps the memory of the list.
+            // Reuse the list's allocation.
             *queue = batch;
         }
     }
 
-    /// Has a connection write at the end of the turn.
+    /// Schedules a connection's write for the end of the turn.
     pub(crate) fn write_later(&self, connection: Rc<dyn Unwritten>) {
         self.unwritten.borrow_mut().push(connection);
         self.to_write.raise();
     }
 
-    /// Takes in something with deadlines; it leaves by being dropped.
+    /// Registers a connection for deadline checks until it is dropped.
     pub(crate) fn supervise(&self, connection: Weak<dyn Supervised>) {
         self.supervised.borrow_mut().push(connection);
     }
 
-    /// Calls `visit` for everything with deadlines that still exists.
+    /// Calls `visit` for each registered connection that still exists.
     fn for_all(&self, visit: impl Fn(&dyn Supervised)) {
-        // Taken out, as a visit may take in or drop others.
+        // Take the list out, because a visit may register or drop other connections.
         let mut all = std::mem::take(&mut *self.supervised.borrow_mut());
         all.retain(|weak| {
             let alive = weak.upgrade();
@@ -123,18 +123,18 @@ impl Connections {
         *list = all;
     }
 
-    /// How many there are.
+    /// The number of open connections.
     pub(crate) fn count(&self) -> usize {
         let all = self.supervised.borrow();
         all.iter().filter(|weak| weak.strong_count() > 0).count()
     }
 
-    /// Whether the server is about to stop, so that no new ones are served.
+    /// Whether the server is shutting down and serves no new connections.
     pub(crate) fn is_draining(&self) -> bool {
         self.is_draining.get()
     }
 
-    /// Tells every client to go elsewhere, waits up to `grace` for the requests that run, then ends the rest.
+    /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.is_draining.set(true);
         self.for_all(|connection| connection.drain());
@@ -143,7 +143,7 @@ impl Connections {
             reactor::sleep(Duration::from_millis(10)).await;
         }
         self.for_all(|connection| connection.close());
-        // Lets the tasks of the connections see it and close their sockets.
+        // Give the connections' tasks time to notice and close their sockets.
         reactor::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Where the server listens.
+//! Listening TCP and Unix sockets.
 
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockAddr, Type};
@@ -11,10 +11,10 @@ use std::{fmt, io};
 /// Connections that the kernel may complete before the server accepts them.
 const BACKLOG: i32 = 4096;
 
-/// A place to listen at.
+/// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenAddress {
-    /// TCP on one address of the machine; port 0 lets the kernel choose.
+    /// A TCP address. With port 0, the kernel chooses a port.
     Tcp(SocketAddr),
     /// A Unix socket at a path.
     Unix(PathBuf),
@@ -29,10 +29,10 @@ impl fmt::Display for ListenAddress {
     }
 }
 
-/// A place cannot be listened at.
+/// Why a listener cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process has it.
+    /// Another process is listening on the address.
     #[error(
         "listen {address}: address already in use. Stop the process that listens there (etcd or another reeve), or \
          choose another address with --listen-client-urls, --listen-peer-urls or --listen-metrics-urls"
@@ -41,30 +41,30 @@ pub enum BindError {
         /// The address.
         address: ListenAddress,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("listen {address}: {source}")]
     Other {
         /// The address.
         address: ListenAddress,
-        /// What the kernel said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// What is spoken on a listener.
+/// The protocols that a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Traffic {
-    /// Whatever the client begins with.
+    /// Both gRPC and HTTP.
     #[default]
     Any,
-    /// gRPC alone.
+    /// Only gRPC.
     Grpc,
-    /// No gRPC.
+    /// Only HTTP.
     Http,
 }
 
 impl Traffic {
-    /// By etcd's names.
+    /// The name that etcd logs.
     pub fn name(self) -> &'static str {
         match self {
             Traffic::Any => "grpc+http",
@@ -74,14 +74,14 @@ impl Traffic {
     }
 }
 
-/// A listener, and what its URL says of it.
+/// A listener with the settings of its URL.
 #[derive(Debug)]
 pub struct UrlListener {
-    /// The listener.
+    /// The socket.
     pub listener: Listener,
-    /// Whether its connections begin with the handshake of TLS.
+    /// Whether its connections use TLS.
     pub is_secure: bool,
-    /// What is spoken there.
+    /// The protocols that it serves.
     pub traffic: Traffic,
 }
 
@@ -97,9 +97,9 @@ pub enum Listener {
 impl Listener {
     /// Binds and listens.
     ///
-    /// Never with SO_REUSEPORT unless `reuse_port` asks for it: a second server on the port has to fail, and the kernel's
-    /// hashing would place few long-lived connections unevenly. SO_REUSEADDR is set as Go does; on Linux it only allows
-    /// a restart while old connections linger.
+    /// `SO_REUSEPORT` is set only with `reuse_port`: a second server on the same port must fail, and the kernel's hashing would
+    /// distribute a few long-lived connections unevenly. `SO_REUSEADDR` is set, as in Go; on Linux it only allows a restart while
+    /// old connections linger.
     pub fn bind(address: &ListenAddress, reuse_port: bool) -> Result<Listener, BindError> {
         let bound = match address {
             ListenAddress::Tcp(at) => bind_tcp(*at, reuse_port).map(Listener::Tcp),
@@ -144,14 +144,14 @@ impl AsRawFd for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         if let Listener::Unix(_, path) = self {
-            // Nobody can connect any more; a leftover would only make the next start connect to it first.
+            // Best effort: the next start replaces a stale socket file anyway.
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
-/// Binds a TCP address. All addresses of one family mean all of both, as in Go and so in etcd: `0.0.0.0` is reached by IPv6
-/// as well, unless this machine has none.
+/// Binds a TCP address. As in Go, and therefore in etcd, a wildcard address is dual-stack: `0.0.0.0` also accepts IPv6 if the
+/// machine supports it.
 fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) {
         let both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
@@ -163,7 +163,7 @@ fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     bind_family(address, reuse_port)
 }
 
-/// Whether an IPv6 socket was refused because the kernel has no IPv6, or has it switched off.
+/// Whether the error means that IPv6 is unsupported or disabled.
 fn is_without_ipv6(error: &io::Error) -> bool {
     let code = error.raw_os_error().map(Errno::from_raw_os_error);
     matches!(code, Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL))
@@ -180,7 +180,7 @@ fn bind_family(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener>
         socket.set_reuse_port(true)?;
     }
     if address.is_ipv6() {
-        // [::] serves IPv4 as well; any other IPv6 address is itself alone.
+        // `[::]` also accepts IPv4; any other IPv6 address does not.
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     socket.set_nonblocking(true)?;
@@ -189,7 +189,7 @@ fn bind_family(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener>
     Ok(socket.into())
 }
 
-/// Binds a Unix socket, in place of one that a dead server has left.
+/// Binds a Unix socket, replacing a stale one that a dead server has left.
 fn bind_unix(path: &PathBuf) -> io::Result<UnixListener> {
     let listener = match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {

@@ -1,7 +1,7 @@
-//! Connections and what lies below them: listening sockets, accepting, placing each connection on a reactor, and streams that are
-//! plain or encrypted; whoever reads and writes on one need not know which it is.
+//! The socket layer: listening, accepting, assigning connections to reactors, and streams with the same interface for plain and TLS
+//! connections.
 //!
-//! Nothing here knows what is spoken. What the connections of one reactor share stands in `connections`.
+//! This module knows no application protocol. The state that the connections of one reactor share is in `connections`.
 
 mod acceptor;
 mod connections;

@@ -1,14 +1,15 @@
-//! What the log says about connections that are not taken: every reason soon, but nobody fills the log with one.
+//! Logs rejected connections. Each new reason is logged promptly, but repetitions are rate-limited so that a client cannot flood
+//! the log.
 
 use super::RemoteAddress;
 use crate::log::RepeatedLines;
 
-/// The rejections of late.
+/// The recently logged rejections.
 #[derive(Debug, Default)]
 pub(crate) struct Rejections(RepeatedLines);
 
 impl Rejections {
-    /// Tells the operator of a connection that is not taken, in etcd's words; `endpoint` is `client` or `peer`.
+    /// Logs a rejected connection with etcd's message. `endpoint` is `client` or `peer`.
     pub(crate) fn report(
         &self,
         endpoint: &str,
@@ -27,7 +28,7 @@ impl Rejections {
         }
     }
 
-    /// Whether this is worth a line in the log; and then, how often the same was left out since the last one.
+    /// If this rejection should be logged now, returns the number of repetitions suppressed since it was last logged.
     pub(crate) fn tell(&self, rejection: String) -> Option<u64> {
         self.0.tell(rejection)
     }

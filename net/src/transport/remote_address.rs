@@ -1,15 +1,15 @@
-//! Where a connection comes from.
+//! The remote address of a connection.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The other side of a connection that was accepted.
+/// The remote end of an accepted connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RemoteAddress {
     /// A TCP peer.
     Ip(SocketAddr),
-    /// A Unix socket; the path of the listener.
+    /// A client of the Unix socket at this path.
     Unix(PathBuf),
 }
 
@@ -23,7 +23,7 @@ impl fmt::Display for RemoteAddress {
 }
 
 impl RemoteAddress {
-    /// What complaints about connections are told apart by: whoever connects has another port each time.
+    /// The key for deduplicating log lines. It omits the port, which changes with every connection.
     pub(crate) fn source(&self) -> String {
         match self {
             RemoteAddress::Ip(address) => address.ip().to_string(),

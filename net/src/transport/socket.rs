@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// A non-blocking stream of either family.
+/// A non-blocking TCP or Unix stream.
 #[derive(Debug)]
 pub(crate) enum Stream {
     /// TCP.
@@ -33,23 +33,23 @@ impl AsRawFd for Stream {
     }
 }
 
-/// A connected socket that belongs to the executor it was made on.
+/// A connected socket that belongs to the executor on which it was created.
 ///
-/// Reads and writes are plain non-blocking system calls; the reactor only waits.
+/// Reads and writes are plain non-blocking system calls; the reactor only waits for readiness.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: Watched<Stream>,
 }
 
 impl Socket {
-    /// Takes the stream to the executor of this thread. It has to be in non-blocking mode.
+    /// Registers the stream with the current executor. It must be in non-blocking mode.
     pub(crate) fn new(stream: Stream) -> Socket {
         Socket {
             stream: Watched::new(stream),
         }
     }
 
-    /// Reads what is there; [`io::ErrorKind::WouldBlock`] if that is nothing, 0 at the end.
+    /// Reads without waiting. Returns [`io::ErrorKind::WouldBlock`] if no data is available, and 0 at the end of the stream.
     pub(crate) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).read(into),
@@ -57,7 +57,7 @@ impl Socket {
         })
     }
 
-    /// Writes what fits; [`io::ErrorKind::WouldBlock`] if that is nothing.
+    /// Writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if the send buffer is full.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write(bytes),
@@ -65,7 +65,7 @@ impl Socket {
         })
     }
 
-    /// Writes what fits of several pieces in one call; [`io::ErrorKind::WouldBlock`] if that is nothing.
+    /// The vectored form of [`try_write`](Self::try_write).
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write_vectored(pieces),
@@ -73,17 +73,17 @@ impl Socket {
         })
     }
 
-    /// Waits until a read has something to say.
+    /// Waits until the socket is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.stream.readable().await
     }
 
-    /// Waits until a write has room.
+    /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.stream.writable().await
     }
 
-    /// Reads, waiting if there is nothing yet.
+    /// Reads, waiting until data is available.
     pub(crate) async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.try_read(into) {
@@ -104,7 +104,7 @@ impl Socket {
         }
     }
 
-    /// What has become of a connection that was being made; `None` if it is made.
+    /// The pending error of a non-blocking connect (`SO_ERROR`); `None` if it succeeded.
     pub(crate) fn error(&self) -> io::Result<Option<io::Error>> {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.take_error(),
@@ -112,8 +112,8 @@ impl Socket {
         }
     }
 
-    /// Has the kernel end the connection when the other side has not acknowledged anything for so long: bytes, or a probe
-    /// of an idle connection. Without effect on a Unix socket.
+    /// Sets `TCP_USER_TIMEOUT`: the kernel closes the connection if data or a keepalive probe stays unacknowledged for this long.
+    /// Has no effect on a Unix socket.
     pub(crate) fn set_user_timeout(&self, silence: Duration) -> io::Result<()> {
         let milliseconds = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);
         match self.stream.get_ref() {
@@ -122,9 +122,9 @@ impl Socket {
         }
     }
 
-    /// Ends one or both directions; whoever waits is woken.
+    /// Shuts down one or both directions, which wakes any waiting tasks.
     pub(crate) fn shutdown(&self, how: Shutdown) {
-        // Fails only if the peer has ended it already.
+        // Fails only if the peer has already closed the connection.
         let _ = match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.shutdown(how),
             Stream::Unix(stream) => stream.shutdown(how),

@@ -1,4 +1,4 @@
-//! A connected stream.
+//! A connected stream, with or without TLS.
 
 use super::{Socket, TlsStream};
 use crate::tls::common_name;
@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// A connection that was accepted or dialled.
+/// An accepted or dialed connection.
 #[derive(Debug)]
 pub(crate) struct TransportStream(Transport);
 
@@ -27,8 +27,8 @@ impl TransportStream {
         TransportStream(Transport::Tls(Box::new(stream)))
     }
 
-    /// Reads what is there; [`io::ErrorKind::WouldBlock`] if that is nothing, 0 at the end. Less than `into` holds means that
-    /// nothing is left for which [`readable`](Self::readable) would not wake.
+    /// Reads without waiting. Returns [`io::ErrorKind::WouldBlock`] if no data is available, and 0 at the end of the stream. After
+    /// a short read no data is left buffered, so it is safe to wait for [`readable`](Self::readable).
     pub(crate) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_read(into),
@@ -36,7 +36,7 @@ impl TransportStream {
         }
     }
 
-    /// Reads, waiting if there is nothing yet.
+    /// Reads, waiting until data is available.
     pub(crate) async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.try_read(into) {
@@ -46,7 +46,7 @@ impl TransportStream {
         }
     }
 
-    /// Takes what fits; as [`try_write_pieces`](Self::try_write_pieces).
+    /// Like [`try_write_pieces`](Self::try_write_pieces), for a single slice.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write(bytes),
@@ -54,8 +54,8 @@ impl TransportStream {
         }
     }
 
-    /// Takes what fits of several pieces; [`io::ErrorKind::WouldBlock`] if that is nothing. What was taken may still wait
-    /// for the socket until [`try_flush`](Self::try_flush) says that it does not.
+    /// Writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if nothing fits. With TLS, accepted bytes may stay buffered
+    /// until [`try_flush`](Self::try_flush) succeeds.
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_pieces(pieces),
@@ -63,7 +63,7 @@ impl TransportStream {
         }
     }
 
-    /// Writes what was taken; [`io::ErrorKind::WouldBlock`] if something is left.
+    /// Writes buffered bytes to the socket. Returns [`io::ErrorKind::WouldBlock`] if some remain.
     pub(crate) fn try_flush(&self) -> io::Result<()> {
         match &self.0 {
             Transport::Plain(_) => Ok(()),
@@ -92,7 +92,7 @@ impl TransportStream {
         }
     }
 
-    /// Waits until a read has something to say. One task at a time.
+    /// Waits until the stream is readable. Only one task may wait at a time.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         match &self.0 {
             Transport::Plain(socket) => socket.readable().await,
@@ -100,7 +100,7 @@ impl TransportStream {
         }
     }
 
-    /// Waits until a write has room. One task at a time.
+    /// Waits until the stream is writable. Only one task may wait at a time.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         match &self.0 {
             Transport::Plain(socket) => socket.writable().await,
@@ -108,7 +108,7 @@ impl TransportStream {
         }
     }
 
-    /// The common name in the certificate that the other side has shown, if it has one.
+    /// The common name of the peer's certificate, if it presented one.
     pub(crate) fn certificate_name(&self) -> Option<String> {
         match &self.0 {
             Transport::Plain(_) => None,
@@ -116,7 +116,7 @@ impl TransportStream {
         }
     }
 
-    /// Ends one direction, or both; whoever waits is woken.
+    /// Shuts down one or both directions, which wakes any waiting tasks.
     pub(crate) fn shutdown(&self, how: Shutdown) {
         match (&self.0, how) {
             (Transport::Plain(socket), how) => socket.shutdown(how),
@@ -125,7 +125,7 @@ impl TransportStream {
         }
     }
 
-    /// Ends both directions; whoever waits is woken.
+    /// Shuts down both directions, which wakes any waiting tasks.
     pub(crate) fn close(&self) {
         match &self.0 {
             Transport::Plain(socket) => socket.shutdown(Shutdown::Both),

@@ -10,14 +10,13 @@ use std::io::{self, IoSlice, Read as _, Write};
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// Encrypted bytes that are read at a time.
+/// The most ciphertext that is read from the socket at a time.
 const READ_BYTES: usize = 16 << 10;
 
-/// Bytes that are encrypted before the socket takes them; the next ones wait with their sender.
+/// The limit on ciphertext that waits for the socket. Further data stays with the sender.
 const WRITE_BYTES: usize = 128 << 10;
 
-/// An encrypted connection. Like [`Socket`], which it stands on, it reads and writes what there is room for, and one task
-/// may wait for each direction.
+/// A TLS connection over a [`Socket`]. Like the socket, it is non-blocking, and one task may wait for each direction.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
     socket: Rc<Socket>,
@@ -28,24 +27,24 @@ pub(crate) struct TlsStream {
 struct State {
     session: Connection,
     reason: Reason,
-    /// Encrypted bytes that were read.
+    /// The buffer for ciphertext read from the socket.
     input: Vec<u8>,
-    /// How many of them the session has taken.
+    /// The number of bytes in `input` that the session has consumed.
     taken: usize,
-    /// How many there are.
+    /// The number of valid bytes in `input`.
     read: usize,
-    /// Why the session cannot go on.
+    /// The fatal TLS error, if one has occurred.
     failure: Option<String>,
 }
 
 impl TlsStream {
-    /// A session on a socket that was accepted. [`handshake`](Self::handshake) comes first.
+    /// The server side of an accepted connection. Call [`handshake`](Self::handshake) first.
     pub(crate) fn accepted(socket: Rc<Socket>, session: ServerSession) -> Self {
         let ServerSession { connection, reason } = session;
         Self::new(socket, connection.into(), reason)
     }
 
-    /// A session on a socket that was connected. [`handshake`](Self::handshake) comes first.
+    /// The client side of a dialed connection. Call [`handshake`](Self::handshake) first.
     pub(crate) fn connected(socket: Rc<Socket>, session: ClientSession) -> Self {
         let ClientSession { connection, reason } = session;
         Self::new(socket, connection.into(), reason)
@@ -67,10 +66,10 @@ impl TlsStream {
         }
     }
 
-    /// Agrees on keys, and judges the certificates. Whoever calls this bounds its time.
+    /// Performs the handshake, including certificate verification. The caller must enforce a timeout.
     ///
     /// # Errors
-    /// Those of the socket; [`io::ErrorKind::InvalidData`] with the reason in words if the two do not come together.
+    /// A socket error, or [`io::ErrorKind::InvalidData`] with a description if the handshake fails.
     pub(crate) async fn handshake(&self) -> io::Result<()> {
         loop {
             let sent = self.state.borrow_mut().send(&self.socket);
@@ -94,14 +93,14 @@ impl TlsStream {
         }
     }
 
-    /// The certificate that the other side has shown.
+    /// The leaf certificate that the peer presented.
     pub(crate) fn certificate(&self) -> Option<CertificateDer<'static>> {
         let state = self.state.borrow();
         let shown = state.session.peer_certificates()?;
         shown.first().cloned()
     }
 
-    /// The host by which a client means to have reached this side.
+    /// The server name (SNI) that the client sent.
     pub(crate) fn server_name(&self) -> Option<String> {
         match &self.state.borrow().session {
             Connection::Server(session) => session.server_name().map(str::to_owned),
@@ -109,22 +108,22 @@ impl TlsStream {
         }
     }
 
-    /// Reads what is there; [`io::ErrorKind::WouldBlock`] if that is nothing, 0 at the end. As with a socket, whoever gets
-    /// less than `into` holds may wait until more arrives: nothing that has been read from the socket stays behind here.
+    /// Reads without waiting. Returns [`io::ErrorKind::WouldBlock`] if no data is available, and 0 at the end of the stream. As
+    /// with a socket, the caller may wait for readiness after a short read, because no decryptable data stays buffered here.
     pub(crate) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
         let mut filled = 0;
         loop {
             let room = into.get_mut(filled..).unwrap_or_default();
             match state.session.reader().read(room) {
-                // The end, or no room.
+                // The stream has ended, or `into` is full.
                 Ok(0) => return Ok(filled),
                 Ok(count) => {
                     filled += count;
                     continue;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The end without a farewell: whoever reads knows by the content whether something is missing.
+                // The peer closed without `close_notify`. The application protocol detects any truncation.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(filled),
                 Err(_) if filled > 0 => return Ok(filled),
                 Err(error) => return Err(error),
@@ -133,15 +132,15 @@ impl TlsStream {
                 return Ok(filled);
             }
             match state.receive(&self.socket) {
-                // What is wrong is still wrong the next time.
+                // Return the data first. The next call reports the error again.
                 Err(_) if filled > 0 => return Ok(filled),
                 other => other?,
             }
         }
     }
 
-    /// Takes what fits of several pieces; [`io::ErrorKind::WouldBlock`] if that is nothing. What was taken may still wait
-    /// for the socket: see [`try_flush`](Self::try_flush).
+    /// Encrypts and writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if nothing fits. Accepted bytes may stay
+    /// buffered: see [`try_flush`](Self::try_flush).
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
         state.send(&self.socket)?;
@@ -152,23 +151,23 @@ impl TlsStream {
         }
     }
 
-    /// Writes what was taken; [`io::ErrorKind::WouldBlock`] if something is left.
+    /// Writes buffered bytes to the socket. Returns [`io::ErrorKind::WouldBlock`] if some remain.
     pub(crate) fn try_flush(&self) -> io::Result<()> {
         self.state.borrow_mut().send(&self.socket)
     }
 
-    /// Waits until a read has something to say.
+    /// Waits until the socket is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.socket.readable().await
     }
 
-    /// Waits until a write has room.
+    /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.socket.writable().await
     }
 
-    /// Ends this direction, and drops what still comes, until the other side ends as well: a connection that is closed
-    /// while something arrives could lose what was said last.
+    /// Shuts down writing and discards input until the peer closes. Closing with unread input would reset the connection, and the
+    /// peer could lose the last bytes sent.
     pub(crate) async fn linger(&self) {
         self.socket.shutdown(Shutdown::Write);
         let mut dropped = [0; 1024];
@@ -180,18 +179,18 @@ impl TlsStream {
         {}
     }
 
-    /// Ends both directions; whoever waits is woken.
+    /// Shuts down both directions, which wakes any waiting tasks.
     pub(crate) fn close(&self) {
         self.shutdown(Shutdown::Both);
     }
 
-    /// Ends one direction, or both; whoever waits is woken. The other side hears a farewell before nothing more is said.
+    /// Shuts down one or both directions, which wakes any waiting tasks. Sends `close_notify` before it shuts down writing.
     pub(crate) fn shutdown(&self, how: Shutdown) {
         if how != Shutdown::Read
             && let Ok(mut state) = self.state.try_borrow_mut()
         {
             state.session.send_close_notify();
-            // A farewell that does not fit is left out.
+            // The alert is omitted if the socket is full.
             let _ = state.send(&self.socket);
         }
         self.socket.shutdown(how);
@@ -199,13 +198,14 @@ impl TlsStream {
 }
 
 impl State {
-    /// Whether there may be encrypted bytes that the session has not seen: the rest of those that were read, of which it
-    /// takes only some at a time, or others behind them.
+    /// Whether there may be ciphertext that the session has not seen: either in `input`, which it consumes only in parts, or still
+    /// in the socket after a full read.
     fn may_have_more(&self) -> bool {
         self.taken < self.read || self.read == READ_BYTES
     }
 
-    /// Takes encrypted bytes from the socket; [`io::ErrorKind::WouldBlock`] if there are none.
+    /// Feeds ciphertext to the session, reading from the socket if necessary. Returns [`io::ErrorKind::WouldBlock`] if there is
+    /// none.
     fn receive(&mut self, socket: &Socket) -> io::Result<()> {
         if let Some(failure) = &self.failure {
             return Err(io::Error::new(io::ErrorKind::InvalidData, failure.clone()));
@@ -216,7 +216,7 @@ impl State {
             self.taken = 0;
         }
         let mut rest = self.input.get(self.taken..self.read).unwrap_or_default();
-        // Nothing left to take stands for the end.
+        // An empty slice signals the end of the stream to rustls.
         self.taken += self.session.read_tls(&mut rest)?;
         let is_end = self.read == 0;
         match self.session.process_new_packets() {
@@ -231,14 +231,14 @@ impl State {
             Err(error) => {
                 let text = self.reason.describe(&error);
                 self.failure = Some(text.clone());
-                // The other side is told, as far as it can be.
+                // Try to send the alert to the peer.
                 let _ = self.send(socket);
                 Err(io::Error::new(io::ErrorKind::InvalidData, text))
             }
         }
     }
 
-    /// Writes encrypted bytes until none are left; [`io::ErrorKind::WouldBlock`] if some are.
+    /// Writes all pending ciphertext. Returns [`io::ErrorKind::WouldBlock`] if some remains.
     fn send(&mut self, socket: &Socket) -> io::Result<()> {
         while self.session.wants_write() {
             self.session.write_tls(&mut Unbuffered(socket))?;
@@ -247,7 +247,7 @@ impl State {
     }
 }
 
-/// The socket, as the library wants to write to it.
+/// Adapts the socket to the `Write` trait that rustls needs.
 struct Unbuffered<'a>(&'a Socket);
 
 impl Write for Unbuffered<'_> {

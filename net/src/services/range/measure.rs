@@ -1,4 +1,4 @@
-//! The first pass over a range: its size, and its key-values as long as they are few.
+//! The first pass over a range. It computes the response's size, and collects the key-values if they are small enough.
 
 use crate::budget::budget;
 use crate::grpc::{Responder, Status};
@@ -7,16 +7,16 @@ use crate::services::pinned_read::PinnedRead;
 use reeve_engine::command::RangeRequest;
 use reeve_engine::mvcc::{Budget, KeyValue, RangeSummary, RangeTask};
 
-/// Records that a read looks at before others have their turn; fewer if they are large.
+/// Records that are read per slice; fewer if they are large.
 pub(super) const SLICE: u32 = 512;
 
 /// A response that has this many bytes before its last key-value is sent in pieces.
 const WHOLE_BYTES: usize = 256 << 10;
 
-/// While the budget is exhausted, any response above this size is.
+/// While the budget is exhausted, any response above this size is sent in pieces.
 const STRICT_WHOLE_BYTES: usize = 4 << 10;
 
-/// More than there is in a response besides its key-values.
+/// An upper bound on the size of a response without its key-values.
 const SUMMARY_BYTES: usize = 64;
 
 /// The key-values that a pass has found.
@@ -25,7 +25,7 @@ pub(super) struct Collected {
     bytes: usize,
     /// Bytes of the same response that are held elsewhere.
     held_before: usize,
-    /// `None` once they are too many.
+    /// The encoded key-values; `None` once they are too large to hold.
     pub(super) encoded: Option<Vec<u8>>,
 }
 
@@ -53,7 +53,7 @@ impl Collected {
         {
             self.encoded = None;
         } else {
-            // With the summary, which would otherwise double the buffer of a large value.
+            // Also reserve space for the summary, which would otherwise double the buffer of a large value.
             encoded.reserve(length + SUMMARY_BYTES);
             encode::put_pair(pair, encoded);
         }
@@ -62,18 +62,18 @@ impl Collected {
 
 /// A range after its first pass.
 pub(super) struct Measured<'r> {
-    /// With the revision that was read.
+    /// The request, with the revision that was read.
     pub(super) request: RangeRequest<'r>,
     pub(super) summary: RangeSummary,
-    /// The key-values in the response, and their encoded size.
+    /// The number of key-values in the response, and their encoded size.
     pub(super) count: i64,
     pub(super) bytes: usize,
-    /// The key-values, unless they are too many.
+    /// The encoded key-values, unless they are too large to hold.
     pub(super) encoded: Option<Vec<u8>>,
 }
 
-/// Reads a range, of a response of which `held_before` bytes are in memory already. Once it is known to be large, values are no
-/// longer read.
+/// Runs the first pass. `held_before` bytes of the same response are already in memory. Once the range is known to be large, values
+/// are no longer read.
 pub(super) async fn measure<'r>(
     read: &PinnedRead,
     request: RangeRequest<'r>,
@@ -111,7 +111,7 @@ pub(super) async fn measure<'r>(
     }
 }
 
-/// The request with `current` as its revision, unless it names one.
+/// The request with `current` as its revision, unless it specifies one.
 pub(super) fn at_revision(request: RangeRequest<'_>, current: i64) -> RangeRequest<'_> {
     let revision = if request.revision > 0 {
         request.revision

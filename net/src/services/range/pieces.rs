@@ -1,4 +1,4 @@
-//! The second pass over a range: its key-values are encoded as fast as the client reads them.
+//! The second pass over a range, which encodes its key-values only as fast as the client reads them.
 
 use super::measure::Measured;
 use crate::budget::budget;
@@ -13,12 +13,12 @@ use std::collections::VecDeque;
 /// A part of a response.
 pub(super) enum Segment<'r> {
     Encoded(Vec<u8>),
-    /// The key-values of a range, which take this many bytes.
+    /// A range whose key-values have yet to be read, and their encoded size.
     Unread(RangeRequest<'r>, usize),
 }
 
 impl<'r> Segment<'r> {
-    /// The key-values of a range.
+    /// The segment for the key-values of a measured range.
     pub(super) fn of(range: Measured<'r>) -> Self {
         let unread = Segment::Unread(range.request, range.bytes);
         range.encoded.map_or(unread, Segment::Encoded)
@@ -88,16 +88,16 @@ pub(super) struct Pieces<'r> {
     request: RangeRequest<'r>,
     task: RangeTask<'r>,
     is_task_done: bool,
-    /// Bytes that come next.
+    /// Encoded bytes that have not been returned yet.
     produced: Bytes,
-    /// What follows those: keys whose key-values were too large to be held, and how many of their bytes were produced.
+    /// The keys that follow, whose key-values were too large to hold, each with the number of its bytes already produced.
     postponed: VecDeque<(Box<[u8]>, usize)>,
     /// The size of the previous piece; the next one is usually as large.
     expected_bytes: usize,
 }
 
 impl<'r> Pieces<'r> {
-    /// `request` must name its revision.
+    /// `request` must specify its revision.
     pub(super) fn new(request: RangeRequest<'r>) -> Self {
         Pieces {
             request,
@@ -109,7 +109,7 @@ impl<'r> Pieces<'r> {
         }
     }
 
-    /// The next bytes, at most `most`. There may be none, if one slice has not found any.
+    /// The next bytes, at most `most`. The result is empty if the slice found nothing.
     pub(super) async fn next(
         &mut self,
         read: &PinnedRead,
@@ -127,7 +127,7 @@ impl<'r> Pieces<'r> {
         }
         let piece = self.produced.split_to(most.min(self.produced.len()));
         if self.produced.is_empty() {
-            // An empty slice would keep its buffer.
+            // An empty `Bytes` would keep its buffer alive.
             self.produced = Bytes::new();
         }
         Ok(piece)
@@ -158,7 +158,7 @@ impl<'r> Pieces<'r> {
         Ok(())
     }
 
-    /// Reads the first postponed key-value again, and produces as much of its rest as is allowed.
+    /// Reads the first postponed key-value again, and produces as much of its remainder as the allowance permits.
     async fn continue_postponed(
         &mut self,
         read: &PinnedRead,

@@ -1,4 +1,4 @@
-//! RangeStream: a range in several messages. Header, `more` and `count` come with the last one, and none is empty.
+//! RangeStream: a range in several messages. The header, `more` and `count` are in the last one, and no message is empty.
 //!
 //! A measuring pass runs one message ahead of the pass that reads the values, so no message has to be held in memory as a whole.
 
@@ -81,10 +81,10 @@ async fn send(
     }
 }
 
-/// Decides where the messages end.
+/// Divides the key-values into messages.
 struct Chunks<'r> {
     task: RangeTask<'r>,
-    /// Encoded sizes of the key-values that are measured and belong to no message yet.
+    /// The encoded sizes of the measured key-values that are not assigned to a message yet.
     lengths: VecDeque<usize>,
     summary: Option<RangeSummary>,
     /// A message is full with this many key-values, or with this many bytes.
@@ -105,7 +105,7 @@ impl<'r> Chunks<'r> {
 
     /// The bytes of the key-values in the next message, and the summary if it is the last one.
     async fn next(&mut self, read: &PinnedRead) -> Result<(usize, Option<RangeSummary>), Status> {
-        // One key-value more than fits shows that this message is not the last.
+        // Measure one key-value more than fits, to know whether this message is the last.
         while self.summary.is_none() && self.lengths.len() <= self.pairs {
             let step = read.view(|view| {
                 self.task.step(view, &mut Budget::new(SLICE), &mut |pair| {

@@ -1,4 +1,4 @@
-//! Transactions that consist of ranges alone: read at one root, on this reactor, and sent like plain ranges.
+//! Transactions that contain only ranges. They read one root on this reactor, and are sent like plain ranges.
 
 use super::authorize;
 use super::measure::{SLICE, measure};
