@@ -124,7 +124,7 @@ impl Outgoing {
     }
 
     /// Records that `bytes` bytes of the queue have been sent.
-    pub(super) fn note_sent(&mut self, mut bytes: usize) {
+    pub(super) fn record_sent(&mut self, mut bytes: usize) {
         self.unsent -= bytes;
         while bytes > 0
             && let Some(rest) = self.messages.front_mut()

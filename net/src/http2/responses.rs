@@ -290,7 +290,7 @@ fn send_queued(
     outgoing.begun = true;
     let plain = matches!(outgoing.end, Some(End::Plain));
     let sent = connection.send_pieces(call.id, &mut outgoing.queue, plain)?;
-    outgoing.note_sent(sent);
+    outgoing.record_sent(sent);
     outgoing.is_queued = outgoing.unsent > 0;
     Ok(())
 }

@@ -137,7 +137,7 @@ fn background_tasks_get_their_share() {
                     yield_now().await;
                 }
             };
-            begin::<()>(work, queue)
+            spawn_in::<()>(work, queue)
         });
         while turns[0].get() < 2000 {
             yield_now().await;
