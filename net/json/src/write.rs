@@ -1,46 +1,46 @@
-//! A protobuf message becomes JSON as Go's `protojson` writes it with names from the `.proto` text.
+//! Converts protobuf to JSON as Go's `protojson` does, with the field names of the `.proto` file.
 //!
-//! The message may come in pieces: the text of each of its fields leaves as soon as the field is whole, so that no answer
-//! has to be held as a whole. This relies on what the protobuf encoders of this server do: the members of a list stand one
-//! after the other. A whole message has its fields in the order of the `.proto` text, as in Go.
+//! The message may arrive in pieces. Each field is written as soon as it is complete, so a response never has to be held in memory
+//! as a whole. This relies on the server's encoders writing the elements of a repeated field consecutively. A message that is
+//! converted in one piece has its fields in declaration order, as in Go.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::encoding::{WireType, decode_varint};
 use reeve_api::schema::{Field, Kind, Message};
 
-/// The bytes are no message of this shape.
+/// The bytes are not a valid message of the expected type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer is no message of the kind that it should be")]
+#[error("the response is not a valid message of the expected type")]
 pub struct BadMessage;
 
-/// Writes one message.
+/// Converts one message incrementally.
 #[derive(Debug)]
 pub struct JsonWriter {
     object: Object,
-    /// The beginning of a field that is not whole yet.
+    /// The bytes of an incomplete field.
     partial: Vec<u8>,
 }
 
 /// An object that is being written.
 #[derive(Debug)]
 struct Object {
-    shape: &'static Message,
+    descriptor: &'static Message,
     is_empty: bool,
-    /// The list that is open.
+    /// The field number of the array that is open.
     list: Option<u32>,
 }
 
 impl JsonWriter {
     /// A writer for one message of this type.
     #[must_use]
-    pub fn new(shape: &'static Message) -> Self {
+    pub fn new(descriptor: &'static Message) -> Self {
         JsonWriter {
-            object: Object::new(shape),
+            object: Object::new(descriptor),
             partial: Vec::new(),
         }
     }
 
-    /// Takes the next bytes of the message.
+    /// Converts the next bytes of the message.
     pub fn push(&mut self, piece: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if self.partial.is_empty() {
             let rest = self.object.fields(piece, into)?;
@@ -53,7 +53,7 @@ impl JsonWriter {
         Ok(())
     }
 
-    /// The message has ended.
+    /// Completes the JSON after the last piece.
     pub fn finish(mut self, into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if !self.partial.is_empty() {
             return Err(BadMessage);
@@ -63,34 +63,39 @@ impl JsonWriter {
     }
 }
 
-/// A whole message.
-pub fn to_json(message: &[u8], shape: &'static Message) -> Result<Vec<u8>, BadMessage> {
+/// Converts a complete message.
+pub fn to_json(message: &[u8], descriptor: &'static Message) -> Result<Vec<u8>, BadMessage> {
     let mut text = Vec::with_capacity(message.len() * 2 + 64);
-    write_message(message, shape, &mut text)?;
+    write_message(message, descriptor, &mut text)?;
     Ok(text)
 }
 
 fn write_message(
     message: &[u8],
-    shape: &'static Message,
+    descriptor: &'static Message,
     into: &mut Vec<u8>,
 ) -> Result<(), BadMessage> {
-    let mut object = Object::new(shape);
+    let mut object = Object::new(descriptor);
     if is_in_order(message)? {
         object.fields(message, into)?;
     } else {
-        let place = |number| shape.fields.iter().position(|field| field.number == number);
+        let position = |number| {
+            descriptor
+                .fields
+                .iter()
+                .position(|field| field.number == number)
+        };
         let mut fields = Vec::new();
         let mut rest = message;
-        while let Some((number, _, behind)) = split_field(rest)? {
-            let length = rest.len() - behind.len();
-            fields.push((place(number), rest.get(..length).unwrap_or_default()));
-            rest = behind;
+        while let Some((number, _, after)) = split_field(rest)? {
+            let length = rest.len() - after.len();
+            fields.push((position(number), rest.get(..length).unwrap_or_default()));
+            rest = after;
         }
         if !rest.is_empty() {
             return Err(BadMessage);
         }
-        fields.sort_by_key(|(place, _)| *place);
+        fields.sort_by_key(|(position, _)| *position);
         for (_, field) in fields {
             object.fields(field, into)?;
         }
@@ -99,18 +104,19 @@ fn write_message(
     Ok(())
 }
 
-/// Whether the fields of a whole message stand in the order of their numbers.
+/// Whether the fields of a complete message are ordered by number.
 fn is_in_order(message: &[u8]) -> Result<bool, BadMessage> {
     let (mut rest, mut last) = (message, 0);
-    while let Some((number, _, behind)) = split_field(rest)? {
+    while let Some((number, _, after)) = split_field(rest)? {
         if number < last {
             return Ok(false);
         }
-        (last, rest) = (number, behind);
+        (last, rest) = (number, after);
     }
-    match rest.is_empty() {
-        true => Ok(true),
-        false => Err(BadMessage),
+    if rest.is_empty() {
+        Ok(true)
+    } else {
+        Err(BadMessage)
     }
 }
 
@@ -120,11 +126,11 @@ enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-/// A field: its number, its value, and what stands behind it.
-type CutOff<'a> = (u32, Wire<'a>, &'a [u8]);
+/// A field's number and value, and the bytes that follow it.
+type SplitField<'a> = (u32, Wire<'a>, &'a [u8]);
 
-/// Cuts the first field off; `None` if it is not whole.
-fn split_field(bytes: &[u8]) -> Result<Option<CutOff<'_>>, BadMessage> {
+/// Splits off the first field; `None` if it is incomplete.
+fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
     let mut rest = bytes;
     let Some(key) = varint(&mut rest)? else {
         return Ok(None);
@@ -145,35 +151,37 @@ fn split_field(bytes: &[u8]) -> Result<Option<CutOff<'_>>, BadMessage> {
     }
 }
 
-/// `None` if it is not whole.
+/// Reads a varint; `None` if it is incomplete.
 fn varint(rest: &mut &[u8]) -> Result<Option<u64>, BadMessage> {
     const LONGEST: usize = 10;
     let ends = rest.iter().take(LONGEST).any(|byte| *byte < 0x80);
-    match ends {
-        true => decode_varint(rest).map(Some).map_err(|_| BadMessage),
-        false if rest.len() < LONGEST => Ok(None),
-        false => Err(BadMessage),
+    if ends {
+        decode_varint(rest).map(Some).map_err(|_| BadMessage)
+    } else if rest.len() < LONGEST {
+        Ok(None)
+    } else {
+        Err(BadMessage)
     }
 }
 
 impl Object {
-    fn new(shape: &'static Message) -> Self {
+    fn new(descriptor: &'static Message) -> Self {
         Object {
-            shape,
+            descriptor,
             is_empty: true,
             list: None,
         }
     }
 
-    /// Writes all whole fields and answers what is left.
+    /// Writes all complete fields and returns the remaining bytes.
     fn fields<'a>(&mut self, bytes: &'a [u8], into: &mut Vec<u8>) -> Result<&'a [u8], BadMessage> {
         let mut rest = bytes;
-        while let Some((number, value, behind)) = split_field(rest)? {
-            // A field that is not in the text is not for clients.
-            if let Some(field) = self.shape.field(number) {
+        while let Some((number, value, after)) = split_field(rest)? {
+            // Fields that are not in the schema are not shown to clients.
+            if let Some(field) = self.descriptor.field(number) {
                 self.field(field, &value, into)?;
             }
-            rest = behind;
+            rest = after;
         }
         Ok(rest)
     }
@@ -206,7 +214,7 @@ impl Object {
         write_value(field.kind, value, into)
     }
 
-    /// What stands before a value.
+    /// Writes the separator and key that precede a value.
     fn begin(&mut self, field: &'static Field, into: &mut Vec<u8>) {
         if field.is_list && self.list == Some(field.number) {
             return into.push(b',');
@@ -240,14 +248,18 @@ impl Object {
 
 fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), BadMessage> {
     match (kind, value) {
-        (Kind::Message(shape), Wire::Bytes(message)) => write_message(message, shape, into)?,
+        (Kind::Message(descriptor), Wire::Bytes(message)) => {
+            write_message(message, descriptor, into)?
+        }
         (Kind::Text, Wire::Bytes(text)) => write_text(&String::from_utf8_lossy(text), into),
         (Kind::Bytes, Wire::Bytes(bytes)) => {
             into.push(b'"');
             let start = into.len();
             into.resize(start + bytes.len().div_ceil(3) * 4, 0);
-            let room = into.get_mut(start..).unwrap_or_default();
-            STANDARD.encode_slice(bytes, room).map_err(|_| BadMessage)?;
+            let encoded = into.get_mut(start..).unwrap_or_default();
+            STANDARD
+                .encode_slice(bytes, encoded)
+                .map_err(|_| BadMessage)?;
             into.push(b'"');
         }
         (Kind::Bool, Wire::Number(number)) => {
@@ -277,14 +289,14 @@ fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), B
     Ok(())
 }
 
-/// A text in quotes, with no more escapes than JSON demands.
+/// Writes a JSON string, with only the escapes that JSON requires.
 pub fn write_text(text: &str, into: &mut Vec<u8>) {
     into.push(b'"');
     let mut rest = text;
     while let Some(at) = rest.find(|c: char| c < ' ' || c == '"' || c == '\\') {
-        let (plain, behind) = rest.split_at(at);
+        let (plain, after) = rest.split_at(at);
         into.extend_from_slice(plain.as_bytes());
-        let special = behind.as_bytes().first().copied().unwrap_or_default();
+        let special = after.as_bytes().first().copied().unwrap_or_default();
         match special {
             b'"' | b'\\' => into.extend_from_slice(&[b'\\', special]),
             0x08 => into.extend_from_slice(b"\\b"),
@@ -294,7 +306,7 @@ pub fn write_text(text: &str, into: &mut Vec<u8>) {
             b'\t' => into.extend_from_slice(b"\\t"),
             other => into.extend_from_slice(format!("\\u{other:04x}").as_bytes()),
         }
-        rest = behind.get(1..).unwrap_or_default();
+        rest = after.get(1..).unwrap_or_default();
     }
     into.extend_from_slice(rest.as_bytes());
     into.push(b'"');

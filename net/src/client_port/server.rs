@@ -1,7 +1,7 @@
-//! What one reactor serves to clients.
+//! The client-facing server of one reactor.
 
 use super::connection;
-use super::encryption::Encryption;
+use super::encryption::TlsAcceptor;
 use crate::endpoints::Endpoints;
 use crate::grpc::Router;
 use crate::http2::Limits;
@@ -12,49 +12,49 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections that one turn takes in.
+/// New connections that are started per turn.
 const ARRIVALS_PER_TURN: usize = 64;
 
-/// What a reactor serves, and to whom.
+/// The configuration of a [`Server`].
 #[derive(Debug)]
 pub struct ServerOptions {
     /// Index of the reactor.
     pub reactor: usize,
     /// Limits of each connection.
     pub limits: Limits,
-    /// The methods.
+    /// The gRPC methods.
     pub router: Router,
-    /// What operators ask.
+    /// The operational HTTP endpoints, such as `/health` and `/metrics`.
     pub endpoints: Endpoints,
-    /// What it shows to clients over TLS, if it listens for them.
+    /// The server's certificate and trusted CAs, if any listener uses TLS.
     pub credentials: Option<Arc<Credentials>>,
 }
 
-/// What one reactor serves to the clients whose connections live on it.
+/// Serves the client connections of one reactor.
 #[derive(Debug)]
 pub struct Server {
     pub(super) reactor: usize,
     pub(super) limits: Rc<Limits>,
     pub(super) router: Rc<Router>,
     pub(super) endpoints: Endpoints,
-    pub(super) encryption: Option<Rc<Encryption>>,
+    pub(super) encryption: Option<Rc<TlsAcceptor>>,
     pub(super) connections: Rc<Connections>,
 }
 
 impl Server {
-    /// A server without connections; call it on its reactor.
+    /// Creates a server without connections. Must be called on its reactor.
     pub fn new(options: ServerOptions) -> Rc<Server> {
         Rc::new(Server {
             reactor: options.reactor,
             limits: Rc::new(options.limits),
             router: Rc::new(options.router),
             endpoints: options.endpoints,
-            encryption: options.credentials.map(Encryption::new),
+            encryption: options.credentials.map(TlsAcceptor::new),
             connections: Connections::new(),
         })
     }
 
-    /// Serves the connections that arrive, for ever. Also runs the timers of all of them.
+    /// Serves incoming connections and checks their deadlines. Never returns.
     pub async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
         self.connections.run();
         if let Some(v2) = &self.endpoints.v2 {
@@ -77,7 +77,7 @@ impl Server {
         self.connections.count()
     }
 
-    /// Tells every client to go elsewhere, waits up to `grace` for the requests that run, then ends the rest.
+    /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub async fn stop(&self, grace: Duration) {
         self.connections.stop(grace).await;
     }

@@ -1,4 +1,4 @@
-//! A call that comes through the gateway: what HTTP/2's streams are to the other calls.
+//! The gateway's implementation of `Carrier`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
 use crate::grpc::{CallId, Carrier, Disconnected, Status};
@@ -11,27 +11,27 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Each call has a carrier of its own, so its number says nothing.
+/// Each gateway call has its own carrier, so a constant ID is enough.
 const ONLY: CallId = CallId::of_single_call();
 
-/// Bytes of a message that are taken at once.
+/// The most bytes of a message that are returned in one event.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Larger answers are written piece by piece: their text at one go would keep everybody else waiting.
+/// Larger responses are converted piece by piece, because converting them at once would block the reactor.
 const WHOLE_BYTES: usize = 512 * 1024;
 
-/// What the method has to say next.
+/// An event in the response stream of a call.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// A message of so many bytes begins.
+pub(super) enum ResponseEvent {
+    /// The start of a message of this many bytes.
     Begin(usize),
-    /// More of the message that began last.
+    /// The next bytes of the current message.
     More(Bytes),
     /// The call has ended.
     End(Result<(), Status>),
 }
 
-/// One call.
+/// The state that a handler and the gateway share for one call.
 pub(super) struct GatewayCall {
     state: RefCell<State>,
     requests: RefCell<Requests>,
@@ -39,23 +39,23 @@ pub(super) struct GatewayCall {
 
 #[derive(Default)]
 struct State {
-    answers: VecDeque<Answer>,
-    /// Bytes of the answers that nobody has taken.
+    events: VecDeque<ResponseEvent>,
+    /// The bytes of the queued events.
     unsent: usize,
-    /// The method has ended.
+    /// The handler has finished.
     has_ended: bool,
-    /// The client has gone, or its time is over.
+    /// The client has disconnected, or the deadline has passed.
     is_closed: bool,
-    taker: Option<Waker>,
+    receiver: Option<Waker>,
     space_waker: Option<(usize, Waker)>,
     closed_waker: Option<Waker>,
 }
 
-/// The side that takes the answers. Dropping it tells the method that the client has gone.
-pub(super) struct AnswerReceiver(Rc<GatewayCall>);
+/// Receives the response events of a call. Dropping it cancels the call.
+pub(super) struct ResponseReceiver(Rc<GatewayCall>);
 
 impl GatewayCall {
-    pub(super) fn begin(requests: Requests) -> (Rc<dyn Carrier>, CallId, AnswerReceiver) {
+    pub(super) fn begin(requests: Requests) -> (Rc<dyn Carrier>, CallId, ResponseReceiver) {
         let call = Rc::new(GatewayCall {
             state: RefCell::default(),
             requests: RefCell::new(requests),
@@ -63,11 +63,11 @@ impl GatewayCall {
         (
             Rc::clone(&call) as Rc<dyn Carrier>,
             ONLY,
-            AnswerReceiver(call),
+            ResponseReceiver(call),
         )
     }
 
-    /// Ends the call from outside of the method.
+    /// Ends the call with `status`, regardless of its handler.
     fn abort(&self, status: Status) {
         let mut state = self.state.borrow_mut();
         if !state.has_ended {
@@ -78,15 +78,15 @@ impl GatewayCall {
 }
 
 impl State {
-    fn push(&mut self, answer: Answer) {
-        self.unsent += answer.bytes();
-        self.answers.push_back(answer);
-        wake(&mut self.taker);
+    fn push(&mut self, event: ResponseEvent) {
+        self.unsent += event.bytes();
+        self.events.push_back(event);
+        wake(&mut self.receiver);
     }
 
     fn end(&mut self, outcome: Result<(), Status>) {
         self.has_ended = true;
-        self.push(Answer::End(outcome));
+        self.push(ResponseEvent::End(outcome));
     }
 
     fn close(&mut self) {
@@ -104,32 +104,32 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-impl Answer {
+impl ResponseEvent {
     fn bytes(&self) -> usize {
         match self {
-            Answer::Begin(_) => PREFIX_BYTES,
-            Answer::More(bytes) => bytes.len(),
-            Answer::End(_) => 0,
+            ResponseEvent::Begin(_) => PREFIX_BYTES,
+            ResponseEvent::More(bytes) => bytes.len(),
+            ResponseEvent::End(_) => 0,
         }
     }
 }
 
-impl AnswerReceiver {
-    /// The next thing that the method has to say.
-    pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Answer> {
+impl ResponseReceiver {
+    /// The next response event.
+    pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
-        let answer = match state.answers.front_mut() {
-            // A method may give much at once; what is made of it is held beside it.
-            Some(Answer::More(bytes)) if bytes.len() > PIECE_BYTES => {
-                Some(Answer::More(bytes.split_to(PIECE_BYTES)))
+        let event = match state.events.front_mut() {
+            // Split large pieces, because their JSON is held in memory in addition to them.
+            Some(ResponseEvent::More(bytes)) if bytes.len() > PIECE_BYTES => {
+                Some(ResponseEvent::More(bytes.split_to(PIECE_BYTES)))
             }
-            _ => state.answers.pop_front(),
+            _ => state.events.pop_front(),
         };
-        let Some(answer) = answer else {
-            state.taker = Some(cx.waker().clone());
+        let Some(event) = event else {
+            state.receiver = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        state.unsent -= answer.bytes();
+        state.unsent -= event.bytes();
         let unsent = state.unsent;
         let enough = state
             .space_waker
@@ -137,33 +137,35 @@ impl AnswerReceiver {
         if let Some((_, waker)) = enough {
             waker.wake();
         }
-        Poll::Ready(answer)
+        Poll::Ready(event)
     }
 
-    /// The rest of a message that is there as a whole, and the last one, unless it is large.
+    /// Takes the current message in one piece, if it is small, complete and the last one.
     pub(super) fn take_last(&self, length: usize) -> Option<Bytes> {
         if length > WHOLE_BYTES {
             return None;
         }
         let mut state = self.0.state.borrow_mut();
-        let whole = match (state.answers.front(), state.answers.get(1)) {
-            (Some(Answer::More(bytes)), Some(Answer::End(Ok(())))) if bytes.len() == length => {
+        let whole = match (state.events.front(), state.events.get(1)) {
+            (Some(ResponseEvent::More(bytes)), Some(ResponseEvent::End(Ok(()))))
+                if bytes.len() == length =>
+            {
                 bytes.clone()
             }
-            (Some(Answer::End(Ok(()))), None) if length == 0 => Bytes::new(),
+            (Some(ResponseEvent::End(Ok(()))), None) if length == 0 => Bytes::new(),
             _ => return None,
         };
-        state.answers.clear();
+        state.events.clear();
         state.unsent = 0;
         Some(whole)
     }
 
-    /// Ends the call when its time is over.
+    /// Aborts the call at `deadline`.
     pub(super) fn limit(&self, deadline: Instant) {
         let call: Weak<GatewayCall> = Rc::downgrade(&self.0);
         reactor::spawn(async move {
             let left = deadline.saturating_duration_since(Instant::now());
-            // Timers of years are as good as none.
+            // A deadline that is decades away is effectively no deadline.
             reactor::sleep(left.min(Duration::from_secs(1 << 30))).await;
             if let Some(call) = call.upgrade() {
                 call.abort(Status::deadline_exceeded());
@@ -173,10 +175,10 @@ impl AnswerReceiver {
     }
 }
 
-impl Drop for AnswerReceiver {
+impl Drop for ResponseReceiver {
     fn drop(&mut self) {
         self.0.abort(Status::canceled());
-        self.0.state.borrow_mut().answers.clear();
+        self.0.state.borrow_mut().events.clear();
     }
 }
 
@@ -187,9 +189,9 @@ impl Carrier for GatewayCall {
             return;
         }
         if let Ok(Some(message)) = &outcome {
-            state.push(Answer::Begin(message.len()));
+            state.push(ResponseEvent::Begin(message.len()));
             if !message.is_empty() {
-                state.push(Answer::More(message.clone()));
+                state.push(ResponseEvent::More(message.clone()));
             }
         }
         state.end(outcome.map(|_| ()));
@@ -206,10 +208,10 @@ impl Carrier for GatewayCall {
             return Err(Disconnected);
         }
         if let Some([_, length @ ..]) = prefix {
-            state.push(Answer::Begin(u32::from_be_bytes(length) as usize));
+            state.push(ResponseEvent::Begin(u32::from_be_bytes(length) as usize));
         }
         if !piece.is_empty() {
-            state.push(Answer::More(piece));
+            state.push(ResponseEvent::More(piece));
         }
         Ok(())
     }
@@ -259,12 +261,12 @@ impl Carrier for GatewayCall {
         state.is_closed || state.has_ended
     }
 
-    fn poll_room(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
-        // One answer at a time over HTTP/1, and few over HTTP/2.
+    fn poll_response_slot(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
+        // No limit is needed: HTTP/1 has one response at a time, and HTTP/2 limits the number of such requests.
         Poll::Ready(())
     }
 
-    fn leave_room(&self) {}
+    fn release_response_slot(&self) {}
 }
 
 #[cfg(test)]
@@ -272,13 +274,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_small_answers_are_taken_whole() {
+    fn only_small_responses_are_taken_whole() {
         for (length, is_whole) in [(WHOLE_BYTES, true), (WHOLE_BYTES + 1, false)] {
-            let (carrier, id, taker) = GatewayCall::begin(Requests::Known(None));
+            let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
             carrier.finish(id, Ok(Some(vec![0; length].into())));
             let mut cx = Context::from_waker(Waker::noop());
-            assert_eq!(taker.poll_next(&mut cx), Poll::Ready(Answer::Begin(length)));
-            assert_eq!(taker.take_last(length).is_some(), is_whole);
+            assert_eq!(
+                receiver.poll_next(&mut cx),
+                Poll::Ready(ResponseEvent::Begin(length))
+            );
+            assert_eq!(receiver.take_last(length).is_some(), is_whole);
         }
     }
 }

@@ -1,16 +1,15 @@
-//! The JSON gateway: etcd's API for clients that speak HTTP and JSON, below `/v3/`.
+//! The JSON gateway: etcd's v3 API over HTTP and JSON, under `/v3/`.
 //!
-//! It is a way to the methods of the gRPC [`Router`](crate::grpc::Router), not a second implementation of them: a method
-//! that is registered there is served here as soon as `routes` has a path for it. It knows nothing of connections; a
-//! request comes with a body that can be read, and what it answers is written by whoever has the connection.
+//! It calls the methods of the gRPC [`Router`](crate::grpc::Router) instead of reimplementing them, so a registered method only
+//! needs a path in `routes`. It is independent of the transport: it takes a request with a body stream and returns a response.
 
-mod answer;
 mod call;
 mod console;
 mod headers;
 mod json;
 mod local_call;
 mod requests;
+mod response;
 mod routes;
 mod websocket;
 
@@ -21,14 +20,14 @@ use crate::grpc::{
     start_streaming,
 };
 use crate::http::{BodyStream, Request, Response};
-use call::{AnswerReceiver, GatewayCall};
+use call::{GatewayCall, ResponseReceiver};
 use reeve_api::schema;
 use requests::{HeldText, JsonRequests, Requests};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// Whether a request asks to go on as a WebSocket; its body is then whatever follows.
+/// Whether a request asks for a WebSocket upgrade. Its body is then the rest of the connection.
 pub(crate) fn wants_websocket(request: &Request) -> bool {
     websocket::is_wanted(request)
 }
@@ -36,18 +35,18 @@ pub(crate) fn wants_websocket(request: &Request) -> bool {
 /// The gateway for the requests of one connection.
 #[derive(Clone)]
 pub(crate) struct Gateway {
-    /// The methods.
+    /// The gRPC methods.
     router: Rc<Router>,
-    /// The largest message of a request.
+    /// The size limit of a request message.
     max_message_bytes: usize,
-    /// Where the requests come from.
+    /// The connection that the requests arrive on.
     connection: Rc<ConnectionInfo>,
-    /// What the requests of that connection hold together.
+    /// The bytes of JSON that all requests of the connection have buffered.
     held: HeldText,
 }
 
 impl Gateway {
-    /// A way to these methods, for messages of up to so many bytes.
+    /// Creates a gateway to the methods of `router`.
     pub(crate) fn new(
         router: &Rc<Router>,
         max_message_bytes: usize,
@@ -61,18 +60,19 @@ impl Gateway {
         }
     }
 
-    /// Answers one request.
-    pub(crate) async fn answer(&self, request: &Request, body: BodyStream) -> Response {
-        match websocket::is_wanted(request) {
-            true => websocket::answer(self.clone(), request, body),
-            false => self.answer_plain(request, body).await,
+    /// Responds to one request.
+    pub(crate) async fn respond(&self, request: &Request, body: BodyStream) -> Response {
+        if websocket::is_wanted(request) {
+            websocket::respond(self.clone(), request, body)
+        } else {
+            self.respond_plain(request, body).await
         }
     }
 
-    async fn answer_plain(&self, request: &Request, body: BodyStream) -> Response {
+    async fn respond_plain(&self, request: &Request, body: BodyStream) -> Response {
         match self.call(request, body).await {
             Ok(response) => response,
-            Err(status) => answer::failure(&status),
+            Err(status) => response::failure(&status),
         }
     }
 
@@ -100,11 +100,11 @@ impl Gateway {
             certificate_name: None,
         });
         let metadata = headers::metadata(request, &self.connection.remote);
-        let taker = self.start(method.path, metadata, connection, deadline, requests)?;
+        let receiver = self.start(method.path, metadata, connection, deadline, requests)?;
         Ok(if method.streams_responses {
-            answer::stream(taker, method.response).await
+            response::stream(receiver, method.response).await
         } else {
-            answer::single(taker, method.response).await
+            response::single(receiver, method.response).await
         })
     }
 
@@ -116,7 +116,7 @@ impl Gateway {
         connection: Rc<ConnectionInfo>,
         deadline: Option<Instant>,
         requests: Requests,
-    ) -> Result<AnswerReceiver, Status> {
+    ) -> Result<ResponseReceiver, Status> {
         let router = &self.router;
         let index = router.find(path.as_bytes())?;
         let (path, handler) = router.method(index);
@@ -127,23 +127,23 @@ impl Gateway {
             connection,
             counts: router.counts(index),
         };
-        let taker = match (handler, requests) {
+        let receiver = match (handler, requests) {
             (Method::Unary(handler), Requests::Known(message)) => {
-                let (carrier, id, taker) = GatewayCall::begin(Requests::Known(None));
+                let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
                 let message = message.unwrap_or_default();
                 let responder = Responder::new(carrier, id, context.counts, message.len());
                 handler(context, message, responder);
-                taker
+                receiver
             }
             (_, requests) => {
-                let (carrier, id, taker) = GatewayCall::begin(requests);
+                let (carrier, id, receiver) = GatewayCall::begin(requests);
                 start_streaming(handler, context, carrier, id);
-                taker
+                receiver
             }
         };
         if let Some(deadline) = deadline {
-            taker.limit(deadline);
+            receiver.limit(deadline);
         }
-        Ok(taker)
+        Ok(receiver)
     }
 }

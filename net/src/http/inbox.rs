@@ -1,5 +1,5 @@
-//! What a client of HTTP/1 sends. A task of its own reads the socket, so that whoever answers learns at once when the client
-//! has gone, and never reads more than it has room for.
+//! The input buffer of an HTTP/1 connection. A separate task reads the socket into this bounded buffer, so that a handler notices
+//! immediately when the client disconnects.
 
 use super::connection::Connection;
 use super::request::Body;
@@ -15,30 +15,30 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// As long as an answer is being made, the connection is not cut off.
+/// Disables the connection's timeout while a response is being produced.
 pub(super) const UNLIMITED: Duration = Duration::from_secs(1 << 32);
 
-/// Bytes that may wait here before the client has to.
-const ROOM: usize = 64 * 1024;
+/// Reading from the socket pauses while this many bytes are buffered.
+const BUFFER_LIMIT: usize = 64 * 1024;
 
-/// The line with the length of a chunk, and the lines after the last one, may be this long.
+/// The maximum length of a chunk size line or a trailer line.
 const MAX_CHUNK_LINE: usize = 4 * 1024;
 
-/// Where the body of a request is.
+/// The state of the request body parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    /// So many bytes follow; then `true` for a chunk, behind which there are others.
+enum BodyState {
+    /// This many body bytes remain. The flag is true if they belong to a chunk.
     Within(u64, bool),
-    /// The line end behind a chunk.
+    /// Expects the line ending after a chunk.
     ChunkEnd,
-    /// The length of the next chunk.
+    /// Expects the size of the next chunk.
     ChunkLength,
-    /// Lines behind the last chunk, up to an empty one.
+    /// Expects trailer lines, up to an empty one.
     Trailers,
     Complete,
 }
 
-/// What has come and is not read.
+/// Bytes that have been received but not consumed.
 pub(super) struct Inbox {
     connection: Rc<Connection>,
     state: RefCell<State>,
@@ -46,27 +46,27 @@ pub(super) struct Inbox {
 
 struct State {
     bytes: BytesMut,
-    place: Place,
-    /// Counts the requests, so that the body of an earlier one reads nothing of a later one.
+    body_state: BodyState,
+    /// The number of the current request, which keeps the body reader of an earlier request from reading a later one.
     request: u64,
-    /// Nothing more will come.
+    /// The client has closed its side of the connection.
     has_ended: bool,
     reader: Option<Waker>,
     filler: Option<Waker>,
-    mourner: Option<Waker>,
+    close_waiter: Option<Waker>,
 }
 
 impl Inbox {
-    /// An inbox that begins with `first`.
+    /// Creates an inbox that contains `first`.
     pub(super) fn new(connection: &Rc<Connection>, first: Vec<u8>) -> Rc<Self> {
         let state = State {
             bytes: BytesMut::from(&*first),
-            place: Place::Complete,
+            body_state: BodyState::Complete,
             request: 0,
             has_ended: false,
             reader: None,
             filler: None,
-            mourner: None,
+            close_waiter: None,
         };
         Rc::new(Inbox {
             connection: Rc::clone(connection),
@@ -74,13 +74,13 @@ impl Inbox {
         })
     }
 
-    /// Fills it from the socket until the client ends.
+    /// Reads from the socket until the end of the stream.
     pub(super) async fn fill(self: Rc<Self>, connections: Rc<Connections>) {
-        // An error of the socket ends the connection like its end does.
+        // A socket error is treated like the end of the stream.
         let _ = self.read(&connections).await;
         let mut state = self.state.borrow_mut();
         state.has_ended = true;
-        for waker in [state.reader.take(), state.mourner.take()] {
+        for waker in [state.reader.take(), state.close_waiter.take()] {
             waker.into_iter().for_each(Waker::wake);
         }
     }
@@ -88,7 +88,7 @@ impl Inbox {
     async fn read(&self, connections: &Connections) -> io::Result<()> {
         let stream = &self.connection.stream;
         loop {
-            poll_fn(|cx| self.poll_room(cx)).await;
+            poll_fn(|cx| self.poll_capacity(cx)).await;
             let count = {
                 let mut buffer = connections.read_buffer.borrow_mut();
                 match stream.try_read(&mut buffer) {
@@ -116,35 +116,35 @@ impl Inbox {
         }
     }
 
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_capacity(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state.borrow_mut();
-        if state.bytes.len() < ROOM {
+        if state.bytes.len() < BUFFER_LIMIT {
             return Poll::Ready(());
         }
         state.filler = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    /// Whether nothing has come.
+    /// Whether no bytes are buffered.
     pub(super) fn is_empty(&self) -> bool {
         self.state.borrow().bytes.is_empty()
     }
 
-    /// Returns when the client has gone.
-    pub(super) async fn gone(&self) {
+    /// Waits until the client has closed the connection.
+    pub(super) async fn closed(&self) {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if state.has_ended {
                 return Poll::Ready(());
             }
-            state.mourner = Some(cx.waker().clone());
+            state.close_waiter = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;
     }
 
-    /// Looks at what has come until `take` finds what it looks for; `None` if the client ends before. What `take` leaves
-    /// in the bytes stays there.
+    /// Calls `take` on the buffer whenever data arrives, until it returns a value. Returns `None` if the stream ends first. Bytes
+    /// that `take` does not consume stay in the buffer.
     pub(super) async fn find<T>(
         &self,
         mut take: impl FnMut(&mut BytesMut) -> Option<T>,
@@ -152,7 +152,7 @@ impl Inbox {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if let Some(found) = take(&mut state.bytes) {
-                state.give_room();
+                state.wake_filler();
                 return Poll::Ready(Some(found));
             }
             state.wait(cx).map(|()| None)
@@ -160,25 +160,25 @@ impl Inbox {
         .await
     }
 
-    /// The body of the request whose header was taken out. Once it is whole, the connection has all the time that the answer
-    /// takes.
+    /// Starts reading the body of the request whose head was just consumed. Once the body is complete, the connection's timeout is
+    /// disabled.
     pub(super) fn begin_body(self: &Rc<Self>, framing: Body) -> BodyReader {
         let mut state = self.state.borrow_mut();
         state.request += 1;
-        state.place = match framing {
-            Body::Length(0) => Place::Complete,
-            Body::Length(length) => Place::Within(length, false),
-            Body::Chunked => Place::ChunkLength,
-            Body::Rest => Place::Within(u64::MAX, false),
+        state.body_state = match framing {
+            Body::Length(0) => BodyState::Complete,
+            Body::Length(length) => BodyState::Within(length, false),
+            Body::Chunked => BodyState::ChunkLength,
+            Body::Rest => BodyState::Within(u64::MAX, false),
         };
-        if state.place == Place::Complete {
+        if state.body_state == BodyState::Complete {
             self.connection.allow(UNLIMITED);
         }
         drop(state);
         self.rest_of_body()
     }
 
-    /// What nobody has read of that body.
+    /// A reader for the unread part of the current body.
     pub(super) fn rest_of_body(self: &Rc<Self>) -> BodyReader {
         BodyReader {
             inbox: Rc::clone(self),
@@ -186,14 +186,14 @@ impl Inbox {
         }
     }
 
-    /// Whether the last request has been read to its end.
+    /// Whether the current request has been read completely.
     pub(super) fn is_at_boundary(&self) -> bool {
-        self.state.borrow().place == Place::Complete
+        self.state.borrow().body_state == BodyState::Complete
     }
 }
 
 impl State {
-    /// Ready if nothing more will come.
+    /// Ready at the end of the stream. Otherwise registers the reader's waker.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.has_ended {
             return Poll::Ready(());
@@ -202,24 +202,24 @@ impl State {
         Poll::Pending
     }
 
-    fn give_room(&mut self) {
+    fn wake_filler(&mut self) {
         if self.bytes.is_empty() {
             // An idle connection holds no memory.
             self.bytes = BytesMut::new();
         }
-        if self.bytes.len() < ROOM
+        if self.bytes.len() < BUFFER_LIMIT
             && let Some(filler) = self.filler.take()
         {
             filler.wake();
         }
     }
 
-    /// The next piece of the body, as far as it has come. `Ok(None)`: not yet.
+    /// The next available piece of the body; `Ok(None)` if there is none at the moment.
     fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
         loop {
-            self.place = match self.place {
-                Place::Complete => return Ok(None),
-                Place::Within(left, is_chunk) => {
+            self.body_state = match self.body_state {
+                BodyState::Complete => return Ok(None),
+                BodyState::Within(left, is_chunk) => {
                     if self.bytes.is_empty() {
                         return Ok(None);
                     }
@@ -228,28 +228,28 @@ impl State {
                         .len()
                         .min(usize::try_from(left).unwrap_or(usize::MAX));
                     let piece = self.bytes.split_to(length).freeze();
-                    self.place = match (left - length as u64, is_chunk) {
-                        (0, true) => Place::ChunkEnd,
-                        (0, false) => Place::Complete,
-                        (left, _) => Place::Within(left, is_chunk),
+                    self.body_state = match (left - length as u64, is_chunk) {
+                        (0, true) => BodyState::ChunkEnd,
+                        (0, false) => BodyState::Complete,
+                        (left, _) => BodyState::Within(left, is_chunk),
                     };
                     return Ok(Some(piece));
                 }
-                Place::ChunkEnd => match self.take_line()? {
-                    Some(line) if line.is_empty() => Place::ChunkLength,
+                BodyState::ChunkEnd => match self.take_line()? {
+                    Some(line) if line.is_empty() => BodyState::ChunkLength,
                     Some(_) => return Err(malformed()),
                     None => return Ok(None),
                 },
-                Place::ChunkLength => match self.take_line()? {
+                BodyState::ChunkLength => match self.take_line()? {
                     Some(line) => match chunk_length(&line).ok_or_else(malformed)? {
-                        0 => Place::Trailers,
-                        length => Place::Within(length, true),
+                        0 => BodyState::Trailers,
+                        length => BodyState::Within(length, true),
                     },
                     None => return Ok(None),
                 },
-                Place::Trailers => match self.take_line()? {
-                    Some(line) if line.is_empty() => Place::Complete,
-                    Some(_) => Place::Trailers,
+                BodyState::Trailers => match self.take_line()? {
+                    Some(line) if line.is_empty() => BodyState::Complete,
+                    Some(_) => BodyState::Trailers,
                     None => return Ok(None),
                 },
             };
@@ -263,9 +263,10 @@ impl State {
             .take(MAX_CHUNK_LINE)
             .position(|byte| *byte == b'\n');
         let Some(end) = end else {
-            return match self.bytes.len() < MAX_CHUNK_LINE {
-                true => Ok(None),
-                false => Err(malformed()),
+            return if self.bytes.len() < MAX_CHUNK_LINE {
+                Ok(None)
+            } else {
+                Err(malformed())
             };
         };
         let line = self.bytes.split_to(end + 1).freeze();
@@ -273,7 +274,7 @@ impl State {
     }
 }
 
-/// Hexadecimal, perhaps with extensions behind a semicolon.
+/// Parses a hexadecimal chunk size, ignoring any extensions after a semicolon.
 fn chunk_length(line: &[u8]) -> Option<u64> {
     let digits = line.split(|byte| *byte == b';').next()?.trim_ascii();
     let is_hexadecimal = !digits.is_empty() && digits.iter().all(u8::is_ascii_hexdigit);
@@ -302,14 +303,14 @@ impl Stream for BodyReader {
             return Poll::Ready(None);
         }
         let piece = state.next_piece();
-        state.give_room();
-        if state.place == Place::Complete {
+        state.wake_filler();
+        if state.body_state == BodyState::Complete {
             self.inbox.connection.allow(UNLIMITED);
         }
         match piece {
             Ok(Some(piece)) => Poll::Ready(Some(Ok(piece))),
             Err(error) => Poll::Ready(Some(Err(error))),
-            Ok(None) if state.place == Place::Complete => Poll::Ready(None),
+            Ok(None) if state.body_state == BodyState::Complete => Poll::Ready(None),
             Ok(None) => state
                 .wait(cx)
                 .map(|()| Some(Err(io::ErrorKind::UnexpectedEof.into()))),

@@ -1,10 +1,10 @@
-//! Drives [`Calls`] on a socket: one task reads, answers of a turn leave in one write.
+//! Drives [`Calls`] on a socket. One task reads, and all responses of a turn are sent in one write.
 
 use super::backlog::Backlog;
 use super::calls::{Calls, Ready};
-use super::limits::{Limits, MADE_AT_ONCE};
+use super::limits::{Limits, MAX_RESPONSES_IN_PROGRESS};
 use super::plain;
-use super::waiting::Waiting;
+use super::waiting::SlotWaiters;
 use crate::budget::budget;
 use crate::grpc::{
     CallId, Carrier, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
@@ -25,32 +25,32 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Pieces of output that one write takes.
+/// The maximum number of slices in one vectored write.
 const PIECES_PER_WRITE: usize = 64;
 
 /// After writing this many bytes, a connection lets the others have their turn.
 const BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// Output of this size is not written while the reactor is overdue, and not added to while memory is short.
+/// Output of this size is not written while the reactor is overdue, and may not grow while memory is short.
 const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// What a client sends after the end is read and dropped, up to this many bytes.
+/// While lingering, up to this many bytes of input are read and discarded.
 const LINGER_BYTES: usize = 1024 * 1024;
 
-/// What the connections of a reactor are served with.
+/// The configuration and handlers for serving a connection.
 pub(crate) struct Service {
     pub(crate) limits: Rc<Limits>,
-    /// The methods of gRPC.
+    /// The gRPC methods.
     pub(crate) router: Rc<Router>,
-    /// What the connection shares with others.
+    /// The state shared by all connections of the reactor.
     pub(crate) connections: Rc<Connections>,
-    /// What clients may ask for there.
+    /// The protocols that the listener allows.
     pub(crate) traffic: Traffic,
-    /// Answers what is no gRPC.
-    pub(crate) others: Rc<dyn Handler>,
+    /// Handles requests other than gRPC.
+    pub(crate) http_handler: Rc<dyn Handler>,
 }
 
 /// One HTTP/2 connection.
@@ -58,21 +58,21 @@ pub(crate) struct Connection {
     pub(super) calls: RefCell<Calls>,
     stream: Rc<TransportStream>,
     pub(super) service: Service,
-    /// It is among those that write at the end of the turn.
+    /// The connection is queued for a write at the end of the turn.
     queued: Cell<bool>,
-    /// A read is being handled; it writes when it is done.
+    /// A read is being processed, and the output will be written afterwards.
     receiving: Cell<bool>,
-    /// A task waits for the socket to take more.
+    /// A task is waiting for the socket to become writable.
     writing: Cell<bool>,
     pub(super) backlog: Backlog,
     /// Handlers that wait until the output is written.
     awaiting_write: RefCell<Vec<Waker>>,
-    /// Answers that are being made, and tasks that wait before they make another one.
-    in_the_making: Cell<usize>,
-    waiting_for_room: RefCell<Waiting>,
+    /// The number of response slots in use, and the tasks that wait for one.
+    responses_in_progress: Cell<usize>,
+    awaiting_slot: RefCell<SlotWaiters>,
     /// The reader, while it waits for the output to shrink.
     drained: Cell<Option<Waker>>,
-    /// When a finished connection is cut off.
+    /// When a lingering connection is closed.
     linger_until: Cell<Option<Instant>>,
     pub(super) this: Weak<Connection>,
 }
@@ -95,8 +95,8 @@ pub(crate) async fn serve(
         writing: Cell::new(false),
         backlog: Backlog::default(),
         awaiting_write: RefCell::default(),
-        in_the_making: Cell::new(0),
-        waiting_for_room: RefCell::default(),
+        responses_in_progress: Cell::new(0),
+        awaiting_slot: RefCell::default(),
         drained: Cell::new(None),
         linger_until: Cell::new(None),
         this: Weak::clone(this),
@@ -108,11 +108,11 @@ pub(crate) async fn serve(
     }
     connection.receive(&first);
     drop(first);
-    // An error of the socket ends the connection like its end does.
+    // A socket error is treated like the end of the stream.
     let _ = connection.read().await;
     connection.calls.borrow_mut().close();
     connection.wake_backlog();
-    connection.waiting_for_room.take().end();
+    connection.awaiting_slot.take().end();
     connection.stream.shutdown(Shutdown::Both);
 }
 
@@ -120,14 +120,14 @@ impl Connection {
     /// Reads until the end of the connection.
     async fn read(&self) -> io::Result<()> {
         loop {
-            self.output_taken().await;
+            self.wait_for_output_capacity().await;
             if self.calls.borrow().is_over() {
                 return self.linger().await;
             }
             let (count, full) = {
                 let mut buffer = self.service.connections.read_buffer.borrow_mut();
                 match self.stream.try_read(&mut buffer) {
-                    // The end of what the client says, or of a connection that was closed from here.
+                    // The read side was shut down to wake this task, or the client has closed it. Loop again to linger.
                     Ok(0) if self.calls.borrow().is_over() => (0, true),
                     Ok(0) => return Ok(()),
                     Ok(count) => {
@@ -141,7 +141,7 @@ impl Connection {
             if full {
                 reactor::yield_if_needed().await;
             } else if count == 0 || !self.calls.borrow().is_over() {
-                // A short read has emptied the socket, so asking again at once would be in vain.
+                // A short read has emptied the socket, so another read now would be wasted.
                 self.stream.readable().await?;
             }
         }
@@ -161,14 +161,14 @@ impl Connection {
         self.wake_backlog();
     }
 
-    /// Lets some of those go on that wait for the client to take answers, if it does.
-    fn tell_of_room(&self) {
-        let mut waiting = self.waiting_for_room.borrow_mut();
-        let places = MADE_AT_ONCE.saturating_sub(self.in_the_making.get());
-        if waiting.is_empty() || places == 0 || self.calls.borrow().is_congested() {
+    /// Wakes as many waiting handlers as there are free response slots, unless the client has stopped reading.
+    fn wake_slot_waiters(&self) {
+        let mut waiting = self.awaiting_slot.borrow_mut();
+        let slots = MAX_RESPONSES_IN_PROGRESS.saturating_sub(self.responses_in_progress.get());
+        if waiting.is_empty() || slots == 0 || self.calls.borrow().is_congested() {
             return;
         }
-        let woken = waiting.take(places, |call| self.calls.borrow_mut().is_open(call));
+        let woken = waiting.take(slots, |call| self.calls.borrow_mut().is_open(call));
         drop(waiting);
         woken.into_iter().for_each(Waker::wake);
     }
@@ -206,7 +206,7 @@ impl Connection {
         }
     }
 
-    /// The state, for a change that may produce output: it is written at the end of the turn.
+    /// Borrows the state for a change that may produce output, and schedules a write at the end of the turn.
     pub(super) fn change(&self) -> RefMut<'_, Calls> {
         if !self.queued.get()
             && !self.receiving.get()
@@ -219,7 +219,7 @@ impl Connection {
         self.calls.borrow_mut()
     }
 
-    /// [`change`](Self::change) for a change that rarely produces output.
+    /// Like [`change`](Self::change), but schedules a write only if the change has produced output.
     pub(super) fn quietly<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
         let mut calls = self.calls.borrow_mut();
         let before = calls.output().len();
@@ -232,7 +232,7 @@ impl Connection {
         outcome
     }
 
-    /// Writes what there is; if the socket does not take it all, a task goes on.
+    /// Writes the output. If the socket does not accept all of it, a task writes the rest.
     fn flush(&self) {
         if self.writing.get() {
             return;
@@ -242,11 +242,11 @@ impl Connection {
             Ok(false) => self.write_in_task(),
             Err(_) => self.abandon(),
         }
-        self.tell_of_room();
+        self.wake_slot_waiters();
         self.wake_backlog();
     }
 
-    /// Leaves the output to a task of its own.
+    /// Spawns a task that writes the output.
     fn write_in_task(&self) {
         if let Some(this) = self.this.upgrade() {
             self.writing.set(true);
@@ -254,7 +254,7 @@ impl Connection {
         }
     }
 
-    /// Writes until there is nothing left (true), or the socket is full or the turn is over (false).
+    /// Writes output. Returns true if all of it was written, and false if the socket is full or the limit per turn is reached.
     fn write_some(&self) -> io::Result<bool> {
         let mut written = 0;
         loop {
@@ -284,7 +284,7 @@ impl Connection {
         }
     }
 
-    /// Everything is written.
+    /// Wakes the tasks that wait for the output to be written.
     fn after_write(&self) {
         if let Some(waker) = self.drained.take() {
             waker.wake();
@@ -293,7 +293,7 @@ impl Connection {
     }
 
     /// Waits until the output is small enough for more requests.
-    async fn output_taken(&self) {
+    async fn wait_for_output_capacity(&self) {
         poll_fn(|cx| {
             let mut calls = self.calls.borrow_mut();
             let taken = if calls.is_over() {
@@ -310,8 +310,8 @@ impl Connection {
         .await;
     }
 
-    /// The last bytes are written. Closing at once would discard them if the client still sends, so it gets a moment to
-    /// read them.
+    /// Discards input for a short time after the last write. Closing while the client still sends would reset the connection before
+    /// it has read the last bytes.
     async fn linger(&self) -> io::Result<()> {
         self.linger_until.set(Instant::now().checked_add(LINGER));
         self.stream.shutdown(Shutdown::Write);
@@ -326,7 +326,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The socket is broken.
+    /// Closes the connection after a socket error, and discards its output.
     fn abandon(&self) {
         let mut calls = self.calls.borrow_mut();
         calls.close();
@@ -340,7 +340,7 @@ impl Connection {
     }
 }
 
-/// One write of as much as the socket takes.
+/// Makes one write system call.
 fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<usize> {
     let first = output.first_slice();
     let count = if first.len() == output.len() {
@@ -363,7 +363,7 @@ async fn write_rest(connection: Rc<Connection>) {
         }
         reactor::yield_to_requests().await;
         let written = connection.write_some();
-        connection.tell_of_room();
+        connection.wake_slot_waiters();
         connection.wake_backlog();
         match written {
             Ok(true) => {
@@ -415,7 +415,7 @@ impl Supervised for Connection {
         if output {
             drop(self.change());
         }
-        self.tell_of_room();
+        self.wake_slot_waiters();
         self.wake_backlog();
         if ended {
             self.end_reader_if_over();
@@ -435,7 +435,7 @@ impl Supervised for Connection {
 }
 
 impl Connection {
-    /// A connection that was closed outside of the reader has to wake it.
+    /// Wakes the reading task if another task has ended the connection.
     pub(super) fn end_reader_if_over(&self) {
         if self.calls.borrow().is_over() {
             self.flush();
@@ -481,7 +481,7 @@ impl Carrier for Connection {
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let message = self.quietly(|calls| calls.poll_message(call, cx));
         if message.is_ready() {
-            // The message after it may need a reservation.
+            // The next message may need a reservation.
             self.wake_backlog();
         }
         message
@@ -495,14 +495,15 @@ impl Carrier for Connection {
         !self.calls.borrow_mut().is_open(call)
     }
 
-    fn poll_room(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
-        let has_room =
-            !self.calls.borrow().is_congested() && self.in_the_making.get() < MADE_AT_ONCE;
-        if has_room || self.poll_closed(call, cx).is_ready() {
-            self.in_the_making.set(self.in_the_making.get() + 1);
+    fn poll_response_slot(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()> {
+        let has_slot = !self.calls.borrow().is_congested()
+            && self.responses_in_progress.get() < MAX_RESPONSES_IN_PROGRESS;
+        if has_slot || self.poll_closed(call, cx).is_ready() {
+            self.responses_in_progress
+                .set(self.responses_in_progress.get() + 1);
             return Poll::Ready(());
         }
-        let mut waiting = self.waiting_for_room.borrow_mut();
+        let mut waiting = self.awaiting_slot.borrow_mut();
         waiting.add(call, cx.waker().clone());
         Poll::Pending
     }
@@ -524,8 +525,9 @@ impl Carrier for Connection {
         self.change().release_request(bytes);
     }
 
-    fn leave_room(&self) {
-        self.in_the_making.set(self.in_the_making.get() - 1);
-        self.tell_of_room();
+    fn release_response_slot(&self) {
+        self.responses_in_progress
+            .set(self.responses_in_progress.get() - 1);
+        self.wake_slot_waiters();
     }
 }

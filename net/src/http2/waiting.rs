@@ -1,13 +1,13 @@
-//! Calls that wait before an answer is made for them.
+//! The queue of calls that wait for a response slot.
 
 use crate::grpc::CallId;
 use std::{collections::VecDeque, task::Waker};
 
-/// They have their turn in the order in which they came.
+/// A FIFO queue of calls and their wakers.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(VecDeque<(CallId, Waker)>);
+pub(super) struct SlotWaiters(VecDeque<(CallId, Waker)>);
 
-impl Waiting {
+impl SlotWaiters {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -16,7 +16,7 @@ impl Waiting {
         self.0.push_back((call, waker));
     }
 
-    /// Takes out the first `count`. Those that have ended meanwhile take no turn from the others, and leave with them.
+    /// Removes the first `count` open calls and returns their wakers. Calls that have ended meanwhile are dropped and do not count.
     pub(super) fn take(
         &mut self,
         count: usize,
@@ -33,7 +33,7 @@ impl Waiting {
         taken
     }
 
-    /// Wakes all of them.
+    /// Wakes all waiting calls.
     pub(super) fn end(self) {
         self.0.into_iter().for_each(|(_, waker)| waker.wake());
     }
@@ -45,10 +45,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_that_have_ended_take_no_turn() {
+    fn ended_calls_do_not_use_up_slots() {
         let mut host = Host::new();
-        let calls: Vec<CallId> = (0..6).map(|it| host.call(2 * it + 1, UNARY)).collect();
-        let mut waiting = Waiting::default();
+        let calls: Vec<CallId> = (0..6)
+            .map(|index| host.call(2 * index + 1, UNARY))
+            .collect();
+        let mut waiting = SlotWaiters::default();
         for call in &calls {
             waiting.add(*call, Waker::noop().clone());
         }

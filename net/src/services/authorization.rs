@@ -11,11 +11,11 @@ use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Things that are looked at before others have their turn.
+/// The budget of one slice of a permission check.
 const SLICE: u32 = 512;
 
-/// Between two looks whether an entry is applied.
-const PAUSE: Duration = Duration::from_millis(2);
+/// How often to check whether a token's entry has been applied.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Election timeouts for which a [`Freshness::NotOutdated`] request waits for a confirmation.
 const BEST_EFFORT_ELECTIONS: u32 = 2;
@@ -27,7 +27,7 @@ struct Policy {
     freshness: Freshness,
 }
 
-/// Wraps every method registered so far in its policy: call it last.
+/// Wraps every method registered so far in its policy. Call it after all registrations.
 pub(crate) fn protect(router: &mut Router, gate: &Rc<Gate>) {
     router.wrap(|path, method| match rule(path) {
         Some(Rule::Everybody) => method,
@@ -44,7 +44,7 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
         Method::Unary(serve) => {
             let serve = Rc::new(serve);
             Method::Unary(Box::new(move |context, message, responder| {
-                if is_free(&gate, &context, policy) {
+                if needs_no_check(&gate, &context, policy) {
                     return serve(context, message, responder);
                 }
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
@@ -62,7 +62,7 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
             Method::Streaming(Box::new(move |context, requests, responses| {
                 let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
                 Box::pin(async move {
-                    if !is_free(&gate, &context, policy) {
+                    if !needs_no_check(&gate, &context, policy) {
                         admit(&gate, &context, policy).await?;
                     }
                     serve(context, requests, responses).await
@@ -73,14 +73,14 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
 }
 
 /// Whether the handler may run without any check before it.
-fn is_free(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
+fn needs_no_check(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
     let is_fresh = matches!(
         policy.freshness,
         Freshness::WithRequest | Freshness::InHandler
     ) || gate.published.reads_are_linearizable();
     is_fresh
         && (!gate.published.auth().enabled
-            || policy.rule == Some(Rule::Request) && !gate.is_ahead(context))
+            || policy.rule == Some(Rule::Request) && !gate.is_token_ahead(context))
 }
 
 async fn admit(gate: &Gate, context: &RequestContext, policy: Policy) -> Result<(), Status> {
@@ -122,7 +122,7 @@ async fn refuse_if_outdated(gate: &Gate) -> Result<(), Status> {
 }
 
 impl Gate {
-    /// Fails if the sender of a call lacks one of these, as far as this member knows now.
+    /// Fails if the caller lacks any of `needs`, according to this member's current auth state.
     pub(crate) async fn require(
         &self,
         context: &RequestContext,
@@ -166,7 +166,7 @@ impl Gate {
         Ok(())
     }
 
-    /// Fails if authorization is on and a call shows nobody's credentials.
+    /// Fails if auth is enabled and the call has no valid credentials.
     pub(crate) fn require_user(&self, context: &RequestContext) -> Result<(), Status> {
         let state = self.published.auth();
         if !state.enabled {
@@ -179,18 +179,19 @@ impl Gate {
         }
     }
 
-    /// Whether the token of a call was given out with an entry that this member has not applied yet.
-    fn is_ahead(&self, context: &RequestContext) -> bool {
+    /// Whether the call's token was issued by an entry that this member has not applied yet.
+    fn is_token_ahead(&self, context: &RequestContext) -> bool {
         let awaited = self.access.awaited_entry(context);
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
-    /// Waits for that entry. One that nobody has written does not come; the token is judged as it stands then.
+    /// Waits until that entry is applied. A forged token may name an entry that never comes, so after a timeout the token is
+    /// checked against the current state.
     async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.patience;
-        while self.is_ahead(context) && Instant::now() < until {
+        while self.is_token_ahead(context) && Instant::now() < until {
             self.published.check_serving()?;
-            reactor::sleep(PAUSE).await;
+            reactor::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! grpc.health.v1, and what the HTTP endpoints ask.
+//! The `grpc.health.v1` service, and the member state behind the HTTP health endpoints.
 
 use super::kv::check_leader;
 use super::{alarm, readings};
@@ -15,7 +15,7 @@ use reeve_engine::mvcc::State;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Registers the service. It knows one service name, the empty one.
+/// Registers the service. The only known service name is the empty one.
 pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     let gate_check = Rc::clone(gate);
     router.unary_message(
@@ -80,7 +80,7 @@ pub(crate) fn endpoints(gate: &Rc<Gate>) -> Endpoints {
     Endpoints::new(Rc::new(Member(Rc::clone(gate))))
 }
 
-/// What this member says of itself.
+/// Provides this member's state to the HTTP endpoints.
 struct Member(Rc<Gate>);
 
 impl Source for Member {
@@ -100,12 +100,12 @@ impl Source for Member {
         let gate = Rc::clone(&self.0);
         Box::pin(async move {
             match check {
-                Check::SerializableRead => read(&gate, true).await.map_err(told),
-                Check::LinearizableRead => read(&gate, false).await.map_err(told),
+                Check::SerializableRead => read(&gate, true).await.map_err(error_text),
+                Check::LinearizableRead => read(&gate, false).await.map_err(error_text),
                 Check::DataCorruption => match alarm::table(&gate).await {
                     Ok(alarms) if alarms.is_corrupt() => Err("alarm activated: CORRUPT".to_owned()),
                     Ok(_) => Ok(()),
-                    Err(failure) => Err(told(failure)),
+                    Err(failure) => Err(error_text(failure)),
                 },
                 Check::NonLearner if gate.published.is_learner() => {
                     Err("not supported for learner".to_owned())
@@ -136,11 +136,14 @@ impl Source for Member {
     }
 }
 
-/// What `/version` answers, on the client's port and on the peers'.
+/// The response of `/version`, on both the client and the peer port.
 pub(crate) fn versions(is_settled: bool) -> Versions {
-    let settled = |unsettled: &str| match is_settled {
-        true => CLUSTER_VERSION.to_owned(),
-        false => unsettled.to_owned(),
+    let settled = |unsettled: &str| {
+        if is_settled {
+            CLUSTER_VERSION.to_owned()
+        } else {
+            unsettled.to_owned()
+        }
     };
     Versions {
         server: ETCD_VERSION.to_owned(),
@@ -157,13 +160,13 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
     let counts = |alarm: &str| !request.exclude.iter().any(|excluded| excluded == alarm);
     let alarms = match alarm::table(&gate).await {
         Ok(alarms) => alarms,
-        Err(failure) => return unhealthy(format!("RANGE ERROR:{}", told(failure))),
+        Err(failure) => return unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     };
     let is_full = gate.published.is_alarmed_about_space() || alarms.is_out_of_space();
     if is_full && counts("NOSPACE") {
         return unhealthy("ALARM NOSPACE".to_owned());
     }
-    // A member that differs and is named does not serve any more; the others are well.
+    // A diverged member that has been identified no longer serves requests, and the others are healthy.
     if alarms.is_corrupt() && counts("CORRUPT") {
         return unhealthy("ALARM CORRUPT".to_owned());
     }
@@ -175,12 +178,12 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
             healthy: true,
             reason: String::new(),
         },
-        Err(failure) => unhealthy(format!("RANGE ERROR:{}", told(failure))),
+        Err(failure) => unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     }
 }
 
-/// A failure as clients of gRPC are told it.
-fn told(failure: Failure) -> String {
+/// The message that a gRPC client would get for this failure.
+fn error_text(failure: Failure) -> String {
     Status::from(failure).message.into_owned()
 }
 

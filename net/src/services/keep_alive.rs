@@ -1,4 +1,4 @@
-//! The LeaseKeepAlive stream, and requests about leases to the leader.
+//! The LeaseKeepAlive stream, and forwarding of lease requests to the leader.
 //!
 //! A renewal takes a round trip to a quorum, and clients renew all their leases through one stream. So the requests that have
 //! arrived are renewed as one batch, and several batches are in flight at once. Responses keep the order of the requests.
@@ -42,7 +42,7 @@ struct Stream {
     requests: RequestStream,
     sink: ResponseSink,
     in_flight: VecDeque<Task<Renewed>>,
-    /// How the requests ended, once they have.
+    /// The outcome of the request stream, once it has ended.
     end: Option<Result<(), Status>>,
 }
 
@@ -155,7 +155,7 @@ async fn try_renew(
     let requests = ids.iter().copied().map(LeaseQuestion::KeepAlive).collect();
     for (id, response) in ids.into_iter().zip(ask_leader(gate, requests).await?) {
         let LeaseAnswer::KeptAlive(ttl) = response else {
-            let text = format!("a keepalive was answered with {response:?}");
+            let text = format!("unexpected response to a keepalive: {response:?}");
             return Err(Status::internal(text));
         };
         count(Count::LeasesRenewed, u64::from(ttl > 0));
@@ -197,12 +197,12 @@ pub(super) async fn ask_leader(
     match reply.map_err(leader_error)? {
         Reply::Lease(responses) => Ok(responses),
         other => Err(Status::internal(format!(
-            "a lease request was answered with {other:?}"
+            "unexpected response to a lease request: {other:?}"
         ))),
     }
 }
 
-/// etcd's error for a lease request that the leader did not answer.
+/// etcd's error for a lease request that got no response from the leader.
 pub(super) fn leader_error(failure: Failure) -> Status {
     match failure {
         Failure::Blocked => errors::no_leader(),

@@ -1,4 +1,4 @@
-//! The Maintenance service: Status, Hash, HashKV, MoveLeader; the other methods have files of their own.
+//! The Maintenance service: Status, Hash, HashKV and MoveLeader. The other methods have their own modules.
 
 mod defragment;
 mod permit;
@@ -18,10 +18,10 @@ use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are hashed before others have their turn.
+/// Records that are hashed per slice.
 const SLICE: u32 = 512;
 
-/// Registers the methods that one member has.
+/// Registers the service.
 pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     defragment::register(router, gate);
     snapshot::register(router, gate);
@@ -73,7 +73,7 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
         errors.push("etcdserver: no leader".to_owned());
     }
     let alarms = alarm::raised(gate).await?;
-    errors.extend(alarms.into_iter().map(alarm::described));
+    errors.extend(alarms.into_iter().map(alarm::describe));
     let target = downgrade::target(gate).await?;
     Ok(pb::StatusResponse {
         header: Some(gate.header(revision)),
@@ -95,7 +95,7 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
     })
 }
 
-/// Hands leadership over, and returns when the other member leads. The answer has no header.
+/// Transfers leadership and waits until the target is the leader. The response has no header.
 async fn move_leader(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -114,9 +114,9 @@ async fn move_leader(
     Ok(pb::MoveLeaderResponse::default())
 }
 
-/// The right to compute a hash: one call has it.
+/// Waits for the permit to compute a hash. Only one hash is computed at a time.
 async fn permit_to_hash(gate: &Gate) -> Result<Permit, Status> {
-    Permit::take(&gate.published, |it| &it.hashes, 1, || false).await
+    Permit::take(&gate.published, |published| &published.hashes, 1, || false).await
 }
 
 async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashResponse, Status> {
@@ -138,16 +138,16 @@ async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashRespons
     })
 }
 
-/// The hash of the history up to a revision; 0 for the current one.
+/// The hash of the history up to `revision`, or up to the current revision if that is 0.
 pub(super) async fn hash_up_to(gate: &Gate, revision: i64) -> Result<KvHash, Status> {
     let _permit = permit_to_hash(gate).await?;
     let state = gate.read(|reader| State::load(&reader.view())).await?;
     let told_hashes = &gate.published.told_hashes;
     if revision == state.compacted
-        && let Some(told) = told_hashes.at(revision)
+        && let Some(cached) = told_hashes.at(revision)
     {
         let revision = state.revision;
-        return Ok(KvHash { revision, ..told });
+        return Ok(KvHash { revision, ..cached });
     }
     let begun = Instant::now();
     let mut task = HashKvTask::new(revision);
@@ -184,7 +184,7 @@ async fn hash_kv(
     })
 }
 
-/// Steps a task to its end; `None` from `step` means that the pinned root was given up.
+/// Runs a task to completion. `step` returns `None` if the pin on its root was revoked.
 async fn finish<T>(
     store: &StoreSide,
     step: &mut dyn FnMut() -> Option<Outcome<Step<T>>>,
@@ -193,7 +193,7 @@ async fn finish<T>(
         match step() {
             None => {
                 return Err(Status::internal(
-                    "the read took too long: its pages were given up",
+                    "the read took too long: its pinned pages were released",
                 ));
             }
             Some(Ok(Step::Done(done))) => return Ok(done),

@@ -1,11 +1,11 @@
-//! The gRPC services: messages become commands and reads, results become messages.
+//! The gRPC services. They translate requests into commands and reads, and results into responses.
 
-mod agreed_format;
 mod alarm;
-mod answers;
 mod auth;
 mod authorization;
 mod cluster;
+mod command_format;
+mod delivery;
 mod downgrade;
 mod election;
 mod encode;
@@ -28,11 +28,11 @@ mod survey;
 mod watch;
 mod watch_guard;
 
-pub(crate) use answers::hand_out_answers;
 pub(crate) use cluster::{Cluster, ClusterOptions};
+pub(crate) use delivery::spawn_delivery;
 pub(crate) use lease::LeaseIds;
 pub(crate) use peer::PeerService;
-pub(crate) use slow::tell_slow_entry;
+pub(crate) use slow::log_slow_entry;
 pub(crate) use survey::Surveyor;
 pub(crate) use watch::{Hub, run as run_watches};
 
@@ -45,7 +45,7 @@ use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
 use reeve_requests as convert;
 use std::rc::Rc;
 
-/// All services of a reactor.
+/// Builds the router and the HTTP endpoints of one reactor.
 pub(crate) fn serve(
     gate: &Rc<Gate>,
     hub: &Rc<Hub>,
@@ -54,7 +54,7 @@ pub(crate) fn serve(
 ) -> (Router, Endpoints) {
     let mut router = Router::new();
     guard(&mut router, gate);
-    router.tell_slow_calls(slow::calls(&gate.settings));
+    router.report_slow_calls(slow::calls(&gate.settings));
     kv::register(&mut router, gate);
     watch::register(&mut router, hub);
     let lease_ids = Rc::new(lease_ids);
@@ -74,8 +74,8 @@ pub(crate) fn serve(
     (router, health::endpoints(gate))
 }
 
-/// A learner serves only what does not ask the cluster: the status, reads of what it has (`range` looks at those), and
-/// snapshots.
+/// Restricts a learner to the methods that need no quorum: Status, Snapshot and serializable reads. `range` rejects linearizable
+/// ones.
 fn guard(router: &mut Router, gate: &Rc<Gate>) {
     const SERVED: [&str; 3] = [
         maintenance_methods::STATUS,

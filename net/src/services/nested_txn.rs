@@ -1,7 +1,7 @@
-//! Decoding transactions that lie deep in each other.
+//! Decodes deeply nested transactions.
 //!
-//! A message may hold another one in it a hundred levels deep at most, as prost decodes it: 49 transactions. etcd takes as
-//! many as `--max-txn-ops` allows. So where that limit is met, the levels are taken apart here, one by one.
+//! prost limits nesting to 100 messages, which is 49 transactions, whereas etcd accepts as many as `--max-txn-ops` allows. When
+//! prost reaches its limit, the transaction is decoded here one level at a time.
 
 use crate::grpc::{Status, decode};
 use bytes::{Buf, Bytes};
@@ -16,16 +16,19 @@ const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 const REQUEST_TXN: u32 = 4;
 
-/// The operations of a larger request are counted before it is decoded: two bytes on the wire become more than a hundred.
+/// The operations of a larger request are counted before it is decoded, because two bytes on the wire can decode to more than a
+/// hundred.
 const UNCOUNTED_BYTES: usize = 32 * 1024;
 
-/// A smaller excess is cheap to decode, and is left to the checks, which report the first of several errors as etcd does.
+/// A transaction that exceeds the limit by less than this is cheap to decode. It is left to the regular validation, which reports
+/// the first of several errors as etcd does.
 const EXCESS_OPERATIONS: usize = 1024;
 
-/// Levels in which they are counted. Deeper ones are left to the decoder, which has its own error for excessive nesting.
+/// The depth up to which operations are counted. Deeper levels are left to the decoder, which has its own error for excessive
+/// nesting.
 const COUNTED_DEPTH: usize = 100;
 
-/// Decodes a transaction that may have `max_operations` (`--max-txn-ops`).
+/// Decodes a transaction that may have up to `max_operations` (`--max-txn-ops`) operations.
 pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
     if message.len() > UNCOUNTED_BYTES
         && has_too_many_operations(
@@ -87,31 +90,31 @@ fn decode_nested(message: Bytes) -> Result<TxnRequest, Status> {
     }
 }
 
-/// prost tells its errors apart by their texts only.
+/// prost's errors can be distinguished only by their text.
 fn is_too_deep(status: &Status) -> bool {
     status.message.ends_with("recursion limit reached")
 }
 
-/// A field of a message, with its key and its length before it.
+/// One encoded field of a message. `whole` includes its tag and length.
 struct Part {
     number: u32,
     wire_type: WireType,
     whole: Bytes,
-    /// What lies behind key and length.
+    /// The field without its tag and length.
     content: Bytes,
 }
 
-/// Takes the first field off a message that is not empty.
+/// Removes the first field from a non-empty message.
 fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
     let start = message.clone();
     let (number, wire_type) = decode_key(message)?;
-    let mut behind_key = message.clone();
+    let mut after_key = message.clone();
     skip_field(wire_type, number, message, DecodeContext::default())?;
     let whole = start.slice(..start.len() - message.len());
     if wire_type == WireType::LengthDelimited {
-        decode_varint(&mut behind_key)?;
+        decode_varint(&mut after_key)?;
     }
-    let content = behind_key.slice(..behind_key.len() - message.len());
+    let content = after_key.slice(..after_key.len() - message.len());
     Ok(Part {
         number,
         wire_type,
@@ -122,8 +125,8 @@ fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
 
 fn decode_level(mut message: Bytes, levels_left: usize) -> Result<TxnRequest, Status> {
     if levels_left == 0 {
-        // Far deeper than `--max-txn-ops` ever allows, etcd's decoder gives up as well.
-        let text = "grpc: error unmarshalling request: transactions lie too deep in each other";
+        // This is far deeper than any `--max-txn-ops` allows, and etcd's decoder fails here too.
+        let text = "grpc: error unmarshalling request: transactions are nested too deeply";
         return Err(Status::internal(text));
     }
     let mut txn = TxnRequest::default();
@@ -150,11 +153,11 @@ fn decode_operation(message: Bytes, levels_left: usize) -> Result<RequestOp, Sta
     while rest.has_remaining() {
         let part = take_part(&mut rest)?;
         match (part.number, part.wire_type) {
-            // One that is given in parts is their sum.
+            // Protobuf merges repeated occurrences of a message field.
             (REQUEST_TXN, WireType::LengthDelimited) => {
                 nested.get_or_insert_default().push(part.content);
             }
-            // The last of several operations counts.
+            // In a oneof, the last field wins.
             (..REQUEST_TXN, WireType::LengthDelimited) => nested = None,
             _ => {}
         }
@@ -188,7 +191,7 @@ mod tests {
         }
     }
 
-    /// Transactions in each other, with something before and behind each.
+    /// Nested transactions, each with other operations before and after it.
     fn nested(levels: usize) -> TxnRequest {
         let mut txn = TxnRequest::default();
         for level in 0..levels {
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_decoded_however_deep_they_lie() {
+    fn deeply_nested_transactions_are_decoded() {
         for levels in [0, 1, 48, 49, 50, 51, 128, MAX_TXN_DEPTH - 1] {
             let txn = nested(levels);
             let decoded = decode_nested(txn.encode_to_vec().into());
@@ -240,11 +243,11 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_it() {
+    fn nesting_depth_is_limited() {
         let txn = nested(MAX_TXN_DEPTH).encode_to_vec();
         let refused = decode_nested(txn.into()).unwrap_err();
         assert_eq!(refused.code, crate::grpc::Code::Internal);
-        // As deep as the largest request allows, made without a recursion of this test's own.
+        // A much deeper message, built iteratively so that the test itself does not overflow the stack.
         let mut message = Vec::new();
         while message.len() < 60_000 {
             let mut operation = vec![0x22];
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_one_transaction_are_put_together() {
+    fn repeated_parts_of_a_transaction_are_merged() {
         let deep = nested(60);
         let mut operation = RequestOp {
             request: Some(Request::RequestTxn(deep.clone())),
@@ -282,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_below_the_limit_are_reported() {
+    fn errors_within_the_depth_limit_are_reported() {
         let mut message = nested(60).encode_to_vec();
         message.extend([0x12, 5, 1]);
         let refused = decode_nested(message.into()).unwrap_err();

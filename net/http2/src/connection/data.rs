@@ -1,45 +1,47 @@
-//! DATA that arrives, and the windows that bound it.
+//! Incoming DATA frames and the receive windows.
 
 use super::{Connection, Event, Piece, StreamClosed};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     frame::{FrameHeader, MAX_WINDOW, flag, header, kind},
     limits::MIN_DATA_BYTES,
     settings,
     streams::{Ending, StreamHandle},
 };
 
-/// A DATA frame that is being received. Its payload is handed on as it comes, never gathered.
+/// A DATA frame that is being received. Its payload is passed on as it arrives, without buffering.
 #[derive(Debug)]
 pub(super) struct IncomingData {
-    /// None if nobody wants the payload.
+    /// The receiving stream; `None` if the payload is discarded.
     stream: Option<StreamHandle>,
-    /// The length of the padding has still to come.
+    /// The pad length byte has not arrived yet.
     padded: bool,
-    /// Payload that has still to come; before `padded` is settled, the whole frame.
+    /// The remaining payload bytes. While `padded` is set, this includes the padding.
     left: usize,
     padding_left: usize,
     end_stream: bool,
 }
 
 impl Connection {
-    /// Judges a DATA frame by its header.
+    /// Validates the header of a DATA frame and charges it to the windows.
     #[inline]
     pub(super) fn begin_data(
         &mut self,
         frame: &FrameHeader,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let length = frame.length;
         self.receive_window -= length as i64;
         self.receive_owed += length as u32;
         if self.receive_window < 0 {
-            return Err(Goodbye::flow_control(
+            return Err(ConnectionError::flow_control(
                 "more DATA than the connection window",
             ));
         }
         if frame.has(flag::PADDED) && length == 0 {
-            return Err(Goodbye::frame_size("DATA without its padding length"));
+            return Err(ConnectionError::frame_size(
+                "DATA without its padding length",
+            ));
         }
         let end_stream = frame.has(flag::END_STREAM);
         if length < MIN_DATA_BYTES && !end_stream {
@@ -64,13 +66,13 @@ impl Connection {
         }
     }
 
-    /// The stream that gets the payload of a DATA frame, if any does.
+    /// The stream that receives the payload of a DATA frame, if any.
     #[inline]
     fn data_stream(
         &mut self,
         frame: &FrameHeader,
         events: &mut Vec<Event>,
-    ) -> Result<Option<StreamHandle>, Goodbye> {
+    ) -> Result<Option<StreamHandle>, ConnectionError> {
         let handle = self.streams.find(frame.stream);
         let Some((handle, stream)) =
             handle.and_then(|handle| Some((handle, self.streams.get_mut(handle)?)))
@@ -79,32 +81,34 @@ impl Connection {
             return Ok(None);
         };
         stream.receive_window -= frame.length as i64;
-        let fault = if stream.remote_ended {
+        let error_code = if stream.remote_ended {
             ErrorCode::STREAM_CLOSED
         } else if stream.receive_window < 0 && frame.length > 0 && !self.is_shrinking {
             ErrorCode::FLOW_CONTROL_ERROR
         } else {
             return Ok(Some(handle));
         };
-        self.stream_error(handle, fault, events)?;
+        self.stream_error(handle, error_code, events)?;
         Ok(None)
     }
 
     #[cold]
-    fn data_without_stream(&mut self, id: u32) -> Result<(), Goodbye> {
+    fn data_without_stream(&mut self, id: u32) -> Result<(), ConnectionError> {
         if id == 0 || id > self.last_stream || id.is_multiple_of(2) {
-            return Err(Goodbye::protocol("DATA on a stream that is not open"));
+            return Err(ConnectionError::protocol(
+                "DATA on a stream that is not open",
+            ));
         }
         match self.ended.find(id) {
-            Some(Ending::Complete) => Err(Goodbye::new(
+            Some(Ending::Complete) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "DATA after the end of the stream",
             )),
             Some(Ending::PeerReset) => {
-                self.guard
+                self.rate_limits
                     .provoked_resets
                     .take(self.now)
-                    .map_err(Goodbye::calm)?;
+                    .map_err(ConnectionError::enhance_your_calm)?;
                 self.write_rst(id, ErrorCode::STREAM_CLOSED);
                 Ok(())
             }
@@ -112,23 +116,23 @@ impl Connection {
         }
     }
 
-    /// Hands on what there is of the payload; returns where it stopped.
+    /// Delivers the available part of the payload. Returns the new position in `input`.
     #[inline]
     pub(super) fn take_data(
         &mut self,
         input: &[u8],
         mut at: usize,
         events: &mut Vec<Event>,
-    ) -> Result<usize, Goodbye> {
+    ) -> Result<usize, ConnectionError> {
         let Some(incoming) = &mut self.incoming else {
-            unreachable!("the caller has looked");
+            unreachable!("the caller checked for an incoming frame");
         };
         if incoming.padded {
             let padding = usize::from(input.get(at).copied().unwrap_or_default());
             at += 1;
             incoming.padded = false;
             let Some(left) = (incoming.left - 1).checked_sub(padding) else {
-                return Err(Goodbye::protocol("more padding than payload"));
+                return Err(ConnectionError::protocol("more padding than payload"));
             };
             (incoming.left, incoming.padding_left) = (left, padding);
             let stream = incoming.stream;
@@ -156,14 +160,14 @@ impl Connection {
         Ok(at + taken)
     }
 
-    /// Padding is never seen by the host, so its window is given back here.
+    /// The host never sees padding, so its window is replenished here.
     fn return_padding(
         &mut self,
         stream: Option<StreamHandle>,
         padding: usize,
         left: usize,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let end_stream = self
             .incoming
             .as_ref()
@@ -173,7 +177,7 @@ impl Connection {
         if left < MIN_DATA_BYTES && !end_stream {
             self.spend_control()?;
         }
-        // A stream that is gone by now needs no window.
+        // A closed stream needs no window.
         let _ = self.consumed(stream, padding + 1);
         if left == 0 && end_stream && self.is_open(stream) {
             return self.end_of_body(stream, Piece::EMPTY, events);
@@ -196,8 +200,8 @@ impl Connection {
         piece: Piece,
         end_stream: bool,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
-        // The host may have answered or reset the stream since the frame began.
+    ) -> Result<(), ConnectionError> {
+        // The host may have finished or reset the stream since the frame began.
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
         };
@@ -218,14 +222,14 @@ impl Connection {
         Ok(())
     }
 
-    /// The client has said all: the body must be as long as announced.
+    /// Handles END_STREAM. The body's length must match any `content-length`.
     #[inline]
     pub(super) fn end_of_body(
         &mut self,
         handle: StreamHandle,
         piece: Piece,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
         };
@@ -241,10 +245,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Gives the connection window back to the client, in batches.
+    /// Replenishes the connection window, in batches.
     #[inline]
     pub(super) fn credit_connection(&mut self) {
-        // Until the client obeys smaller stream windows, only the connection window bounds what it sends.
+        // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
         let is_held = self.receive_held || self.is_shrinking;
         if self.receive_owed >= self.config.connection_window / 2 && !is_held {
             self.receive_window += i64::from(self.receive_owed);
@@ -253,12 +257,11 @@ impl Connection {
         }
     }
 
-    /// With `true` the client gets no more connection window until this is called with `false`: when the host's memory for
-    /// requests is used up. What is in flight, at most [`Config::connection_window`](super::Config::connection_window),
-    /// still arrives.
+    /// Stops or resumes replenishing the connection window. The host holds it when its memory for requests is exhausted. Data in
+    /// flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
     pub fn hold_receiving(&mut self, hold: bool) {
         self.receive_held = hold;
-        if self.goodbye.is_none() {
+        if self.error.is_none() {
             self.credit_connection();
         }
     }
@@ -269,7 +272,7 @@ impl Connection {
     pub fn set_stream_window(&mut self, bytes: u32) {
         let bytes = bytes.min(self.config.stream_window);
         let difference = i64::from(bytes) - i64::from(self.stream_window);
-        if difference == 0 || self.goodbye.is_some() {
+        if difference == 0 || self.error.is_some() {
             return;
         }
         self.stream_window = bytes;
@@ -287,7 +290,7 @@ impl Connection {
     /// The stream is no longer open.
     pub fn raise_window(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
-        // Leaves space for a later increase of all windows.
+        // Leave headroom for a later increase of all stream windows.
         let most = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
         let wanted = i64::try_from(bytes).unwrap_or(most).min(most);
         let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
@@ -295,7 +298,7 @@ impl Connection {
         self.grant(stream, credit as u32)
     }
 
-    /// Lets the client send `bytes` more on this stream, at once: the rest of a message that is larger than the window.
+    /// Immediately lets the client send `bytes` more on this stream, such as the rest of a message that is larger than the window.
     pub fn grant(&mut self, stream: StreamHandle, bytes: u32) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let most = MAX_WINDOW - entry.receive_window;
@@ -308,7 +311,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Says that `bytes` of this stream are used up. The client may send as much again; it is told in batches.
+    /// Records that the host has consumed `bytes` of this stream. The window is replenished in batches.
     pub fn consumed(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

@@ -2,7 +2,7 @@
 
 use super::{Connection, Event};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     field::Field,
     frame::{FrameHeader, flag, header, kind},
     head::{Block, RequestHead},
@@ -12,22 +12,22 @@ use crate::{
 };
 use std::{rc::Rc, time::Duration};
 
-/// What a HEADERS frame says besides the block.
+/// The fields of a HEADERS frame other than its header block.
 #[derive(Clone, Copy, Debug)]
 struct Opening {
     id: u32,
     end_stream: bool,
-    /// It names its own stream as the one it depends on.
+    /// The stream declares a priority dependency on itself.
     self_dependent: bool,
 }
 
-/// A header block of which the end has not come.
+/// A header block that waits for CONTINUATION frames.
 #[derive(Debug)]
 pub(super) struct PendingBlock {
     opening: Opening,
     block: Vec<u8>,
     continuations: u32,
-    /// When it began.
+    /// When its HEADERS frame arrived.
     pub(super) since: Duration,
 }
 
@@ -37,8 +37,8 @@ impl PendingBlock {
     }
 }
 
-fn compression(error: HpackError) -> Goodbye {
-    Goodbye::new(ErrorCode::COMPRESSION_ERROR, error.reason())
+fn compression(error: HpackError) -> ConnectionError {
+    ConnectionError::new(ErrorCode::COMPRESSION_ERROR, error.reason())
 }
 
 impl Connection {
@@ -48,9 +48,9 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if frame.stream == 0 {
-            return Err(Goodbye::protocol("HEADERS on stream 0"));
+            return Err(ConnectionError::protocol("HEADERS on stream 0"));
         }
         let end_stream = frame.has(flag::END_STREAM);
         let mut opening = Opening {
@@ -80,34 +80,36 @@ impl Connection {
         frame: &FrameHeader,
         payload: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Some(pending) = &mut self.pending_block else {
-            return Err(Goodbye::protocol("CONTINUATION without a header block"));
+            return Err(ConnectionError::protocol(
+                "CONTINUATION without a header block",
+            ));
         };
         pending.continuations += 1;
         if pending.continuations > MAX_CONTINUATION_FRAMES
             || pending.block.len() + payload.len() > MAX_HEADER_BLOCK_BYTES
         {
-            return Err(Goodbye::calm("too_much_header_data"));
+            return Err(ConnectionError::enhance_your_calm("too_much_header_data"));
         }
         pending.block.extend_from_slice(payload);
         if !frame.has(flag::END_HEADERS) {
             return Ok(());
         }
         let Some(pending) = self.pending_block.take() else {
-            unreachable!("it was there above");
+            unreachable!("the entry was looked up above");
         };
         self.header_block(pending.opening, &pending.block, events)
     }
 
-    /// A whole header block: of a new request, or of trailers.
+    /// Handles a complete header block, which is either a new request or trailers.
     #[inline]
     fn header_block(
         &mut self,
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         if opening.id > self.last_stream {
             return self.request(opening, block, events);
         }
@@ -119,11 +121,13 @@ impl Connection {
                 self.heads.skip(block).map_err(compression)?;
                 self.spend_control()
             }
-            Some(Ending::Complete | Ending::PeerReset) => Err(Goodbye::new(
+            Some(Ending::Complete | Ending::PeerReset) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "HEADERS on a closed stream",
             )),
-            None => Err(Goodbye::protocol("HEADERS on a stream that is not new")),
+            None => Err(ConnectionError::protocol(
+                "HEADERS on a stream that is not new",
+            )),
         }
     }
 
@@ -132,10 +136,12 @@ impl Connection {
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let Opening { id, end_stream, .. } = opening;
         if id.is_multiple_of(2) {
-            return Err(Goodbye::protocol("a client's stream has an even number"));
+            return Err(ConnectionError::protocol(
+                "a client's stream has an even number",
+            ));
         }
         self.last_stream = id;
         let block = self.heads.request(block).map_err(compression)?;
@@ -150,7 +156,7 @@ impl Connection {
                 own_bytes,
             } => (head, timeout, own_bytes),
             Block::Malformed => return self.reject(id, ErrorCode::PROTOCOL_ERROR),
-            // The code that grpc-go gives.
+            // grpc-go uses the same code.
             Block::TooLarge => return self.reject(id, ErrorCode::FRAME_SIZE_ERROR),
         };
         let bodiless = end_stream && head.content_length().is_some_and(|length| length > 0);
@@ -200,25 +206,25 @@ impl Connection {
         });
     }
 
-    /// Resets a stream that was never opened, because of a fault of the client.
-    fn reject(&mut self, id: u32, code: ErrorCode) -> Result<(), Goodbye> {
-        self.guard
+    /// Resets a stream before it is opened, because of a client error.
+    fn reject(&mut self, id: u32, code: ErrorCode) -> Result<(), ConnectionError> {
+        self.rate_limits
             .provoked_resets
             .take(self.now)
-            .map_err(Goodbye::calm)?;
+            .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(id, code);
         self.ended.push(id, Ending::OwnReset);
         Ok(())
     }
 
-    /// Trailers of a request: checked, and then dropped, for nothing in gRPC uses them.
+    /// Validates and discards request trailers, which gRPC does not use.
     fn trailers(
         &mut self,
         stream: StreamHandle,
         opening: Opening,
         block: &[u8],
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
+    ) -> Result<(), ConnectionError> {
         let valid = self.heads.trailers(block).map_err(compression)?;
         let ended = self
             .streams
@@ -233,18 +239,18 @@ impl Connection {
         self.end_of_body(stream, super::Piece::EMPTY, events)
     }
 
-    /// Resets an open stream because of a fault of the client.
+    /// Resets an open stream because of a client error.
     #[cold]
     pub(super) fn stream_error(
         &mut self,
         stream: StreamHandle,
         code: ErrorCode,
         events: &mut Vec<Event>,
-    ) -> Result<(), Goodbye> {
-        self.guard
+    ) -> Result<(), ConnectionError> {
+        self.rate_limits
             .provoked_resets
             .take(self.now)
-            .map_err(Goodbye::calm)?;
+            .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(stream.id(), code);
         self.retire(stream, Ending::OwnReset);
         events.push(Event::Reset { stream, code });
@@ -258,30 +264,30 @@ impl Connection {
     }
 }
 
-/// Takes padding and priority off a HEADERS payload.
+/// Removes the padding and priority fields from a HEADERS payload.
 fn strip<'a>(
     frame: &FrameHeader,
     payload: &'a [u8],
     opening: &mut Opening,
-) -> Result<&'a [u8], Goodbye> {
+) -> Result<&'a [u8], ConnectionError> {
     let mut rest = payload;
     let mut padding = 0;
     if frame.has(flag::PADDED) {
-        let (&length, after) = rest
-            .split_first()
-            .ok_or(Goodbye::frame_size("HEADERS without its padding length"))?;
+        let (&length, after) = rest.split_first().ok_or(ConnectionError::frame_size(
+            "HEADERS without its padding length",
+        ))?;
         padding = usize::from(length);
         rest = after;
     }
     if frame.has(flag::PRIORITY) {
         let (&[a, b, c, d, _weight], after) = rest
             .split_first_chunk::<5>()
-            .ok_or(Goodbye::frame_size("HEADERS without its priority"))?;
+            .ok_or(ConnectionError::frame_size("HEADERS without its priority"))?;
         opening.self_dependent = u32::from_be_bytes([a & 0x7f, b, c, d]) == opening.id;
         rest = after;
     }
     let length = rest.len().checked_sub(padding);
     length
         .and_then(|length| rest.get(..length))
-        .ok_or(Goodbye::protocol("more padding than payload"))
+        .ok_or(ConnectionError::protocol("more padding than payload"))
 }

@@ -1,8 +1,8 @@
-//! Beginning, time, and end of a connection.
+//! The lifecycle of a connection: handshake, timeouts, keepalive and shutdown.
 
 use super::{Config, Connection, Event, receive::Phase};
 use crate::{
-    error::{ErrorCode, Goodbye},
+    error::{ConnectionError, ErrorCode},
     frame::{header, kind},
     limits::{HEADER_BLOCK_TIMEOUT, IDLE_PING_INTERVAL, MAX_PING_STRIKES},
     settings,
@@ -10,25 +10,25 @@ use crate::{
 };
 use std::time::Duration;
 
-/// Payload of the ping that follows the first GOAWAY of a graceful end.
+/// The payload of the ping that follows the first GOAWAY of a graceful shutdown.
 const SHUTDOWN_PING: [u8; 8] = *b"reeve-go";
-/// Payload of the ping to a silent client.
+/// The payload of keepalive pings.
 const KEEPALIVE_PING: [u8; 8] = *b"reeve-ka";
-/// The stream number of a first GOAWAY, which promises nothing yet.
+/// The last stream ID in the first GOAWAY, which excludes no stream yet.
 const ANY_STREAM: u32 = (1 << 31) - 1;
 
-/// The pings of both sides.
+/// The ping state of both sides.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     accepted: Duration,
     last_received: Duration,
-    /// When an own ping was sent that is not answered.
+    /// When the server sent its unacknowledged keepalive ping.
     own_ping: Option<Duration>,
     last_peer_ping: Option<Duration>,
     strikes: u32,
-    /// HEADERS or DATA were sent since the client's last ping, which may be a consequence.
+    /// HEADERS or DATA were sent since the client's last ping. They may prompt a legitimate ping.
     pub(super) sent: bool,
-    /// When something first waited for the client, with the progress made until then.
+    /// When output began to wait for the client, and the progress counter at that time.
     stalled: Option<(Duration, u64)>,
 }
 
@@ -51,8 +51,8 @@ impl Keepalive {
         self.own_ping = None;
     }
 
-    /// Judges a ping of the client as grpc-go does: one per `min_ping_interval` while there are streams, one per two hours
-    /// otherwise, anything after HEADERS or DATA were sent, and two strikes.
+    /// Applies grpc-go's ping policy: one ping per `min_ping_interval` while streams are open, and one per two hours otherwise.
+    /// Sending HEADERS or DATA clears the strikes. Returns false after more than two strikes.
     fn peer_ping(&mut self, now: Duration, config: &Config, streams: usize) -> bool {
         let before = self.last_peer_ping.replace(now);
         if std::mem::take(&mut self.sent) {
@@ -72,14 +72,14 @@ impl Keepalive {
     }
 }
 
-/// How far a graceful end is.
+/// The progress of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     /// Not begun.
     None,
-    /// The client is asked to open no more streams; those on their way are still served.
+    /// The first GOAWAY was sent. Streams that are already in flight are still served.
     Announced,
-    /// Streams after the last one are ignored.
+    /// The final GOAWAY was sent. New streams are ignored.
     Final,
 }
 
@@ -90,7 +90,7 @@ impl Shutdown {
 }
 
 impl Connection {
-    /// The server's SETTINGS and the connection window.
+    /// Writes the server's SETTINGS and its initial connection window update.
     pub(super) fn announce(&mut self) {
         let buffer = self.output.buffer();
         settings::announce(
@@ -106,55 +106,56 @@ impl Connection {
         }
     }
 
-    /// Takes a stream out of all books.
+    /// Removes a stream and releases everything that is accounted to it.
     #[inline]
     pub(super) fn retire(&mut self, handle: StreamHandle, ending: Ending) {
         let Some(stream) = self.streams.remove(handle) else {
             return;
         };
         self.held_head_bytes -= stream.head_bytes;
-        self.turns.leave(&stream, &self.streams);
+        self.scheduler.leave(&stream, &self.streams);
         self.ended.push(handle.id(), ending);
         if ending == Ending::Complete {
-            self.guard.peer_resets.earn(1);
+            self.rate_limits.peer_resets.earn(1);
         }
     }
 
-    /// To be called about once a second: ends connections that do not get on, and pings silent clients.
+    /// Checks the timeouts and pings an idle client. Call it about once a second.
     ///
     /// # Errors
-    /// The connection is over: no handshake in time, a header block that takes too long, or no answer to a ping.
-    pub fn tick(&mut self, now: Duration) -> Result<(), Goodbye> {
-        if let Some(goodbye) = &self.goodbye {
-            return Err(goodbye.clone());
+    /// The connection is closed because the handshake, a header block or a keepalive ping timed out.
+    pub fn tick(&mut self, now: Duration) -> Result<(), ConnectionError> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
         }
         self.now = now;
-        if let Err(goodbye) = self.check_times(now) {
-            return Err(self.end(goodbye));
+        if let Err(error) = self.check_times(now) {
+            return Err(self.end(error));
         }
-        self.watch_stall(now);
+        self.track_stall(now);
         Ok(())
     }
 
-    fn check_times(&mut self, now: Duration) -> Result<(), Goodbye> {
+    fn check_times(&mut self, now: Duration) -> Result<(), ConnectionError> {
         let since = |before: Duration| now.saturating_sub(before);
         if self.phase != Phase::Open
             && since(self.keepalive.accepted) >= self.config.handshake_timeout
         {
-            return Err(Goodbye::new(
+            return Err(ConnectionError::new(
                 ErrorCode::SETTINGS_TIMEOUT,
-                "no preface in time",
+                "timed out waiting for the preface",
             ));
         }
         let pending = self.pending_block.as_ref();
         if pending.is_some_and(|pending| since(pending.since) >= HEADER_BLOCK_TIMEOUT) {
-            return Err(Goodbye::calm("a header block takes too long"));
+            return Err(ConnectionError::enhance_your_calm(
+                "timed out waiting for the header block",
+            ));
         }
         match self.keepalive.own_ping {
-            Some(sent) if since(sent) >= self.config.keepalive_timeout => Err(Goodbye::new(
-                ErrorCode::NO_ERROR,
-                "keepalive ping not answered",
-            )),
+            Some(sent) if since(sent) >= self.config.keepalive_timeout => Err(
+                ConnectionError::new(ErrorCode::NO_ERROR, "keepalive ping not answered"),
+            ),
             Some(_) => Ok(()),
             None => {
                 if since(self.keepalive.last_received) >= self.config.keepalive_time {
@@ -166,10 +167,10 @@ impl Connection {
         }
     }
 
-    /// Notes since when data waits for the client without any of it getting on.
-    fn watch_stall(&mut self, now: Duration) {
-        let waiting = self.turns.anyone_waits() || !self.output.is_empty();
-        let progress = self.turns.progress();
+    /// Tracks since when output has been waiting for the client without any progress.
+    fn track_stall(&mut self, now: Duration) {
+        let waiting = self.scheduler.has_waiters() || !self.output.is_empty();
+        let progress = self.scheduler.progress();
         self.keepalive.stalled = match self.keepalive.stalled {
             _ if !waiting => None,
             Some((since, before)) if before == progress => Some((since, before)),
@@ -177,15 +178,16 @@ impl Connection {
         };
     }
 
-    /// Since when responses wait for a client that opens no window or does not read, as seen by [`Connection::tick`]. The
-    /// memory here is bounded all the same; the host decides by what it holds for those responses how long it waits.
+    /// Since when responses have been waiting for a client that opens no window or does not read, as observed by
+    /// [`Connection::tick`]. This crate's memory stays bounded regardless. The host decides how long to wait, based on the memory
+    /// that it holds for those responses.
     pub fn stalled_since(&self) -> Option<Duration> {
         self.keepalive.stalled.map(|(since, _)| since)
     }
 
     /// Sends a PING; [`Event::Pong`] follows.
     pub fn ping(&mut self, payload: [u8; 8]) {
-        if self.goodbye.is_none() {
+        if self.error.is_none() {
             self.write_ping(0, payload);
         }
     }
@@ -204,60 +206,60 @@ impl Connection {
         }
     }
 
-    pub(super) fn check_ping_policy(&mut self) -> Result<(), Goodbye> {
+    pub(super) fn check_ping_policy(&mut self) -> Result<(), ConnectionError> {
         if self
             .keepalive
             .peer_ping(self.now, &self.config, self.streams.len())
         {
             return Ok(());
         }
-        Err(Goodbye::calm("too_many_pings"))
+        Err(ConnectionError::enhance_your_calm("too_many_pings"))
     }
 
-    /// Begins a graceful end: the client is told to open no more streams. Streams that it opened before it knew are still
-    /// served; once it has answered a ping (or the host, tired of waiting, calls [`Connection::finish_shutdown`]), later
-    /// ones are ignored.
+    /// Starts a graceful shutdown by telling the client to open no more streams. Streams that are already in flight are still
+    /// served. Later ones are ignored once the client has acknowledged a ping, or once the host calls
+    /// [`Connection::finish_shutdown`].
     pub fn shut_down(&mut self) {
-        if self.goodbye.is_none() && self.shutdown == Shutdown::None {
+        if self.error.is_none() && self.shutdown == Shutdown::None {
             self.shutdown = Shutdown::Announced;
             self.write_go_away(ANY_STREAM, ErrorCode::NO_ERROR, "");
             self.write_ping(0, SHUTDOWN_PING);
         }
     }
 
-    /// The second step of a graceful end: streams after the last one seen are ignored.
+    /// Sends the final GOAWAY of a graceful shutdown. Streams after the last one seen are ignored.
     pub fn finish_shutdown(&mut self) {
-        if self.goodbye.is_none() && self.shutdown != Shutdown::Final {
+        if self.error.is_none() && self.shutdown != Shutdown::Final {
             self.shutdown = Shutdown::Final;
             self.write_go_away(self.last_stream, ErrorCode::NO_ERROR, "");
         }
     }
 
-    /// Whether a graceful end is complete: once the output is written, the socket can be closed.
+    /// Whether a graceful shutdown is complete, so that the socket can be closed once the output is written.
     pub fn is_drained(&self) -> bool {
         self.shutdown.is_final() && self.streams.len() == 0
     }
 
-    /// Ends the connection at once with GOAWAY; all streams are gone.
-    pub fn close(&mut self, code: ErrorCode, reason: &'static str) -> Goodbye {
-        match &self.goodbye {
-            Some(goodbye) => goodbye.clone(),
-            None => self.end(Goodbye::new(code, reason)),
+    /// Closes the connection immediately with GOAWAY, and drops all streams.
+    pub fn close(&mut self, code: ErrorCode, reason: &'static str) -> ConnectionError {
+        match &self.error {
+            Some(error) => error.clone(),
+            None => self.end(ConnectionError::new(code, reason)),
         }
     }
 
     /// Writes the last GOAWAY and drops all state.
     #[cold]
-    pub(super) fn end(&mut self, goodbye: Goodbye) -> Goodbye {
-        self.write_go_away(self.last_stream, goodbye.code, goodbye.reason);
-        self.goodbye = Some(goodbye.clone());
+    pub(super) fn end(&mut self, error: ConnectionError) -> ConnectionError {
+        self.write_go_away(self.last_stream, error.code, error.reason);
+        self.error = Some(error.clone());
         self.streams = Streams::default();
-        self.turns = Default::default();
+        self.scheduler = Default::default();
         self.partial = Vec::new();
         self.incoming = None;
         self.pending_block = None;
         self.held_head_bytes = 0;
-        goodbye
+        error
     }
 
     fn write_go_away(&mut self, last_stream: u32, code: ErrorCode, reason: &str) {

@@ -1,4 +1,4 @@
-//! A client made of raw frames, for tests that say byte by byte what arrives.
+//! A test client that sends raw frames, for byte-exact control of the server's input.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -6,7 +6,7 @@
     reason = "each test binary includes it and uses its own part"
 )]
 
-use reeve_http2::{Config, Connection, ErrorCode, Event, Goodbye, StreamHandle};
+use reeve_http2::{Config, Connection, ConnectionError, ErrorCode, Event, StreamHandle};
 use std::time::Duration;
 
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -61,7 +61,7 @@ pub fn setting(name: u16, value: u32) -> Vec<u8> {
     [&name.to_be_bytes()[..], &value.to_be_bytes()].concat()
 }
 
-/// A header block of literals that are not remembered.
+/// A header block of literals without indexing.
 pub fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in fields {
@@ -114,7 +114,7 @@ pub struct Client {
     pub connection: Connection,
     pub now: Duration,
     pub events: Vec<Event>,
-    /// Everything that was ever passed to `receive` in the last call.
+    /// The input of the last `receive` call.
     pub input: Vec<u8>,
 }
 
@@ -130,7 +130,7 @@ impl Client {
         }
     }
 
-    /// A connection after the handshake, its output taken.
+    /// A connection after the handshake, with its output drained.
     pub fn with(config: Config, settings: &[(u16, u32)]) -> Client {
         let mut client = Client::mute(config);
         let settings: Vec<u8> = settings
@@ -148,32 +148,36 @@ impl Client {
         Client::with(Config::default(), &[])
     }
 
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), Goodbye> {
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.input = bytes.to_vec();
         self.connection
             .receive(self.now, &self.input, &mut self.events)
     }
 
-    /// Sends and takes the events.
+    /// Sends valid input and returns the events.
     pub fn ok(&mut self, bytes: &[u8]) -> Vec<Event> {
         self.send(bytes).unwrap();
         std::mem::take(&mut self.events)
     }
 
-    /// Sends what must end the connection; returns the code and takes the events.
+    /// Sends input that must close the connection. Returns the error code and clears the events.
     pub fn dies(&mut self, bytes: &[u8]) -> ErrorCode {
-        let goodbye = self.send(bytes).unwrap_err();
+        let error = self.send(bytes).unwrap_err();
         let frames = self.output();
         let last = frames.last().unwrap();
         assert_eq!(last.kind, GOAWAY);
-        assert_eq!(last.payload[4..8], goodbye.code.0.to_be_bytes());
-        assert_eq!(&last.payload[8..], goodbye.reason.as_bytes());
-        assert_eq!(self.send(&[0]), Err(goodbye.clone()), "it stays over");
+        assert_eq!(last.payload[4..8], error.code.0.to_be_bytes());
+        assert_eq!(&last.payload[8..], error.reason.as_bytes());
+        assert_eq!(
+            self.send(&[0]),
+            Err(error.clone()),
+            "the error must be sticky"
+        );
         self.events.clear();
-        goodbye.code
+        error.code
     }
 
-    /// Sends what must reset a stream, and nothing else; returns the code.
+    /// Sends input that must cause exactly one stream reset. Returns the error code.
     pub fn resets(&mut self, bytes: &[u8]) -> ErrorCode {
         self.send(bytes).unwrap();
         let frames: Vec<Frame> = self
@@ -245,7 +249,7 @@ pub fn parse(mut bytes: &[u8]) -> Vec<Frame> {
     frames
 }
 
-/// Bytes of DATA in `frames`, prefix and all.
+/// The concatenated DATA payloads of `frames`, including message prefixes.
 pub fn body(frames: &[Frame]) -> Vec<u8> {
     let data = frames.iter().filter(|frame| frame.kind == DATA);
     data.flat_map(|frame| frame.payload.clone()).collect()

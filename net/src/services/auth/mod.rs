@@ -1,12 +1,11 @@
-//! The Auth service: users, roles, permissions, and logging in.
+//! The Auth service: users, roles, permissions and authentication.
 //!
-//! Changes pass through the log; whether their caller may make them is looked at here before anything costs time, and again
-//! when they are applied.
+//! Changes go through the Raft log. The caller is authorized before any expensive work, and again when the change is applied.
 
 mod listing;
 mod login;
 
-use super::agreed_format::until_understood;
+use super::command_format::wait_for_format;
 use super::errors;
 use super::kv::{check_leader, unexpected};
 use crate::auth::{PasswordError, Proposer};
@@ -46,13 +45,13 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-/// Registers a method that is one command, and answers with a header alone.
+/// Registers a method that proposes one command and responds with only a header.
 macro_rules! change {
-    ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$it:ident| $command:expr) => {
+    ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
         let own = Rc::clone($gate);
         $router.unary_message(
             auth_methods::$path,
-            move |context: RequestContext, $it: pb::$request| {
+            move |context: RequestContext, $binding: pb::$request| {
                 let gate = Rc::clone(&own);
                 async move {
                     let command: Result<AuthCommand<'_>, Status> = $command;
@@ -87,8 +86,8 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_DELETE,
         AuthUserDeleteRequest,
         AuthUserDeleteResponse,
-        |it| Ok(AuthCommand::UserDelete {
-            user: it.name.as_bytes()
+        |request| Ok(AuthCommand::UserDelete {
+            user: request.name.as_bytes()
         })
     );
     change!(
@@ -97,9 +96,9 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_GRANT_ROLE,
         AuthUserGrantRoleRequest,
         AuthUserGrantRoleResponse,
-        |it| Ok(AuthCommand::UserGrantRole {
-            user: it.user.as_bytes(),
-            role: it.role.as_bytes(),
+        |request| Ok(AuthCommand::UserGrantRole {
+            user: request.user.as_bytes(),
+            role: request.role.as_bytes(),
         })
     );
     change!(
@@ -108,9 +107,9 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
         USER_REVOKE_ROLE,
         AuthUserRevokeRoleRequest,
         AuthUserRevokeRoleResponse,
-        |it| Ok(AuthCommand::UserRevokeRole {
-            user: it.name.as_bytes(),
-            role: it.role.as_bytes(),
+        |request| Ok(AuthCommand::UserRevokeRole {
+            user: request.name.as_bytes(),
+            role: request.role.as_bytes(),
         })
     );
 }
@@ -122,8 +121,8 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_ADD,
         AuthRoleAddRequest,
         AuthRoleAddResponse,
-        |it| Ok(AuthCommand::RoleAdd {
-            role: it.name.as_bytes()
+        |request| Ok(AuthCommand::RoleAdd {
+            role: request.name.as_bytes()
         })
     );
     change!(
@@ -132,8 +131,8 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_DELETE,
         AuthRoleDeleteRequest,
         AuthRoleDeleteResponse,
-        |it| Ok(AuthCommand::RoleDelete {
-            role: it.role.as_bytes()
+        |request| Ok(AuthCommand::RoleDelete {
+            role: request.role.as_bytes()
         })
     );
     change!(
@@ -142,7 +141,7 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_GRANT_PERMISSION,
         AuthRoleGrantPermissionRequest,
         AuthRoleGrantPermissionResponse,
-        |it| { grant(&it) }
+        |request| { grant(&request) }
     );
     change!(
         router,
@@ -150,10 +149,10 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
         ROLE_REVOKE_PERMISSION,
         AuthRoleRevokePermissionRequest,
         AuthRoleRevokePermissionResponse,
-        |it| Ok(AuthCommand::RoleRevokePermission {
-            role: it.role.as_bytes(),
-            key: &it.key,
-            range_end: &it.range_end,
+        |request| Ok(AuthCommand::RoleRevokePermission {
+            role: request.role.as_bytes(),
+            key: &request.key,
+            range_end: &request.range_end,
         })
     );
 }
@@ -175,7 +174,7 @@ fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Result<AuthCommand<'_>
     })
 }
 
-/// Has a command carried out for a client.
+/// Proposes an auth command on behalf of a client.
 async fn change(
     gate: &Gate,
     context: &RequestContext,
@@ -183,7 +182,7 @@ async fn change(
 ) -> Result<pb::ResponseHeader, Status> {
     check_leader(gate, context)?;
     let what = "users and roles can be changed";
-    until_understood(gate, AUTH_FORMAT, what).await?;
+    wait_for_format(gate, AUTH_FORMAT, what).await?;
     let body = Body::Auth(command);
     let proposer = Proposer::Client(context);
     match gate.propose(proposer, &body, Priority::System).await {
@@ -206,9 +205,10 @@ async fn add_user(
     request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
     let no_password = request.options.is_some_and(|options| options.no_password);
-    let password = match no_password {
-        true => Secret(Vec::new()),
-        false => hash(&gate, request.password).await?,
+    let password = if no_password {
+        Secret(Vec::new())
+    } else {
+        hash(&gate, request.password).await?
     };
     let command = AuthCommand::UserAdd {
         user: request.name.as_bytes(),
@@ -224,14 +224,15 @@ async fn change_password(
     context: RequestContext,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    let password = match request.password.is_empty() {
-        false => hash(&gate, request.password).await?,
-        // A client may have hashed it.
-        true => Secret(
+    let password = if request.password.is_empty() {
+        // The client may have hashed the password itself.
+        Secret(
             BASE64
                 .decode(&request.hashed_password)
                 .map_err(|_| no_password_user())?,
-        ),
+        )
+    } else {
+        hash(&gate, request.password).await?
     };
     let command = AuthCommand::UserChangePassword {
         user: request.name.as_bytes(),
@@ -241,7 +242,7 @@ async fn change_password(
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
 
-/// etcd has no code for it.
+/// etcd has no gRPC code for this error.
 fn no_password_user() -> Status {
     Status::new(
         Code::Unknown,
@@ -249,7 +250,7 @@ fn no_password_user() -> Status {
     )
 }
 
-/// Where the store and authorization stand, in one root.
+/// Reads the store's state and the auth state from the same root.
 async fn states(gate: &Gate) -> Result<(State, AuthState), Status> {
     let read = gate.read(|reader| {
         let view = reader.view();

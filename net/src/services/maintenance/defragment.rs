@@ -1,4 +1,4 @@
-//! Defragment: the room of this member's page file that is not needed goes back to the file system, while it serves.
+//! The Defragment RPC: returns the unused space of this member's page file to the file system, while the member keeps serving.
 
 use super::check_leader;
 use crate::grpc::{RequestContext, Router, Status};
@@ -17,16 +17,16 @@ pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-/// Counts a request that has ended, also one whose client has gone.
-struct Ended;
+/// Decrements the gauge of running defragmentations when dropped, so that cancelled requests are covered too.
+struct InProgress;
 
-impl Drop for Ended {
+impl Drop for InProgress {
     fn drop(&mut self) {
         shift(Level::Defragmentations, -1);
     }
 }
 
-/// Answers when it is done. The answer has no header.
+/// Responds when the defragmentation is complete. The response has no header.
 async fn defragment(
     gate: Rc<Gate>,
     context: RequestContext,
@@ -34,7 +34,7 @@ async fn defragment(
     check_leader(&gate, &context)?;
     let begun = Instant::now();
     shift(Level::Defragmentations, 1);
-    let _ended = Ended;
+    let _in_progress = InProgress;
     gate.defragment().await?;
     observe(Time::Defragmentation, begun.elapsed());
     Ok(pb::DefragmentResponse::default())

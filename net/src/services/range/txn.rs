@@ -1,4 +1,4 @@
-//! Transactions that consist of ranges alone: read at one root, on this reactor, and sent like plain ranges.
+//! Transactions that contain only ranges. They read one root on this reactor, and are sent like plain ranges.
 
 use super::authorize;
 use super::measure::{SLICE, measure};
@@ -42,7 +42,7 @@ async fn measure_txn<'r>(
     if !txn.is_serializable() {
         gate.linearizable().await.map_err(Status::from)?;
     }
-    let _room = responder.room().await;
+    let _slot = responder.response_slot().await;
     yield_to_requests().await;
     let read = PinnedRead::new(gate);
     authorize(gate, context, &read, &Need::of_txn(txn)).await?;

@@ -2,21 +2,21 @@
 
 mod catch_up;
 mod deliveries;
-mod following;
-mod hand_over;
 mod hub;
 mod index;
+mod internal;
 mod lagging;
 mod numbered;
 mod outbox;
 mod previous;
 mod response;
+mod send_timer;
 mod streamed;
 mod watcher;
 
-pub(crate) use following::Following;
 pub(crate) use hub::Hub;
 pub(crate) use index::Watched;
+pub(crate) use internal::InternalWatch;
 
 use super::kv::{check_leader, with_leader};
 use super::watch_guard::WatchGuard;
@@ -37,11 +37,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use watcher::WatchOptions;
 
-/// How often slow watchers and progress notifications are looked after.
+/// How often lagging watchers and progress notifications are checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// One task delivers the events that all writers cause. With the usual slice, which other tasks may have used up before it runs,
-/// it would fall behind under load.
+/// The delivery task's time slice. One task delivers the events of all writers, so under load it would fall behind with the usual
+/// slice, which other tasks may already have used up.
 const TIME_SLICE: Duration = Duration::from_millis(3);
 
 /// Registers the service.
@@ -50,15 +50,15 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
     router.streaming(watch_methods::WATCH, move |context, requests, sink| {
         let hub = Rc::clone(&hub);
         async move {
-            let (watching, asks) = (Rc::clone(&hub), context.clone());
+            let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
             let guard = WatchGuard::new(hub.gate(), &context);
             let stream = guard.protect(serve(hub, context, &guard, requests, sink));
-            with_leader(watching.gate(), &asks, stream).await
+            with_leader(guard_hub.gate(), &guard_context, stream).await
         }
     });
 }
 
-/// Delivers events for ever.
+/// Delivers events. Never returns.
 pub(crate) async fn run(hub: Rc<Hub>) {
     reactor::with_time_slice(TIME_SLICE, deliver(&hub)).await;
 }
@@ -70,7 +70,7 @@ async fn deliver(hub: &Hub) {
         let mut busy = hub.deliver_live(&mut scratch).await;
         busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
         busy |= hub.remove_closed();
-        // It looks at many watchers, so not for each event.
+        // This checks many watchers, so it does not run for each event.
         if notified.elapsed() >= TICK / 2 {
             notified = Instant::now();
             hub.notify_progress(notified);
@@ -81,10 +81,10 @@ async fn deliver(hub: &Hub) {
             let tick = async {
                 reactor::sleep(TICK).await;
             };
-            future::or(hub.news().wait(), tick).await;
+            future::or(hub.wakeup().wait(), tick).await;
         } else {
             // An idle server sleeps.
-            hub.news().wait().await;
+            hub.wakeup().wait().await;
         }
     }
 }
@@ -115,10 +115,10 @@ async fn serve(
         number: hub.open_stream(Sink::Client(Rc::clone(&outbox))),
         hub,
     };
-    // A client that has asked for all it wants goes on listening until it resets the call.
+    // A client that has closed its side of the stream keeps receiving events until it resets the call.
     let mut has_requests = true;
     loop {
-        // A client that asks for more than it reads has to wait.
+        // Apply back-pressure to a client that sends requests without reading the responses.
         outbox.flush().await.map_err(|status| {
             if status.code == Code::Canceled {
                 super::errors::watch_canceled()
@@ -167,9 +167,9 @@ async fn handle(
     Ok(())
 }
 
-/// Why the caller may not watch these keys, if so.
+/// The cancel reason, if the caller may not watch these keys.
 fn refusal(guard: &WatchGuard, request: &pb::WatchCreateRequest) -> Result<Option<String>, Stop> {
-    // Watching the empty key is watching the first key that can exist.
+    // The empty key stands for the smallest possible key.
     let key = match request.key.as_ref() {
         [] => &[0],
         key => key,
@@ -207,7 +207,7 @@ fn create(
     if let Some(refusal) = refusal(guard, request)? {
         return refuse(&refusal);
     }
-    // Copies, so that the watcher does not keep the whole request in memory.
+    // Copy the keys, so that the watcher does not keep the whole request in memory.
     let (key, range_end) = (
         Bytes::copy_from_slice(&request.key),
         Bytes::copy_from_slice(&request.range_end),

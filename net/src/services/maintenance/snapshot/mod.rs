@@ -1,7 +1,7 @@
-//! Snapshot: everything that this member has, as a file of bbolt that etcd's own tools check, restore and serve.
+//! The Snapshot RPC: streams the member's state as a bbolt file that etcd's tools can verify and restore.
 //!
-//! The file is made of a pinned root while it is sent, in slices between the calls of others, and as fast as the client takes it.
-//! No part of it lies on this member's disk, nor more than a few pieces in its memory.
+//! The file is generated from a pinned root while it is sent, in time slices and only as fast as the client reads. It is never
+//! written to disk, and only a few pieces of it are in memory at a time.
 
 use super::check_leader;
 use super::permit::Permit;
@@ -23,17 +23,17 @@ use ring::digest::{Context, SHA256};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are looked at before others have their turn.
+/// Records that are processed per slice.
 const SLICE: u32 = 512;
 
-/// Bytes of a message, as many as etcd sends.
+/// The bytes per response message, as in etcd.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// A client that takes nothing for so long is gone: the pages of its snapshot cannot be used again meanwhile.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The snapshot fails if the client reads nothing for this long, because its pinned pages cannot be reused meanwhile.
+const SEND_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Snapshots that are taken at the same time, for that reason too. Further ones wait.
-const AT_ONCE: u32 = 3;
+/// The limit on concurrent snapshots, which also bounds pinned pages. Further requests wait.
+const MAX_CONCURRENT: u32 = 3;
 
 /// Registers the method.
 pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
@@ -54,41 +54,41 @@ async fn snapshot(
     let _: pb::SnapshotRequest = decode(requests.single().await?)?;
     let _permit = Permit::take(
         &gate.published,
-        |it| &it.snapshots,
-        AT_ONCE,
+        |published| &published.snapshots,
+        MAX_CONCURRENT,
         || sink.is_closed(),
     )
     .await?;
     let begun = Instant::now();
-    // During a downgrade the file is written for the target, which would refuse a newer storage version.
+    // During a downgrade the file is written for the target version, which would reject a newer storage version.
     let target = downgrade::target(&gate).await?;
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);
     let mut source = Source::new(gate.store());
     let layout = source.measure(&sink, version).await?;
-    let mut sending = Sending::new(sink, layout.bytes(), version);
+    let mut sender = Sender::new(sink, layout.bytes(), version);
     let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));
     loop {
-        let is_whole = source.go_on(&mut contents, &mut writer).await?;
-        if is_whole {
-            writer.finish().map_err(broken)?;
+        let is_complete = source.step(&mut contents, &mut writer).await?;
+        if is_complete {
+            writer.finish().map_err(internal_error)?;
         }
-        if is_whole || writer.ready() >= PIECE_BYTES {
-            sending.send(writer.take(), is_whole).await?;
+        if is_complete || writer.ready() >= PIECE_BYTES {
+            sender.send(writer.take(), is_complete).await?;
         }
-        if is_whole {
-            sending.finish().await?;
+        if is_complete {
+            sender.finish().await?;
             observe(Time::Snapshot, begun.elapsed());
             return Ok(());
         }
     }
 }
 
-fn broken(error: reeve_bbolt::WriteError) -> Status {
+fn internal_error(error: reeve_bbolt::WriteError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// What the file is made of.
+/// The pinned root that the file is generated from.
 struct Source {
     store: Rc<StoreSide>,
     pin: Pinned,
@@ -100,19 +100,19 @@ impl Source {
         Source { store, pin }
     }
 
-    /// The first pass, over lengths alone.
+    /// The first pass, which computes the file's layout from lengths only.
     async fn measure(&mut self, sink: &ResponseSink, version: Version) -> Result<Layout, Status> {
         let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false, version));
-        while !self.go_on(&mut contents, &mut writer).await? {
+        while !self.step(&mut contents, &mut writer).await? {
             if sink.is_closed() {
                 return Err(Status::canceled());
             }
         }
-        writer.finish().map_err(broken)
+        writer.finish().map_err(internal_error)
     }
 
-    /// One slice; true at the end.
-    async fn go_on(
+    /// Runs one slice. Returns true when the pass is complete.
+    async fn step(
         &mut self,
         contents: &mut Contents,
         writer: &mut FileWriter,
@@ -121,7 +121,7 @@ impl Source {
             Some(view) => contents.step(&view, writer, &mut Budget::new(SLICE), PIECE_BYTES),
             None => {
                 return Err(Status::internal(
-                    "the snapshot took too long: its pages were given up",
+                    "the snapshot took too long: its pinned pages were released",
                 ));
             }
         };
@@ -135,24 +135,24 @@ impl Source {
                 self.store.resolve(stop).await?;
                 Ok(false)
             }
-            Err(Halt::Write(error)) => Err(broken(error)),
+            Err(Halt::Write(error)) => Err(internal_error(error)),
         }
     }
 }
 
-/// The messages on their way.
-struct Sending {
+/// Splits the file into response messages and computes its checksum.
+struct Sender {
     sink: ResponseSink,
     digest: Context,
-    /// Bytes of the file that no message has yet.
+    /// The bytes of the file that have not been sent yet.
     remaining: u64,
     rest: BytesMut,
     version: Version,
 }
 
-impl Sending {
+impl Sender {
     fn new(sink: ResponseSink, bytes: u64, version: Version) -> Self {
-        Sending {
+        Sender {
             version,
             sink,
             digest: Context::new(&SHA256),
@@ -161,7 +161,7 @@ impl Sending {
         }
     }
 
-    /// Sends whole messages of what there is, or all of it.
+    /// Buffers `bytes` and sends all full messages. With `all`, also sends the remainder.
     async fn send(&mut self, bytes: Vec<u8>, all: bool) -> Result<(), Status> {
         self.rest.extend_from_slice(&bytes);
         drop(bytes);
@@ -175,7 +175,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Sends the checksum, by which clients tell that the file is whole.
+    /// Sends the SHA-256 checksum, with which clients verify the file.
     async fn finish(self) -> Result<(), Status> {
         let digest = self.digest.clone().finish();
         self.message(Bytes::copy_from_slice(digest.as_ref())).await
@@ -189,17 +189,17 @@ impl Sending {
             version: self.version.to_string(),
         };
         let message = Bytes::from(message.encode_to_vec());
-        let taken = async {
+        let sent = async {
             self.sink
                 .send(message)
                 .await
                 .map_err(|_| Status::canceled())
         };
-        let patience = async {
-            reactor::sleep(PATIENCE).await;
-            let text = "the client takes nothing of the snapshot";
+        let timeout = async {
+            reactor::sleep(SEND_TIMEOUT).await;
+            let text = "timed out waiting for the client to read the snapshot";
             Err(Status::new(Code::DeadlineExceeded, text))
         };
-        taken.or(patience).await
+        sent.or(timeout).await
     }
 }

@@ -1,7 +1,7 @@
-//! New events on their way from the ring to the live watchers.
+//! Delivers new events from the ring to the live watchers.
 //!
-//! Delivery yields often, also within a revision. Meanwhile watchers come and go, but one that is created does not become live
-//! at the revision that is being delivered, and progress is only reported between revisions.
+//! Delivery yields often, even within a revision, so watchers may be created and cancelled meanwhile. A new watcher never becomes
+//! live at the revision that is being delivered, and progress is reported only between revisions.
 
 use super::lag::WATCHERS_PER_SCAN;
 use super::{Hub, HubState, WATCHERS_PER_SLICE};
@@ -9,23 +9,23 @@ use crate::budget::budget;
 use crate::reactor::yield_if_needed;
 use crate::sequencer::{EventBatch, Failure};
 use crate::services::watch::deliveries::STRICT_BYTES;
-use crate::services::watch::hand_over::HandOver;
 use crate::services::watch::index::WatcherNumber;
 use crate::services::watch::outbox::Sink;
 use crate::services::watch::previous::{Prefetcher, read_previous};
 use crate::services::watch::response::{Head, event_length, put_event};
+use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
 use reeve_engine::mvcc::Event;
 
 /// Batches that are taken from the ring at a time.
 const BATCHES_AT_ONCE: usize = 64;
 
-/// What the delivery of live events keeps from one event to the next.
+/// Buffers that live delivery reuses from one event to the next.
 #[derive(Default)]
 pub(in super::super) struct Scratch {
     pub(in super::super) prefetcher: Prefetcher,
-    /// The live watchers that want the present event.
-    concerned: Vec<(WatcherNumber, WatchOptions)>,
+    /// The live watchers that match the current event.
+    matched: Vec<(WatcherNumber, WatchOptions)>,
     /// Its encoded `prev_kv` field, if one of them wants that.
     previous: Vec<u8>,
 }
@@ -34,7 +34,7 @@ pub(in super::super) struct Scratch {
 struct Undeliverable;
 
 impl Hub {
-    /// Hands what is new in the ring to the live watchers. True if there may be more.
+    /// Delivers new batches from the ring to the live watchers. Returns true if there may be more.
     pub(in super::super) async fn deliver_live(&self, scratch: &mut Scratch) -> bool {
         let (cursor, is_watched) = {
             let state = self.state.borrow();
@@ -47,20 +47,20 @@ impl Hub {
             self.deliver_batch(&batch, number == first && first > cursor, scratch)
                 .await;
             let state = &mut *self.state.borrow_mut();
-            // Both move ahead by themselves when the last watcher leaves and a new one comes.
+            // Both may already be further ahead, if the last watcher left and a new one was created meanwhile.
             state.cursor = state.cursor.max(number + 1);
             state.revision = state.revision.max(batch.revision);
             self.answer_progress_requests(state);
         }
         self.answer_progress_requests(&mut self.state.borrow_mut());
-        scratch.concerned.clear();
-        scratch.concerned.shrink_to(WATCHERS_PER_SLICE);
+        scratch.matched.clear();
+        scratch.matched.shrink_to(WATCHERS_PER_SLICE);
         scratch.previous.clear();
         scratch.previous.shrink_to(STRICT_BYTES);
         is_full
     }
 
-    /// `follows_loss`: the ring has dropped the batches before this one.
+    /// `follows_loss` is set if the ring has dropped the batches before this one.
     async fn deliver_batch(&self, batch: &EventBatch, follows_loss: bool, scratch: &mut Scratch) {
         let delivered = self.state.borrow().revision;
         if batch.revision <= delivered {
@@ -75,7 +75,7 @@ impl Hub {
         let Some(events) = events else {
             return self.all_lag(delivered + 1).await;
         };
-        // Each transaction goes in a message of its own, as in etcd.
+        // Each transaction is sent in its own message, as in etcd.
         let mut events = events.iter().peekable();
         while let Some(first) = events.next() {
             let revision = first.revision.main;
@@ -96,12 +96,12 @@ impl Hub {
     /// Finds the watchers of an event, and reads its previous value if one of them wants that.
     async fn prepare(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Undeliverable> {
         yield_if_needed().await;
-        scratch.concerned.clear();
+        scratch.matched.clear();
         scratch.previous.clear();
-        let add = |state: &HubState, concerned: &mut Vec<_>, number| {
+        let add = |state: &HubState, matched: &mut Vec<_>, number| {
             let watcher = state.watchers.get(&number);
             let watcher = watcher.filter(|watcher| watcher.live && watcher.wants(event));
-            concerned.extend(watcher.map(|watcher| (number, watcher.options)));
+            matched.extend(watcher.map(|watcher| (number, watcher.options)));
         };
         let (mut found, mut later) = (0, Vec::new());
         {
@@ -109,7 +109,7 @@ impl Hub {
             state.index.find(event.key, |number| {
                 found += 1;
                 if found <= WATCHERS_PER_SLICE {
-                    add(&state, &mut scratch.concerned, number);
+                    add(&state, &mut scratch.matched, number);
                 } else {
                     later.push(number);
                 }
@@ -117,11 +117,11 @@ impl Hub {
         }
         for numbers in later.chunks(WATCHERS_PER_SLICE) {
             for &number in numbers {
-                add(&self.state.borrow(), &mut scratch.concerned, number);
+                add(&self.state.borrow(), &mut scratch.matched, number);
             }
             yield_if_needed().await;
         }
-        if scratch.concerned.iter().any(|(_, options)| options.prev_kv) {
+        if scratch.matched.iter().any(|(_, options)| options.prev_kv) {
             self.read_previous(event, scratch)
                 .await
                 .map_err(|_| Undeliverable)?;
@@ -144,14 +144,14 @@ impl Hub {
         }
     }
 
-    /// Delivers a revision with one event. Most have only one, and then nothing has to be gathered.
+    /// Delivers a revision with a single event. This is the common case, and needs no gathering.
     async fn deliver_single(
         &self,
         event: &Event<'_>,
         scratch: &mut Scratch,
     ) -> Result<(), Undeliverable> {
         self.prepare(event, scratch).await?;
-        if scratch.concerned.is_empty() {
+        if scratch.matched.is_empty() {
             return Ok(());
         }
         let pool = &budget().responses;
@@ -161,17 +161,17 @@ impl Hub {
         let head = Head::new(self.gate.header(revision));
         // Without and with `prev_kv`.
         let mut encoded = [None, None];
-        for (slice, watchers) in scratch.concerned.chunks(WATCHERS_PER_SLICE).enumerate() {
+        for (slice, watchers) in scratch.matched.chunks(WATCHERS_PER_SLICE).enumerate() {
             if slice > 0 {
                 yield_if_needed().await;
             }
             let state = &mut *self.state.borrow_mut();
-            let mut hand_over = HandOver::begin();
+            let mut send_timer = SendTimer::begin();
             for &(number, options) in watchers {
                 if !fits {
                     state.lag(number, revision);
                 } else if let Some((watcher, sink)) =
-                    state.accept_live(number, revision, 1, &mut hand_over)
+                    state.accept_live(number, revision, 1, &mut send_timer)
                 {
                     let shared = encoded[usize::from(options.prev_kv)].get_or_insert_with(|| {
                         let previous = if options.prev_kv {
@@ -186,7 +186,7 @@ impl Hub {
                     sink.push_events(&head, watcher.id, false, std::slice::from_ref(shared));
                 }
             }
-            hand_over.end();
+            send_timer.end();
         }
         Ok(())
     }
@@ -200,10 +200,10 @@ impl Hub {
         let mut deliveries = self.deliveries();
         for event in events {
             self.prepare(&event, scratch).await?;
-            if scratch.concerned.len().max(deliveries.watchers()) > WATCHERS_PER_SCAN {
+            if scratch.matched.len().max(deliveries.watchers()) > WATCHERS_PER_SCAN {
                 return Err(Undeliverable);
             }
-            for &(number, options) in &scratch.concerned {
+            for &(number, options) in &scratch.matched {
                 deliveries.add(number, options, &event, &scratch.previous);
             }
             deliveries.check_budget();
@@ -214,24 +214,24 @@ impl Hub {
         let head = Head::new(self.gate.header(revision));
         let mut batches = deliveries.finish().into_iter().peekable();
         while batches.peek().is_some() {
-            let mut hand_over = HandOver::begin();
+            let mut send_timer = SendTimer::begin();
             for (number, batch) in batches.by_ref().take(WATCHERS_PER_SLICE) {
                 let state = &mut *self.state.borrow_mut();
                 if let Some((watcher, sink)) =
-                    state.accept_live(number, revision, batch.count, &mut hand_over)
+                    state.accept_live(number, revision, batch.count, &mut send_timer)
                 {
                     deliveries.messages(batch, |part, events| {
                         sink.push_events(&head, watcher.id, part.is_fragment, events)
                     });
                 }
             }
-            hand_over.end();
+            send_timer.end();
             yield_if_needed().await;
         }
         Ok(())
     }
 
-    /// Every live watcher continues from the store, at `revision`.
+    /// Makes every live watcher catch up from the store, starting at `revision`.
     async fn all_lag(&self, revision: i64) {
         let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
         for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
@@ -244,14 +244,14 @@ impl Hub {
 }
 
 impl HubState {
-    /// Notes that a live watcher gets `count` events of `revision`, and returns where they go. If its stream is full, it lags
-    /// instead.
+    /// Records that a live watcher gets `count` events of `revision`, and returns its sink. If the sink is full, the watcher
+    /// becomes lagging instead.
     fn accept_live(
         &mut self,
         number: WatcherNumber,
         revision: i64,
         count: u64,
-        hand_over: &mut HandOver,
+        send_timer: &mut SendTimer,
     ) -> Option<(&Watcher, &Sink)> {
         let watcher = self.watchers.get_mut(&number)?;
         let sink = &self.streams.get(&watcher.stream)?.sink;
@@ -261,13 +261,13 @@ impl HubState {
             sink.wake_hub_when_read();
             return None;
         }
-        hand_over.note(count);
+        send_timer.note(count);
         watcher.next_revision = revision + 1;
-        watcher.told = hand_over.begun;
+        watcher.last_sent = send_timer.begun;
         Some((&**watcher, sink))
     }
 
-    /// Has a watcher that is live continue from the store, at `revision`.
+    /// Makes a live watcher catch up from the store, starting at `revision`.
     fn lag(&mut self, number: WatcherNumber, revision: i64) {
         if let Some(watcher) = self
             .watchers

@@ -6,34 +6,34 @@ use crate::transport::{Acceptor, Arrival, Placement, UrlListener};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-/// Connections that may be on their way to all reactors together, and to each one at least.
+/// The capacity of the queues of accepted connections: in total, and the minimum per reactor.
 const ARRIVALS: usize = 8192;
 const MIN_ARRIVALS_PER_REACTOR: usize = 512;
 
-/// Descriptors that are not for connections, as in etcd.
+/// File descriptors reserved for purposes other than client connections, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
 
-/// The listeners and the mailboxes of the reactors that serve clients, made before the reactors start; each reactor takes
-/// its part.
+/// The client listeners and the reactors' queues of accepted connections. It is created before the reactors start, and each reactor
+/// then takes its part.
 #[derive(Debug)]
-pub struct Reception {
-    parts: Mutex<Vec<Option<ReceptionPart>>>,
+pub struct ListenerSet {
+    parts: Mutex<Vec<Option<ReactorListeners>>>,
 }
 
-/// What one reactor does for the reception.
+/// One reactor's part of a [`ListenerSet`].
 #[derive(Debug, Default)]
-pub struct ReceptionPart {
+pub struct ReactorListeners {
     arrivals: Option<MailboxReceiver<Arrival>>,
     listeners: Vec<(UrlListener, Placement)>,
 }
 
-impl Reception {
-    /// A reception for `reactors` reactors in a process that may open `descriptors` files. The first reactor that serves
-    /// clients accepts for all of them.
-    pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> Reception {
+impl ListenerSet {
+    /// Prepares `listeners` for `reactors` reactors, in a process that may open `descriptors` files. The first reactor that serves
+    /// clients accepts connections for all of them.
+    pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> ListenerSet {
         let serving = client_reactors(reactors);
-        let mut parts: Vec<ReceptionPart> = Vec::new();
-        parts.resize_with(reactors, ReceptionPart::default);
+        let mut parts: Vec<ReactorListeners> = Vec::new();
+        parts.resize_with(reactors, ReactorListeners::default);
         let mut senders = Vec::new();
         for part in &mut parts[serving.clone()] {
             let (sender, receiver) = mailbox(Capacity {
@@ -50,14 +50,14 @@ impl Reception {
             .into_iter()
             .map(|listener| (listener, placement.clone()))
             .collect();
-        Reception {
+        ListenerSet {
             parts: Mutex::new(parts.into_iter().map(Some).collect()),
         }
     }
 
-    /// The part of a reactor; once only.
-    pub fn take(&self, reactor: usize) -> Option<ReceptionPart> {
-        // A thread that panicked cannot have left the list half changed.
+    /// Takes a reactor's part. Later calls for the same reactor return `None`.
+    pub fn take(&self, reactor: usize) -> Option<ReactorListeners> {
+        // A panic cannot leave the list inconsistent, so poisoning is ignored.
         let mut parts = self
             .parts
             .lock()
@@ -66,14 +66,14 @@ impl Reception {
     }
 }
 
-/// The accepting tasks and the serving task of one reactor. They end when this is dropped.
+/// The tasks that accept and serve connections on one reactor. Dropping this cancels them.
 #[derive(Debug)]
-pub struct Receiving {
+pub struct ListenerTasks {
     tasks: Vec<reactor::Task<()>>,
 }
 
-impl Receiving {
-    /// Takes no more connections: closes the listeners of this reactor.
+impl ListenerTasks {
+    /// Stops accepting connections and closes this reactor's listeners.
     pub async fn close(self) {
         for task in self.tasks {
             task.cancel().await;
@@ -81,14 +81,14 @@ impl Receiving {
     }
 }
 
-impl ReceptionPart {
+impl ReactorListeners {
     /// Whether this reactor serves clients.
     pub fn serves_clients(&self) -> bool {
         self.arrivals.is_some()
     }
 
-    /// Begins to accept and to serve, on the executor of this thread.
-    pub fn start(self, server: &Rc<Server>) -> Receiving {
+    /// Starts accepting and serving connections on the current reactor.
+    pub fn start(self, server: &Rc<Server>) -> ListenerTasks {
         let mut tasks = Vec::new();
         let addresses = self
             .listeners
@@ -109,6 +109,6 @@ impl ReceptionPart {
         if let Some(arrivals) = self.arrivals {
             tasks.push(reactor::spawn(Rc::clone(server).run(arrivals)));
         }
-        Receiving { tasks }
+        ListenerTasks { tasks }
     }
 }

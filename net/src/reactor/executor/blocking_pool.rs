@@ -1,4 +1,4 @@
-//! Threads that do what may block, in place of an executor.
+//! A thread pool that runs blocking work for an executor.
 
 use crate::thread_reply::ThreadReply;
 use std::cell::Cell;
@@ -10,11 +10,11 @@ use std::thread::Builder;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// They begin when they are needed, and end with the executor.
-pub(super) struct Helpers {
+/// Threads start on demand and exit with the executor.
+pub(super) struct BlockingPool {
     shared: Arc<Shared>,
     limit: usize,
-    begun: Cell<usize>,
+    started: Cell<usize>,
 }
 
 #[derive(Default)]
@@ -27,51 +27,51 @@ struct Shared {
 struct Queue {
     waiting: VecDeque<Work>,
     idle: usize,
-    is_over: bool,
+    is_stopped: bool,
 }
 
-impl Helpers {
+impl BlockingPool {
     pub(super) fn new(limit: usize) -> Self {
-        Helpers {
+        BlockingPool {
             shared: Arc::default(),
             limit,
-            begun: Cell::new(0),
+            started: Cell::new(0),
         }
     }
 
-    /// Has one of them do this. It is done even if nobody waits for it any more.
-    pub(super) fn ask<T, W>(&self, work: W) -> impl Future<Output = T> + use<T, W>
+    /// Runs `work` on a pool thread. It runs even if the returned future is dropped.
+    pub(super) fn spawn<T, W>(&self, work: W) -> impl Future<Output = T> + use<T, W>
     where
         T: Send + 'static,
         W: FnOnce() -> T + Send + 'static,
     {
         let reply = Arc::new(ThreadReply::default());
         let theirs = Arc::clone(&reply);
-        self.give(Box::new(move || {
+        self.submit(Box::new(move || {
             theirs.give(catch_unwind(AssertUnwindSafe(work)));
         }));
         async move {
             match reply.wait().await {
                 Ok(done) => done,
-                // A panic of this thread, too: what ends the process looks at those of reactors.
-                Err(_) => panic!("what was done in place of this reactor has panicked"),
+                // Propagate the panic, because only a panic on a reactor thread aborts the process.
+                Err(_) => panic!("a blocking task of this reactor has panicked"),
             }
         }
     }
 
-    fn give(&self, work: Work) {
+    fn submit(&self, work: Work) {
         let mut queue = guard(&self.shared.queue);
         queue.waiting.push_back(work);
-        let is_short = queue.waiting.len() > queue.idle;
+        let needs_thread = queue.waiting.len() > queue.idle;
         drop(queue);
         self.shared.work.notify_one();
-        if is_short && self.begun.get() < self.limit {
+        if needs_thread && self.started.get() < self.limit {
             let shared = Arc::clone(&self.shared);
             let thread = Builder::new().name("blocking".to_owned());
             match thread.spawn(move || shared.serve()) {
-                Ok(_) => self.begun.set(self.begun.get() + 1),
-                // Better late than never.
-                Err(_) if self.begun.get() == 0 => self.shared.serve_once(),
+                Ok(_) => self.started.set(self.started.get() + 1),
+                // No thread can be started, so block the reactor rather than never run the work.
+                Err(_) if self.started.get() == 0 => self.shared.serve_once(),
                 Err(_) => {}
             }
         }
@@ -81,7 +81,7 @@ impl Helpers {
 impl Shared {
     fn serve(&self) {
         let mut queue = guard(&self.queue);
-        while !queue.is_over {
+        while !queue.is_stopped {
             match queue.waiting.pop_front() {
                 Some(work) => {
                     drop(queue);
@@ -108,15 +108,15 @@ impl Shared {
     }
 }
 
-impl Drop for Helpers {
-    /// What one of them does at this moment may take any time.
+impl Drop for BlockingPool {
+    /// Does not join the threads, because their current work may block indefinitely.
     fn drop(&mut self) {
-        guard(&self.shared.queue).is_over = true;
+        guard(&self.shared.queue).is_stopped = true;
         self.shared.work.notify_all();
     }
 }
 
-/// What a lock guards. It is never left half changed.
+/// Locks a mutex and ignores poisoning, since a panic cannot leave the data inconsistent.
 fn guard<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,0 +1,34 @@
+//! Holds back commands in a newer format until every member supports that format.
+
+use crate::grpc::{Code, Status};
+use crate::reactor;
+use crate::sequencer::Gate;
+use reeve_engine::members::MemberTable;
+use std::time::{Duration, Instant};
+
+/// How often to check the committed cluster version.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Waits until the cluster version allows commands of this format. A new cluster needs a moment to commit its version. Fails
+/// immediately if a member does not support the format; `what` names the feature in the error.
+pub(super) async fn wait_for_format(gate: &Gate, format: u64, what: &str) -> Result<(), Status> {
+    let until = Instant::now() + gate.settings.patience;
+    loop {
+        let table = gate
+            .read(|reader| MemberTable::load(&reader.view()))
+            .await?;
+        if table
+            .version
+            .is_some_and(|version| version.format >= format)
+        {
+            return Ok(());
+        }
+        let all_support_it = table.members.values().all(|member| member.format >= format);
+        if !all_support_it || Instant::now() >= until {
+            let text = format!("etcdserver: {what} once every member runs this release");
+            return Err(Status::new(Code::Unavailable, text));
+        }
+        gate.published.check_serving()?;
+        reactor::sleep(POLL_INTERVAL).await;
+    }
+}
