@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::members::{Cluster, Plan, forms_clusters, statuses};
-use crate::support::{run, turn};
+use reeve_testing::{run, scheduler};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ fn term(cluster: &Cluster, member: usize) -> u64 {
 
 #[test]
 fn members_stand_for_election_as_they_are_told() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("members_stand_for_election_as_they_are_told") {
         return;
     }

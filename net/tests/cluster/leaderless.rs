@@ -19,10 +19,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::members::{Plan, forms_clusters};
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::programs::{self, Oracle};
-use crate::support::{ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::{ports, run, scheduler};
 
 /// How long a member may take to say that there is no leader.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -213,7 +213,7 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
 #[test]
 fn who_asks_for_a_leader_is_told_that_there_is_none() {
     let test = "who_asks_for_a_leader_is_told_that_there_is_none";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }

@@ -16,10 +16,10 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use crate::members::Plan;
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::server::Log;
-use crate::support::{notice, ports, programs, run, setting, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::server::Log;
+use reeve_testing::{notice, ports, programs, run, scheduler, setting};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
@@ -166,7 +166,7 @@ enum Route {
 }
 
 fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let count = setting("REEVE_LEASES", default_count).cast_signed();
     let duration = Duration::from_secs(setting("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
     let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
@@ -218,7 +218,7 @@ fn one_stream_keeps_many_leases_alive_through_the_gateway() {
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let count = setting("REEVE_LEASES", 100_000).cast_signed();
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();

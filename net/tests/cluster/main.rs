@@ -50,8 +50,3 @@ mod secured;
 mod session;
 #[cfg(test)]
 mod switch;
-// Shared with the tests of one server, which use more of it.
-#[cfg(test)]
-#[allow(dead_code)]
-#[path = "../end_to_end/support/mod.rs"]
-mod support;

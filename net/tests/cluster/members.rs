@@ -10,9 +10,9 @@ use reeve_api::etcdserverpb::{
 use rustix::process::Signal;
 
 use crate::network::Network;
-use crate::support::grpc::Client;
-use crate::support::server::{Launch, Membership, Server};
-use crate::support::{notice, ports, process, programs, run, setting};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{notice, ports, process, programs, run, setting};
 
 /// How long a cluster may be without a leader before that counts as a failure.
 const LEADER_PATIENCE: Duration = Duration::from_secs(60);

@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::members::{Plan, forms_clusters};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::programs::{self, Oracle};
-use crate::support::{ports, turn};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::{ports, scheduler};
 
 /// How long one answer may take.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -124,7 +124,7 @@ fn answers(
 #[test]
 fn the_peer_port_answers_as_etcd_does() {
     let test = "the_peer_port_answers_as_etcd_does";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }

@@ -9,11 +9,11 @@ use reeve_api::etcdserverpb::{
 
 use crate::bad_input::identifiers;
 use crate::members::{Cluster, Plan, forms_clusters, name};
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::incompressible;
-use crate::support::server::{Launch, Membership, Server};
-use crate::support::{ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::incompressible;
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{ports, run, scheduler};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -91,7 +91,7 @@ fn put(by: &Server, value: &str) {
 
 #[test]
 fn a_member_that_was_away_while_all_others_were_replaced() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("a_member_that_was_away_while_all_others_were_replaced") {
         return;
     }
@@ -105,7 +105,7 @@ fn a_member_that_was_away_while_all_others_were_replaced() {
 /// The same, while the others have written more than their logs keep: it needs a snapshot from those whom it does not know.
 #[test]
 fn a_member_far_behind_while_all_others_were_replaced() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_far_behind_while_all_others_were_replaced";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;

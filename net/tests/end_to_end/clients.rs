@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, ports, turn};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, ports, scheduler};
 
 /// A file that the build of the clients makes; without it the test is skipped, which is printed. With
 /// `REEVE_REQUIRE_CLIENTS=1` that is a failure instead.
@@ -37,7 +37,7 @@ fn run(mut session: Command, server: &mut Server) {
 
 #[test]
 fn rust_crate_etcd_client() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "clients::rust_crate_etcd_client";
     let Some(program) = built("rust/debug/etcd-client-session", test) else {
         return;
@@ -51,7 +51,7 @@ fn rust_crate_etcd_client() {
 /// Without and with TLS, without and with authorization.
 #[test]
 fn go_package_clientv3() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(program) = built("clientv3-session", "clients::go_package_clientv3") else {
         return;
     };
@@ -99,7 +99,7 @@ fn json_gateway() {
 
 /// Runs a session in Python.
 fn python(session: &str, test: &str) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(python) = built("python/bin/python", test) else {
         return;
     };

@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use crate::support::programs::{Oracle, only_for_reeve};
-use crate::support::server::Launch;
-use crate::support::turn;
+use reeve_testing::programs::{Oracle, only_for_reeve};
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 
 #[test]
 fn every_rule_of_http2_holds_strictly() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "every_rule_of_http2_holds_strictly";
     // etcd breaks some of them.
     if !only_for_reeve(test) {

@@ -1,9 +1,9 @@
 //! A downgrade is noted by the whole cluster, until it is cancelled.
 
-use crate::support::http1::Http;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::{Launch, Server};
-use crate::support::turn;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::scheduler;
+use reeve_testing::server::{Launch, Server};
 
 fn ask(server: &Server, path: &str, body: &str) -> serde_json::Value {
     let mut http = Http::connect(&server.endpoint());
@@ -24,7 +24,7 @@ fn noted(server: &Server) -> (Option<String>, String) {
 
 #[test]
 fn a_downgrade_is_noted_until_it_is_cancelled() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd changes the version of the cluster meanwhile.
     if !only_for_reeve("downgrade::noted") {
         return;

@@ -1,6 +1,6 @@
 //! The server on file systems that differ from the usual one, and with writes that outlive their process.
 
-use crate::support::random::Random;
+use reeve_testing::random::Random;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use rustix::fs::IFlags;
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::{Launch, Server};
-use crate::support::slow_disk::SlowDisk;
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::slow_disk::SlowDisk;
+use reeve_testing::{notice, run, scheduler};
 
 /// Something mounted on a folder of its own, until the end.
 struct Mounted(TempDir);
@@ -93,7 +93,7 @@ fn serves_in(folder: &Path) {
 #[test]
 fn a_file_system_that_cannot_reserve_space() {
     let test = "a_file_system_that_cannot_reserve_space";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if let Some(disk) = Mounted::mount(test, &["-t", "ramfs", "ramfs"]) {
         serves_in(disk.0.path());
     }
@@ -116,7 +116,7 @@ fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, Mounted)> {
 
 #[test]
 fn xfs() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if let Some((_image, disk)) = formatted("xfs", "xfs") {
         serves_in(disk.0.path());
     }
@@ -126,7 +126,7 @@ fn xfs() {
 #[test]
 fn btrfs_overwrites_in_place() {
     let test = "btrfs_overwrites_in_place";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve(test) {
         return;
     }
@@ -154,7 +154,7 @@ fn btrfs_overwrites_in_place() {
 #[test]
 fn the_lower_side_of_an_overlay() {
     let test = "the_lower_side_of_an_overlay";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let layers = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let layer = |name: &str| {
         let path = layers.path().join(name);
@@ -189,7 +189,7 @@ fn the_lower_side_of_an_overlay() {
 
 #[test]
 fn two_servers_do_not_share_a_log() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("two_servers_do_not_share_a_log") {
         return;
     }
@@ -212,7 +212,7 @@ fn two_servers_do_not_share_a_log() {
 #[test]
 fn a_killed_server_holds_its_directory_until_its_last_write_has_landed() {
     let test = "a_killed_server_holds_its_directory_until_its_last_write_has_landed";
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     if !only_for_reeve(test) {
         return;
     }

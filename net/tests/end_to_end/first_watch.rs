@@ -9,9 +9,9 @@ use tokio::sync::mpsc::channel;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::support::grpc::{Client, decode};
-use crate::support::server::Launch;
-use crate::support::{rounds, run, turn};
+use reeve_testing::grpc::{Client, decode};
+use reeve_testing::server::Launch;
+use reeve_testing::{rounds, run, scheduler};
 
 const WRITERS: u64 = 8;
 /// Events that are looked at in each watch.
@@ -19,7 +19,7 @@ const EVENTS: i64 = 5;
 
 #[test]
 fn a_watch_that_begins_between_writes_misses_none() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let rounds = rounds("REEVE_FIRST_WATCHES", 60, 300);
     let server = Launch::under_test().start();
     run(async {

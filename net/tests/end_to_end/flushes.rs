@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::support::grpc::Client;
-use crate::support::process::completed_flushes;
-use crate::support::programs;
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::process::completed_flushes;
+use reeve_testing::programs;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, run, scheduler};
 
 const PUTS: u64 = 1000;
 
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_put_of_one_client_flushes_the_disk() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     flushes_for_each_put(Launch::under_test());
     if programs::under_test_is_reeve() {
         let traced = Launch::under_test().io("epoll").argument("--trace-puts");

@@ -5,14 +5,14 @@ use reeve_api::health::{
     health_methods::{CHECK, LIST},
 };
 
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 #[test]
 fn health_is_told_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let ask = |launch: Launch| {
         let server = launch.start();
         run(async {

@@ -1,15 +1,15 @@
 //! Hosts with little disk or address space, test set-ups without fsync, and exit codes.
 
-use crate::support::random::incompressible;
+use reeve_testing::random::incompressible;
 use std::os::unix::fs::PermissionsExt as _;
 
 use reeve_api::etcdserverpb::{CompactionRequest, CompactionResponse, kv_methods};
 
-use crate::support::grpc::Client;
-use crate::support::programs::{only_for_reeve, under_test};
-use crate::support::server::{Launch, Server};
-use crate::support::small_disk::SmallDisk;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{only_for_reeve, under_test};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{run, scheduler};
 
 /// Writes `count` keys, kills the server, and finds them all after a restart.
 fn assert_survives_kill(server: &mut Server, count: u32) {
@@ -36,7 +36,7 @@ fn assert_survives_kill(server: &mut Server, count: u32) {
 #[test]
 fn a_volume_of_100_mb_is_enough() {
     let test = "a_volume_of_100_mb_is_enough";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(disk) = only_for_reeve(test)
         .then(|| SmallDisk::mount(test, 90))
         .flatten()
@@ -74,7 +74,7 @@ fn a_volume_of_100_mb_is_enough() {
 
 #[test]
 fn a_limited_address_space_is_enough() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_limited_address_space_is_enough") {
         return;
     }
@@ -94,7 +94,7 @@ fn a_limited_address_space_is_enough() {
 
 #[test]
 fn unsafe_no_fsync_warns_and_survives_a_kill() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("unsafe_no_fsync_warns_and_survives_a_kill") {
         return;
     }
@@ -110,7 +110,7 @@ fn unsafe_no_fsync_warns_and_survives_a_kill() {
 
 #[test]
 fn the_exit_code_does_not_depend_on_the_message() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = folder.path().join("reeve rebuild");
     std::fs::write(&file, "not a directory").expect("a file");

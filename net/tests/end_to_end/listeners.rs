@@ -10,12 +10,12 @@ use rustls::pki_types::ServerName;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::client_tls::certificates::{Authority, Subject};
-use crate::support::grpc::Client;
-use crate::support::http1::{Answer, Http};
-use crate::support::programs::{Oracle, under_test};
-use crate::support::server::{Launch, Membership, Server};
-use crate::support::{ports, run, turn};
+use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::{Answer, Http};
+use reeve_testing::programs::{Oracle, under_test};
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{ports, run, scheduler};
 
 /// The server under test, and etcd if it is there.
 fn programs(test: &str) -> Vec<PathBuf> {
@@ -78,7 +78,7 @@ const OBSERVED: [(&str, &str, u16); 13] = [
 
 #[test]
 fn metrics_have_a_port_of_their_own() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let start = |program| {
         let port = ports::free();
         let url = format!("--listen-metrics-urls=http://127.0.0.1:{port}");
@@ -107,7 +107,7 @@ fn metrics_have_a_port_of_their_own() {
 /// Kubernetes restarts a member that does not answer: one that waits for the others has to say that it lives.
 #[test]
 fn a_member_that_waits_for_its_cluster_says_how_it_is() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (mut servers, mut metrics) = (Vec::new(), Vec::new());
     for program in programs("listeners::waiting") {
         let (peer, absent, port) = (ports::free(), ports::free(), ports::free());
@@ -168,7 +168,7 @@ fn ask_securely(port: u16, authority: &Path, path: &str) -> Result<String, Strin
 
 #[test]
 fn ports_for_metrics_and_http_speak_tls() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let authority = Authority::new("ours");
     let believed = authority.write(folder.path());
@@ -226,7 +226,7 @@ fn speaks_grpc(port: u16) -> bool {
 
 #[test]
 fn http_and_grpc_go_apart_if_they_are_to() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     for program in programs("listeners::apart") {
         let name = program.display().to_string();
         let http = ports::free();

@@ -62,10 +62,6 @@ mod slow_requests;
 mod snapshots;
 #[cfg(test)]
 mod sockets;
-// Shared with the tests of clusters, which use more of it.
-#[cfg(test)]
-#[allow(dead_code)]
-mod support;
 #[cfg(test)]
 mod surface;
 #[cfg(test)]

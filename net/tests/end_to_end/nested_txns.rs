@@ -5,10 +5,10 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, kv_methods};
 
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 /// A put below so many transactions.
 fn nested(levels: usize) -> TxnRequest {
@@ -45,7 +45,7 @@ async fn tried(client: &mut Client, levels: usize) -> String {
 
 #[test]
 fn transactions_lie_as_deep_as_etcd_takes_them() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     const LEVELS: [usize; 8] = [1, 49, 50, 51, 100, 127, 128, 129];
     let ask = |launch: Launch| {
         let server = launch.start();

@@ -1,6 +1,6 @@
 //! Watches from the first revision on a store that is larger than what is kept in memory of it.
 
-use crate::support::random::incompressible;
+use reeve_testing::random::incompressible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,9 +10,9 @@ use reeve_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, w
 use tokio::sync::mpsc::channel;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::support::grpc::{Client, decode};
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::{Client, decode};
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 1 << 20;
 /// With this memory a server keeps 32 MiB of pages in it.
@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_watch_of_the_past_gets_through_a_store_larger_than_memory() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().memory(MEMORY).start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use flate2::read::GzDecoder;
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 /// The status line and the body, which may be no text.
 pub fn ask(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
@@ -31,7 +31,7 @@ pub fn ask(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec
 
 #[test]
 fn a_profile_tells_what_a_server_does() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("profiles") {
         return;
     }

@@ -1,8 +1,8 @@
 //! The proxies of the binary, one behind the other in front of a server. What they do is tested in `net/proxy`.
 
-use crate::support::http1::Http;
-use crate::support::server::{Launch, Log};
-use crate::support::{ports, process, programs, turn};
+use reeve_testing::http1::Http;
+use reeve_testing::server::{Launch, Log};
+use reeve_testing::{ports, process, programs, scheduler};
 use rustix::process::Signal;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl Drop for Proxy {
 
 #[test]
 fn the_binary_has_both_proxies() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("the_binary_has_both_proxies") {
         return;
     }

@@ -1,7 +1,7 @@
 //! The space quota: while it is used up every place where an operator looks says so, and there is a way back that needs
 //! neither a defragmentation nor `alarm disarm`. And the end of the file, which a defragmentation gives back.
 
-use crate::support::random::incompressible;
+use reeve_testing::random::incompressible;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use reeve_api::etcdserverpb::{
     StatusResponse, kv_methods, maintenance_methods,
 };
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 const QUOTA: usize = 48 << 20;
 const VALUE: usize = 200_000;
@@ -90,7 +90,7 @@ async fn empty(client: &mut Client) {
 
 #[test]
 fn a_quota_that_is_used_up_is_shown_and_left_again() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_quota_that_is_used_up_is_shown_and_left_again") {
         return;
     }
@@ -136,7 +136,7 @@ fn a_quota_that_is_used_up_is_shown_and_left_again() {
 /// The quota with which etcd's own tests run. What an empty store needs does not count against it.
 #[test]
 fn a_quota_of_a_few_pages_has_room_for_a_few_keys() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test()
         .argument(format!("--quota-backend-bytes={}", 13 * 4096))
         .start();
@@ -176,12 +176,12 @@ fn a_quota_of_a_few_pages_has_room_for_a_few_keys() {
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
 fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on") {
         return;
     }
     let mut server = Launch::under_test().start();
-    let pages = |server: &crate::support::server::Server| {
+    let pages = |server: &reeve_testing::server::Server| {
         let files =
             std::fs::read_dir(server.data_dir().join("member")).expect("the member's files");
         let lengths = files.map(|it| it.unwrap().metadata().unwrap());
@@ -278,7 +278,7 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
 fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
     use reeve_api::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
 
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("kubernetes_can_compact_a_store_that_is_over_its_quota") {
         return;
     }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse, kv_methods};
 
-use crate::support::grpc::{Client, decode};
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::{Client, decode};
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 async fn messages(client: &mut Client, limit: i64) -> Vec<RangeResponse> {
     let request = RangeRequest {
@@ -29,7 +29,7 @@ async fn messages(client: &mut Client, limit: i64) -> Vec<RangeResponse> {
 /// Clients take an empty message for the end, and the header, which is in the last one, for the answer to all.
 #[test]
 fn each_message_has_pairs_and_the_last_one_the_rest() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let launch = Launch::under_test().argument("--max-request-bytes=10240");
     let server = launch.start();
     run(async {

@@ -3,13 +3,13 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::turn;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 
 #[test]
 fn the_service_manager_hears_when_clients_are_served_and_when_that_ends() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd looks for systemd's own folder besides.
     if !only_for_reeve("the_service_manager_hears") {
         return;

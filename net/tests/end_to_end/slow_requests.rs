@@ -5,10 +5,10 @@ use std::time::Duration;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 use serde_json::Value;
 
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -50,7 +50,7 @@ fn told(launch: Launch) -> Vec<Value> {
 
 #[test]
 fn slow_requests_are_told_in_etcds_lines() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let own = told(Launch::under_test());
     assert_eq!(own.len(), 4);
     let Some(oracle) = Oracle::find("slow requests") else {

@@ -12,12 +12,12 @@ use reeve_api::etcdserverpb::{
 use reeve_bbolt::{Database, FileError, schema};
 use serde_json::Value;
 
-use crate::support::etcdctl::{Answer, Etcdctl};
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::programs::Oracle;
-use crate::support::server::{Launch, Membership, Server};
-use crate::support::{ports, run, turn};
+use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{ports, run, scheduler};
 
 fn etcdctl(oracle: &Oracle, server: &Server) -> Etcdctl {
     Etcdctl {
@@ -194,7 +194,7 @@ fn counted(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
 
 #[test]
 fn etcd_serves_what_is_in_a_snapshot() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("snapshots") else {
         return;
     };
@@ -233,7 +233,7 @@ fn etcd_serves_what_is_in_a_snapshot() {
 /// Through the gateway each message is a line.
 #[test]
 fn a_snapshot_comes_as_json_too() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -257,7 +257,7 @@ fn a_snapshot_comes_as_json_too() {
 /// A client that goes away in the middle, and one that takes its time while others write.
 #[test]
 fn a_snapshot_shows_one_moment() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         fill(&server).await;

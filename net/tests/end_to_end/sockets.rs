@@ -3,15 +3,15 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::grpc::Client;
-use crate::support::programs::under_test_is_reeve;
-use crate::support::server::Launch;
-use crate::support::{notice, ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::under_test_is_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, ports, run, scheduler};
 
 /// Listening at all addresses is tried where there is no address but the loopback's: in a network of its own.
 #[test]
 fn all_addresses_are_those_of_both_families() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let has_network = Command::new("unshare").args(["--net", "true"]).status();
     if !has_network.is_ok_and(|status| status.success()) {
         return notice("skipped the test of 0.0.0.0: a network of its own is not permitted here");
@@ -49,7 +49,7 @@ fn within_its_own_network() {
 /// `GODEBUG=http2debug=2` shows under which name clients ask for a server, and nothing that is secret.
 #[test]
 fn what_clients_ask_for_can_be_shown() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let launch = Launch::under_test().environment("GODEBUG", "madvdontneed=1,http2debug=2");
     let server = launch.start();
     run(async {
@@ -73,7 +73,7 @@ fn what_clients_ask_for_can_be_shown() {
 /// A client that vanished is found by the kernel, and one that only listens is not forgotten on the way.
 #[test]
 fn idle_connections_are_probed() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

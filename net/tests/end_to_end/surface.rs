@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use tonic::Code;
 
 use crate::profiles::ask;
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::programs::{Oracle, only_for_reeve};
-use crate::support::server::{Launch, Server};
-use crate::support::{ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::{Oracle, only_for_reeve};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{ports, run, scheduler};
 
 /// Around the section in the page.
 const BEGIN: &str = "<!-- surface: written by REEVE_WRITE_DOCS=1 cargo test --workspace --test end_to_end surface -->\n";
@@ -197,7 +197,7 @@ impl Page {
 
 #[test]
 fn the_page_tells_what_there_is() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("surface") {
         return;
     }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use reeve_http2::{Config, Connection, Event};
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 /// A trace that a caller has begun.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
@@ -52,7 +52,7 @@ fn collect(listener: &TcpListener, taken: &Mutex<Vec<u8>>) -> std::io::Result<()
 
 #[test]
 fn sampled_calls_reach_the_collector() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("traces") {
         return;
     }

@@ -8,10 +8,10 @@ use reeve_api::etcdserverpb::{
 };
 use tokio::task::JoinSet;
 
-use crate::support::grpc::Client;
-use crate::support::server::Launch;
-use crate::support::watching::{Told, Watching};
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::Launch;
+use reeve_testing::watch::{Told, Watching};
+use reeve_testing::{run, scheduler};
 
 /// What clients in Java, Python and Node take unless they are told otherwise.
 const TAKEN: usize = 4 << 20;
@@ -69,7 +69,7 @@ async fn until(watching: &mut Watching, last: i64) -> Vec<Told> {
 
 #[test]
 fn a_live_message_holds_one_transaction() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -88,7 +88,7 @@ fn a_live_message_holds_one_transaction() {
 
 #[test]
 fn many_writes_at_once_make_no_message_that_clients_refuse() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -104,7 +104,7 @@ fn many_writes_at_once_make_no_message_that_clients_refuse() {
 /// The events of one transaction stay together, so what came before them must not make the message too large.
 #[test]
 fn the_past_comes_in_messages_that_clients_take() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, base64, eventually};
 use crate::servers;
-use crate::support::server::Server;
+use reeve_testing::server::Server;
 use serde_json::json;
 
 /// Adds a user with the password `secret` and a role of the same name.

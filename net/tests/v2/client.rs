@@ -1,8 +1,8 @@
 //! A v2 client that shows tests the raw responses.
 
-use crate::support::http1::{Answer, Http};
-use crate::support::server::Server;
 use base64::Engine as _;
+use reeve_testing::http1::{Answer, Http};
+use reeve_testing::server::Server;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, eventually, index, json};
 use crate::servers::{self, cluster, reeve};
-use crate::support::server::{Launch, Server};
+use reeve_testing::server::{Launch, Server};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -182,7 +182,7 @@ fn members_and_stats(launches: Vec<Launch>) -> Vec<String> {
     let body = || {
         format!(
             r#"{{"peerURLs":["http://127.0.0.1:{}"]}}"#,
-            crate::support::ports::free()
+            reeve_testing::ports::free()
         )
     };
     let (first, second) = (body(), body());
@@ -206,7 +206,7 @@ fn members_and_stats(launches: Vec<Launch>) -> Vec<String> {
         ("POST", "/v2/machines", ""),
     ];
     let answers = requests.map(|(method, path, body)| client.request(method, path, body));
-    let describe = |answer: &crate::support::http1::Answer| {
+    let describe = |answer: &reeve_testing::http1::Answer| {
         let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
         let fields = body
             .as_object()

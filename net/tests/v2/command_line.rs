@@ -1,8 +1,8 @@
 //! etcdctl 3.4 and reevectl in v2 mode, each against Reeve and etcd 3.4.
 
 use crate::servers::{self, etcd_program};
-use crate::support::programs::beside_the_tests;
-use crate::support::server::Launch;
+use reeve_testing::programs::beside_the_tests;
+use reeve_testing::server::Launch;
 use regex::Regex;
 use std::io::Write as _;
 use std::path::Path;

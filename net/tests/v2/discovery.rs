@@ -2,7 +2,7 @@
 
 use crate::client::{Client, eventually};
 use crate::servers::{self, name_members, reeve, start_all};
-use crate::support::server::{Launch, Server};
+use reeve_testing::server::{Launch, Server};
 
 fn discovering(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Launch> {
     let flag = format!("--discovery=http://{}/v2/keys/{token}", service.endpoint());

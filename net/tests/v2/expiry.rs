@@ -2,7 +2,7 @@
 
 use crate::client::{Client, eventually, index};
 use crate::servers;
-use crate::support::server::Server;
+use reeve_testing::server::Server;
 
 /// Keys get their short TTLs last, so the outcome does not depend on timing.
 fn expire_keys(server: &Server) {

@@ -2,9 +2,9 @@
 
 use crate::client::{Client, eventually, index, json};
 use crate::servers;
-use crate::support::ports;
-use crate::support::programs::beside_the_tests;
-use crate::support::server::{Launch, Server};
+use reeve_testing::ports;
+use reeve_testing::programs::beside_the_tests;
+use reeve_testing::server::{Launch, Server};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -101,9 +101,7 @@ fn import(etcd: Launch, filler: usize) {
         assert!(output.status.success(), "{output:?}");
         check(&copy.start(), &expected, last_index);
     }
-    let in_place = etcd
-        .launch()
-        .run_by(&crate::support::programs::under_test());
+    let in_place = etcd.launch().run_by(&reeve_testing::programs::under_test());
     check(&in_place.start(), &expected, last_index);
 }
 

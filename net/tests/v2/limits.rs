@@ -2,7 +2,7 @@
 
 use crate::client::{Client, base64, eventually, index, json};
 use crate::servers;
-use crate::support::server::Launch;
+use reeve_testing::server::Launch;
 use serde_json::json;
 
 #[test]

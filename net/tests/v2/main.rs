@@ -23,7 +23,3 @@ mod import;
 mod limits;
 #[cfg(test)]
 mod servers;
-#[cfg(test)]
-#[allow(dead_code)]
-#[path = "../end_to_end/support/mod.rs"]
-mod support;

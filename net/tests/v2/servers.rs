@@ -1,7 +1,7 @@
 //! Starts Reeve and etcd 3.4 with the v2 API.
 
-use crate::support::notice;
-use crate::support::server::{Launch, Membership, Server};
+use reeve_testing::notice;
+use reeve_testing::server::{Launch, Membership, Server};
 use std::path::{Path, PathBuf};
 
 /// `etcd` or `etcdctl` 3.4. `None` skips the test, unless `REEVE_REQUIRE_ORACLE` is set.

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 
-use crate::support::grpc::Client;
-use crate::support::http1::{Answer, Http};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::{Answer, Http};
 
 const PASSWORD: &str = "secret";
 

@@ -5,8 +5,8 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 use super::{add_user, call, enable_auth, log_in, post};
 use crate::members::Plan;
 use crate::membership::{add, newcomer};
-use crate::support::grpc::Client;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::{run, scheduler};
 
 async fn is_learner(client: &mut Client, id: u64) -> bool {
     let request = pb::MemberListRequest { linearizable: true };
@@ -17,7 +17,7 @@ async fn is_learner(client: &mut Client, id: u64) -> bool {
 
 #[test]
 fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut cluster = Plan::new(2)
         .directly()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));

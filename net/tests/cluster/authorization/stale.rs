@@ -1,7 +1,7 @@
 //! A caller loses its permissions while one follower is not applying entries. Nothing that it then sends to that follower
 //! changes the cluster or reveals newer data.
 
-use crate::support::random::incompressible;
+use reeve_testing::random::incompressible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,9 +18,9 @@ use tonic::{Code, Status, Streaming};
 use super::{add_user, call, enable_auth, encoded, log_in, post};
 use crate::members::{Cluster, Plan};
 use crate::network::Rule;
-use crate::support::grpc::Client;
-use crate::support::small_disk::SmallDisk;
-use crate::support::{programs, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{programs, run, scheduler};
 
 /// The follower that falls behind.
 const STALE: usize = 0;
@@ -275,7 +275,7 @@ async fn works_while_permissions_are_unchanged(caller: &mut Client, change: Chan
 }
 
 fn with_full_disk(test: &str, change: Change) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if programs::only_for_reeve(test)
         && let Some(disk) = SmallDisk::mount(test, 400)
     {
@@ -284,7 +284,7 @@ fn with_full_disk(test: &str, change: Change) {
 }
 
 fn with_partition(test: &str, change: Change) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if programs::only_for_reeve(test) {
         stale_member_grants_nothing(change, None);
     }

@@ -6,8 +6,8 @@ use tonic::Code;
 
 use super::{add_user, enable_auth, log_in};
 use crate::members::{Cluster, Plan};
-use crate::support::grpc::Client;
-use crate::support::{programs, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::{programs, run, scheduler};
 
 const TOKEN_TTL: Duration = Duration::from_secs(2);
 
@@ -44,7 +44,7 @@ async fn assert_login_works(endpoint: &str) {
 
 #[test]
 fn wal_replay_does_not_issue_an_expired_token_again() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut cluster = start(1);
     let endpoint = cluster.members[0].endpoint();
     let token = run(expired_token(&endpoint));
@@ -56,7 +56,7 @@ fn wal_replay_does_not_issue_an_expired_token_again() {
 
 #[test]
 fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("catching_up_after_a_restart_does_not_issue_an_expired_token") {
         return;
     }

@@ -9,10 +9,10 @@ use reeve_api::etcdserverpb::{
 };
 
 use crate::members::{self, Cluster, Plan, forms_clusters, name};
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::DATA_DAMAGED;
-use crate::support::{ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::{ports, run, scheduler};
 
 use super::{Standing, identifiers};
 
@@ -69,7 +69,7 @@ fn assert_stays_out(cluster: &mut Cluster, emptied: usize) {
 #[test]
 fn a_member_whose_data_is_gone_does_not_start_again_under_its_id() {
     let test = "a_member_whose_data_is_gone_does_not_start_again_under_its_id";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use reeve_api::etcdserverpb::StatusResponse;
 
 use crate::members::{Cluster, statuses};
-use crate::support::run;
-use crate::support::server::Server;
+use reeve_testing::run;
+use reeve_testing::server::Server;
 
 /// How long a message may take to appear in a log.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -11,9 +11,9 @@ use reeve_peer::{FrameKind, MAGIC, Output};
 
 use crate::history::{Workload, assert_sound};
 use crate::members::{Cluster, Plan, forms_clusters};
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::{notice, process, setting, turn};
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::{notice, process, scheduler, setting};
 
 use super::adversary::{Adversary, hello};
 use super::{Standing, assert_logs, identifiers};
@@ -26,7 +26,7 @@ const CROWD: usize = 3000;
 
 /// Makes noise at a cluster whose clients must not notice.
 fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
@@ -104,7 +104,7 @@ fn connections_that_say_nothing() {
 /// More connections than a member serves at a time stand around; a member that starts again gets through to the others all
 /// the same. Each in the crowd says one of these things.
 fn a_crowd_keeps_no_member_out(test: &str, says: &'static [&'static [u8]]) {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
@@ -172,7 +172,7 @@ type Misbehaviour = Box<dyn Fn(&mut Adversary, &mut Random)>;
 #[test]
 fn a_link_that_breaks_the_rules() {
     let test = "a_link_that_breaks_the_rules";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }

@@ -7,9 +7,9 @@ use reeve_raft::{Body, LogPoint, Message};
 
 use crate::history::{Workload, assert_sound};
 use crate::members::{Plan, forms_clusters};
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::{notice, turn};
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::{notice, scheduler};
 
 use super::adversary::{Adversary, hello};
 use super::{Standing, identifiers};
@@ -53,7 +53,7 @@ fn of_an_old_term(from: u64, to: u64) -> Vec<Message> {
 
 #[test]
 fn messages_of_old_terms() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "messages_of_old_terms";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -89,7 +89,7 @@ fn messages_of_old_terms() {
 /// Everything that each member has sent is sent again, to the same members, while all of them run.
 #[test]
 fn replayed_links() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "replayed_links";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;

@@ -1,13 +1,13 @@
 //! Requests at the edge of what an entry of the log can hold, and beyond it.
 
-use crate::support::random::incompressible;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::kv_methods;
+use reeve_testing::random::incompressible;
 
 use crate::members::{Plan, forms_clusters};
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::{run, scheduler};
 
 /// The highest value of `--max-request-bytes`.
 const LARGEST: usize = 31 << 20;
@@ -26,7 +26,7 @@ const REFUSAL: &str = "etcdserver: request is too large";
 #[test]
 fn requests_that_no_entry_can_hold() {
     let test = "requests_that_no_entry_can_hold";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }

@@ -9,10 +9,10 @@ use reeve_api::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse, cluster
 use reeve_peer::Refusal;
 
 use crate::members::{Cluster, Plan, forms_clusters};
-use crate::support::grpc::Client;
-use crate::support::programs::{Oracle, only_for_reeve};
-use crate::support::server::{Launch, Membership, Server};
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{Oracle, only_for_reeve};
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{run, scheduler};
 
 use super::adversary::{Adversary, hello};
 use super::{Standing, assert_logs, identifiers};
@@ -63,7 +63,7 @@ fn assert_refused(cluster: &mut Cluster, stranger: Launch, words: &[&str]) -> Se
 
 #[test]
 fn another_token() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("another_token") || !only_for_reeve("another_token") {
         return;
     }
@@ -81,7 +81,7 @@ fn another_token() {
 
 #[test]
 fn the_data_directory_of_another_cluster() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "the_data_directory_of_another_cluster";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -95,7 +95,7 @@ fn the_data_directory_of_another_cluster() {
 
 #[test]
 fn a_copied_data_directory() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_copied_data_directory";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -126,7 +126,7 @@ fn copy_folder(from: &Path, to: &Path) {
 /// Greetings with one thing wrong each, by hand.
 #[test]
 fn wrong_greetings() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("wrong_greetings") || !only_for_reeve("wrong_greetings") {
         return;
     }
@@ -172,7 +172,7 @@ fn wrong_greetings() {
 /// What is wrong already on the command line ends the start, as with etcd.
 #[test]
 fn two_members_with_one_name_or_url() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "two_members_with_one_name_or_url";
     if !forms_clusters(test) {
         return;
@@ -222,7 +222,7 @@ fn remove(cluster: &Cluster, id: u64) {
 
 #[test]
 fn a_removed_member_that_returns() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_removed_member_that_returns";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;

@@ -2,15 +2,15 @@
 
 use super::{lonely, ports_for, programs_for};
 use crate::members::{Cluster, name};
-use crate::secured::certificates::{Authority, Subject};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::grpc::Client;
-use crate::support::server::{DATA_DAMAGED, Launch, Membership, Server};
-use crate::support::{ports, programs, run, turn};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, cluster_methods, kv_methods,
 };
+use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::grpc::Client;
+use reeve_testing::server::{DATA_DAMAGED, Launch, Membership, Server};
+use reeve_testing::{ports, programs, run, scheduler};
 use rustix::process::Signal;
 use std::fs;
 use std::io::Read as _;
@@ -103,7 +103,7 @@ fn meet(
 
 #[test]
 fn members_meet_through_a_cluster_of_either_kind() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "members_meet_through_a_cluster_of_either_kind";
     let at = ports_for(3);
     let mut all = Vec::new();
@@ -136,7 +136,7 @@ fn members_meet_through_a_cluster_of_either_kind() {
 
 #[test]
 fn etcd_and_the_server_under_test_register_under_the_same_keys() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "etcd_and_the_server_under_test_register_under_the_same_keys";
     let registry = Launch::under_test().start();
     let at = (ports::free(), ports::free());
@@ -189,7 +189,7 @@ fn secured_registry(etcd: PathBuf, folder: &Path, authority: &Authority, port: u
 
 #[test]
 fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only";
     let Some(oracle) = programs::Oracle::find(test) else {
         return;
@@ -257,7 +257,7 @@ fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
 
 #[test]
 fn who_comes_too_late_or_without_a_size_is_refused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("who_comes_too_late_or_without_a_size_is_refused") {
         return;
     }
@@ -302,7 +302,7 @@ fn listed(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
 /// Its registration is still there, and what it has promised to the others is not.
 #[test]
 fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time";
     if !programs::only_for_reeve(test) {
         return;
@@ -348,7 +348,7 @@ fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
 /// What it has found it has noted; a start that ended while it made its first segment has left nothing else.
 #[test]
 fn a_member_that_was_stopped_before_it_had_a_log_need_not_search_again() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_that_was_stopped_before_it_had_a_log_need_not_search_again";
     if !programs::only_for_reeve(test) {
         return;
@@ -405,7 +405,7 @@ fn first_word(program: &Path, setting: Option<&str>) -> u8 {
 
 #[test]
 fn an_endpoint_without_a_scheme_is_reached_as_is_set() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     for program in programs_for("an_endpoint_without_a_scheme_is_reached_as_is_set") {
         // HTTP/2 begins with "PRI", TLS with the kind of its record.
         assert_eq!(first_word(&program, None), b'P');

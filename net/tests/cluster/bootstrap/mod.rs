@@ -6,8 +6,8 @@ mod name_server;
 mod patience;
 mod srv;
 
-use crate::support::server::{Launch, Membership};
-use crate::support::{ports, programs};
+use reeve_testing::server::{Launch, Membership};
+use reeve_testing::{ports, programs};
 use std::path::PathBuf;
 
 /// A member without a list of the others.

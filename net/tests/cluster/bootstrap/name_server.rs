@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::support::notice;
+use reeve_testing::notice;
 
 /// Every host of the records is here.
 const HERE: Ipv4Addr = Ipv4Addr::LOCALHOST;

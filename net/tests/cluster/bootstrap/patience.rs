@@ -1,9 +1,9 @@
 //! A new member and the cluster through which it is to meet the others: how long it waits for an answer, and that it logs in.
 
 use super::lonely;
-use crate::support::http1::Http;
-use crate::support::server::Launch;
-use crate::support::{ports, programs, run, turn};
+use reeve_testing::http1::Http;
+use reeve_testing::server::Launch;
+use reeve_testing::{ports, programs, run, scheduler};
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
@@ -65,7 +65,7 @@ fn mute() -> SocketAddr {
 /// Nothing can be said too early. Each time is another than the default, and the texts tell which of them was over.
 #[test]
 fn a_member_waits_for_the_other_cluster_as_long_as_it_is_told() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_waits_for_the_other_cluster_as_long_as_it_is_told";
     if !programs::only_for_reeve(test) {
         return;
@@ -108,7 +108,7 @@ fn a_member_waits_for_the_other_cluster_as_long_as_it_is_told() {
 
 #[test]
 fn a_member_logs_in_to_the_other_cluster() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let registry = Launch::under_test().start();
     let mut http = Http::connect(&registry.endpoint());
     // "/_etcd/registry/secret/_config/size" and "1".

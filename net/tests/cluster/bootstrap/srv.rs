@@ -3,9 +3,9 @@
 use super::name_server::NameServer;
 use super::{lonely, ports_for, programs_for};
 use crate::members::{Cluster, name};
-use crate::support::grpc::Client;
-use crate::support::{run, turn};
 use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
+use reeve_testing::grpc::Client;
+use reeve_testing::{run, scheduler};
 
 const DOMAIN: &str = "cluster.test";
 
@@ -25,7 +25,7 @@ async fn listed(endpoint: &str) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn members_find_each_other_by_the_records_of_a_domain() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "members_find_each_other_by_the_records_of_a_domain";
     let at = ports_for(3);
     let host = |member: usize| format!("{}.{DOMAIN}", name(member));

@@ -9,10 +9,10 @@ use tonic::Code;
 
 use super::{PATIENCE, PAUSE, await_listed, change, listed, status};
 use crate::members::{Plan, forms_clusters};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::{run, turn};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::{run, scheduler};
 
 /// Nobody has this id; an alarm may be about anybody.
 const ACCUSED: u64 = 0xbad;
@@ -44,7 +44,7 @@ async fn assert_read_only(endpoint: &str) {
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
 fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed";
     let Some(oracle) = Oracle::find(test).filter(|_| forms_clusters(test)) else {
         return;

@@ -15,8 +15,8 @@ use reeve_engine::pages::{MappedSource, WritePlan, drive};
 use super::{await_listed, run};
 use crate::members::{Cluster, Plan, name};
 use crate::rebuild::{await_three_voters, members, write};
-use crate::support::server::{DATA_DAMAGED, Launch};
-use crate::support::{programs, turn};
+use reeve_testing::server::{DATA_DAMAGED, Launch};
+use reeve_testing::{programs, scheduler};
 
 /// How a member ends that must not go on: while it starts, and while it serves.
 const STOPPED_BY_ITSELF: [Option<i32>; 3] = [DATA_DAMAGED, Some(1), Some(126)];
@@ -92,7 +92,7 @@ fn id(cluster: &Cluster, asked: usize, member: usize) -> u64 {
 
 #[test]
 fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt";
     if !programs::only_for_reeve(test) {
         return;
@@ -169,7 +169,7 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
 
 #[test]
 fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_that_differs_does_not_serve_if_it_compares_before_it_starts";
     if !programs::only_for_reeve(test) {
         return;
@@ -220,7 +220,7 @@ fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
 
 #[test]
 fn members_are_compared_no_more_often_than_is_set() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "members_are_compared_no_more_often_than_is_set";
     if !programs::only_for_reeve(test) {
         return;

@@ -12,8 +12,8 @@ use reeve_api::etcdserverpb::{
 use tonic::Status;
 
 use crate::members::Cluster;
-use crate::support::grpc::Client;
-use crate::support::run;
+use reeve_testing::grpc::Client;
+use reeve_testing::run;
 
 /// How long something may take that members do by themselves.
 const PATIENCE: Duration = Duration::from_secs(60);

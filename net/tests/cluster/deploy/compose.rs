@@ -8,7 +8,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 use super::host::{Host, address};
 use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
 use crate::members::forms_clusters;
-use crate::support::turn;
+use reeve_testing::scheduler;
 
 /// A service as the test needs it.
 struct Service {
@@ -37,7 +37,7 @@ fn services() -> Vec<Service> {
 
 #[test]
 fn the_compose_file_starts_three_members() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("the_compose_file_starts_three_members") {
         return;
     }

@@ -9,7 +9,7 @@ use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::support::notice;
+use reeve_testing::notice;
 
 /// Where ip-netns(8) keeps what is special to a namespace, such as its `/etc/hosts`.
 const SPECIAL: &str = "/etc/netns";

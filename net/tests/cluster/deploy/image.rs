@@ -6,12 +6,12 @@ use super::host::Host;
 use super::profile::under;
 use super::seccomp::of_container_engines;
 use super::{Processes, assert_one_cluster, file};
-use crate::support::{programs, turn};
+use reeve_testing::{programs, scheduler};
 
 #[test]
 fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
     let test = "the_command_of_the_image_serves_and_keeps_its_data_in_the_volume";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }

@@ -14,8 +14,8 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use crate::members::statuses;
-use crate::support::grpc::Client;
-use crate::support::{programs, run};
+use reeve_testing::grpc::Client;
+use reeve_testing::{programs, run};
 
 /// How long three members may take until they serve.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,11 +5,11 @@ use std::process::Stdio;
 use super::host::Host;
 use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
 use crate::members::forms_clusters;
-use crate::support::turn;
+use reeve_testing::scheduler;
 
 #[test]
 fn the_procfile_starts_three_members() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("the_procfile_starts_three_members") {
         return;
     }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::file;
 use super::profile::under;
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 fn profile() -> Value {
     serde_json::from_str(&file("seccomp.json")).expect("JSON")
@@ -35,7 +35,7 @@ pub(super) fn of_container_engines() -> Value {
 
 #[test]
 fn a_member_serves_under_the_profile() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut server = under(&profile(), || Launch::under_test().start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -71,7 +71,7 @@ fn the_profile_is_in_force() {
 
 #[test]
 fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("under_the_profiles_of_container_engines_a_member_serves_with_threads") {
         return;
     }
@@ -110,7 +110,7 @@ fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
 /// A sandbox that has a little of io_uring takes our flags for wrong ones.
 #[test]
 fn whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves") {
         return;
     }
@@ -133,7 +133,7 @@ fn whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves() {
 
 #[test]
 fn who_wants_io_uring_alone_hears_at_the_start_that_a_profile_forbids_it() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("who_wants_io_uring_alone_hears_at_the_start_that_a_profile_forbids_it") {
         return;
     }

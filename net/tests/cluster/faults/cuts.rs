@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name};
 use crate::network::Rule;
-use crate::support::random::Random;
-use crate::support::{rounds, turn};
+use reeve_testing::random::Random;
+use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, both, work_for_a_while};
 
@@ -96,7 +96,7 @@ fn strike_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
 
 #[test]
 fn directions_are_held() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("directions_are_held") {
         return;
     }
@@ -106,7 +106,7 @@ fn directions_are_held() {
 
 #[test]
 fn members_are_cut_off() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("members_are_cut_off") {
         return;
     }
@@ -116,7 +116,7 @@ fn members_are_cut_off() {
 
 #[test]
 fn members_are_slow_to_reach() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("members_are_slow_to_reach") {
         return;
     }
@@ -125,7 +125,7 @@ fn members_are_slow_to_reach() {
 
 #[test]
 fn five_members_under_every_fault_of_the_network() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("five_members_under_every_fault_of_the_network") {
         return;
     }

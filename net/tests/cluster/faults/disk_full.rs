@@ -3,11 +3,11 @@
 
 use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters, name};
-use crate::support::grpc::Client;
-use crate::support::random::Random;
-use crate::support::random::incompressible;
-use crate::support::small_disk::SmallDisk;
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
+use reeve_testing::random::incompressible;
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{notice, run, scheduler};
 
 use super::{assert_writes, begin};
 
@@ -97,7 +97,7 @@ async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
 
 #[test]
 fn the_disk_of_a_follower_runs_full() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     if !forms_clusters("the_disk_of_a_follower_runs_full") {
         return;
     }
@@ -106,7 +106,7 @@ fn the_disk_of_a_follower_runs_full() {
 
 #[test]
 fn the_disk_of_the_leader_runs_full() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     if !forms_clusters("the_disk_of_the_leader_runs_full") {
         return;
     }

@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 use super::{assert_writes, begin, work_for_a_while};
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, statuses};
-use crate::support::grpc::Client;
-use crate::support::programs::{self, Oracle};
-use crate::support::random::Random;
-use crate::support::{notice, run, setting, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::random::Random;
+use reeve_testing::{notice, run, scheduler, setting};
 
 /// The election timeout of followers that must not need it.
 const LONG_ELECTION: Duration = Duration::from_secs(40);
@@ -35,7 +35,7 @@ fn start_with_patient_followers(plan: Plan) -> Cluster {
 
 #[test]
 fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_timeout() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("a_put_that_was_forwarded_to_a_killed_leader_succeeds") {
         return;
     }
@@ -57,7 +57,7 @@ fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_time
 
 #[test]
 fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let cluster = start_with_patient_followers(Plan::new(3).latency_ms(1));
     let endpoints = cluster.endpoints();
     run(async {
@@ -78,7 +78,7 @@ fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
 #[test]
 fn failover_keeps_histories_linearizable_with_latency_between_members() {
     let test = "failover_keeps_histories_linearizable_with_latency_between_members";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut random = Random::announced(test);
     let mut cluster = Plan::new(3).start();
     let workload = begin(&cluster, &mut random);
@@ -137,7 +137,7 @@ fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn failover_benchmark() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let kills = setting("REEVE_LEADER_KILLS", 11).max(1);
     let reeve = median_failover("reeve", programs::under_test(), kills);
     if let Some(oracle) = Oracle::find("failover_benchmark") {

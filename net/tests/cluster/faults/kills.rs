@@ -2,8 +2,8 @@
 
 use crate::history::{assert_sound, longest_outage};
 use crate::members::{Plan, forms_clusters, name};
-use crate::support::random::Random;
-use crate::support::{notice, rounds, setting, turn};
+use reeve_testing::random::Random;
+use reeve_testing::{notice, rounds, scheduler, setting};
 
 use super::{assert_writes, begin, work_for_a_while};
 
@@ -11,7 +11,7 @@ use super::{assert_writes, begin, work_for_a_while};
 /// failure; the time is printed in any case.
 #[test]
 fn leaders_are_killed_one_after_the_other() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("leaders_are_killed_one_after_the_other") {
         return;
     }
@@ -50,7 +50,7 @@ fn leaders_are_killed_one_after_the_other() {
 
 #[test]
 fn followers_are_killed_one_after_the_other() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("followers_are_killed_one_after_the_other") {
         return;
     }
@@ -77,7 +77,7 @@ fn followers_are_killed_one_after_the_other() {
 /// All members at once, as when a rack loses its power: nothing acknowledged is lost.
 #[test]
 fn all_members_are_killed_at_once() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("all_members_are_killed_at_once") {
         return;
     }
@@ -98,7 +98,7 @@ fn all_members_are_killed_at_once() {
 /// Five members lose two at a time.
 #[test]
 fn two_of_five_members_are_killed() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("two_of_five_members_are_killed") {
         return;
     }

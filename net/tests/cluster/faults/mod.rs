@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::history::Workload;
 use crate::members::{Cluster, name};
-use crate::support::random::Random;
+use reeve_testing::random::Random;
 
 /// Clients that work during the faults.
 const CLIENTS: usize = 12;

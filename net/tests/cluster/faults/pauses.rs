@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name};
-use crate::support::random::Random;
-use crate::support::{rounds, turn};
+use reeve_testing::random::Random;
+use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, work_for_a_while};
 
@@ -42,7 +42,7 @@ fn pause_again_and_again(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
 
 #[test]
 fn leaders_are_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("leaders_are_paused") {
         return;
     }
@@ -51,7 +51,7 @@ fn leaders_are_paused() {
 
 #[test]
 fn followers_are_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("followers_are_paused") {
         return;
     }
@@ -61,7 +61,7 @@ fn followers_are_paused() {
 /// Too few members are left; when they go on, so do the clients.
 #[test]
 fn a_majority_is_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("a_majority_is_paused") {
         return;
     }

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use crate::history::{assert_sound, longest_outage};
 use crate::members::{Plan, forms_clusters, name};
-use crate::support::random::Random;
-use crate::support::slow_disk::SlowDisk;
-use crate::support::{notice, turn};
+use reeve_testing::random::Random;
+use reeve_testing::slow_disk::SlowDisk;
+use reeve_testing::{notice, scheduler};
 
 use super::{PATIENCE, assert_writes, begin, work_for_a_while};
 
@@ -18,7 +18,7 @@ const SLOW: u64 = 100;
 #[test]
 fn a_leader_whose_disk_is_slow_hands_over() {
     let test = "a_leader_whose_disk_is_slow_hands_over";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -56,7 +56,7 @@ fn a_leader_whose_disk_is_slow_hands_over() {
 #[test]
 fn a_follower_whose_disk_is_slow_holds_nobody_up() {
     let test = "a_follower_whose_disk_is_slow_holds_nobody_up";
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     if !forms_clusters(test) {
         return;
     }

@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::{Call, Found, KEY_PREFIX, Operation, Outcome};
-use crate::support::grpc::Client;
-use crate::support::random::Random;
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
 
 /// How long a client waits for an answer before it turns to another member.
 const PATIENCE: Duration = Duration::from_secs(1);

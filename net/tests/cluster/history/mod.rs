@@ -22,7 +22,7 @@ pub use operation::{Call, Found, Operation, Outcome};
 pub use outage::longest_outage;
 
 use crate::members::Cluster;
-use crate::support::{notice, run};
+use reeve_testing::{notice, run};
 
 /// What the keys of the clients begin with.
 const KEY_PREFIX: &str = "round ";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Operation;
-use crate::support::notice;
+use reeve_testing::notice;
 
 /// The program that `checker/build` makes; without it the check is skipped, which is printed. With
 /// `REEVE_REQUIRE_ORACLE=1` that is a failure instead.

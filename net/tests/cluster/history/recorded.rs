@@ -12,7 +12,7 @@ use tokio::sync::mpsc::channel;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Call, KEY_PREFIX, Operation};
-use crate::support::grpc::{Client, decode};
+use reeve_testing::grpc::{Client, decode};
 
 /// How long a member may take to show its history.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -6,12 +6,12 @@ use reeve_api::etcdserverpb::{MemberUpdateRequest, MemberUpdateResponse, cluster
 
 use super::{id_of, list, patiently};
 use crate::members::{Plan, forms_clusters, url};
-use crate::support::programs::only_for_reeve;
-use crate::support::{ports, turn};
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::{ports, scheduler};
 
 #[test]
 fn a_member_that_has_moved_says_where_it_is_looked_for_and_serves_once_the_cluster_knows() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_that_has_moved";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;

@@ -1,6 +1,6 @@
 //! Members that lag so far behind that the log no longer holds what they need get a snapshot.
 
-use crate::support::random::incompressible;
+use reeve_testing::random::incompressible;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -9,12 +9,12 @@ use super::{PAUSE, add, newcomer, promote};
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name};
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 16 << 10;
 /// Together well above what the log keeps: see [`short_log`].
@@ -68,7 +68,7 @@ fn assert_installed(cluster: &mut Cluster, member: usize) {
 #[test]
 fn members_far_behind_get_snapshots() {
     let test = "members_far_behind_get_snapshots";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -115,7 +115,7 @@ fn members_far_behind_get_snapshots() {
 #[test]
 fn a_new_member_begins_with_a_snapshot() {
     let test = "a_new_member_begins_with_a_snapshot";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -146,7 +146,7 @@ fn a_new_member_begins_with_a_snapshot() {
 #[test]
 fn what_a_snapshot_replaces_is_given_back() {
     let test = "what_a_snapshot_replaces_is_given_back";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }

@@ -8,15 +8,15 @@ use super::{PATIENCE, add, call, enlarge, id_of, list, newcomer, promote, remove
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters, name, url};
-use crate::support::programs::{only_for_reeve, under_test_is_reeve};
-use crate::support::random::Random;
-use crate::support::{run, turn};
+use reeve_testing::programs::{only_for_reeve, under_test_is_reeve};
+use reeve_testing::random::Random;
+use reeve_testing::{run, scheduler};
 
 /// A learner joins, answers what learners answer, is promoted, dies, comes back, and leads.
 #[test]
 fn a_learner_joins_and_in_the_end_leads() {
     let test = "a_learner_joins_and_in_the_end_leads";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -44,7 +44,7 @@ fn a_learner_joins_and_in_the_end_leads() {
 
 /// Reads of its own state are all that a learner answers.
 async fn learner_answers(endpoint: &str) {
-    let mut client = crate::support::grpc::Client::connect(endpoint).await;
+    let mut client = reeve_testing::grpc::Client::connect(endpoint).await;
     let serializable = RangeRequest {
         key: "any".into(),
         serializable: true,
@@ -66,7 +66,7 @@ async fn learner_answers(endpoint: &str) {
 
 #[test]
 fn who_is_to_join_and_would_found_a_cluster_is_told_what_is_missing() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("who_is_to_join") || !only_for_reeve("who_is_to_join") {
         return;
     }
@@ -96,7 +96,7 @@ fn who_is_to_join_and_would_found_a_cluster_is_told_what_is_missing() {
 #[test]
 fn a_dead_member_is_replaced() {
     let test = "a_dead_member_is_replaced";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -141,7 +141,7 @@ fn a_dead_member_is_replaced() {
 #[test]
 fn members_are_replaced_one_by_one() {
     let test = "members_are_replaced_one_by_one";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }

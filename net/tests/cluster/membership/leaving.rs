@@ -12,15 +12,15 @@ use crate::faults::{assert_writes, begin};
 use crate::history::{assert_sound, longest_outage};
 use crate::members::{Plan, forms_clusters, name, statuses};
 use crate::network::Rule;
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::{notice, run, scheduler};
 
 #[test]
 fn a_leader_that_is_stopped_hands_over() {
     let test = "a_leader_that_is_stopped_hands_over";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -54,7 +54,7 @@ fn a_leader_that_is_stopped_hands_over() {
 #[test]
 fn who_is_stopped_without_a_majority_says_what_it_waits_for() {
     let test = "who_is_stopped_without_a_majority_says_what_it_waits_for";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve(test) || !forms_clusters(test) {
         return;
     }
@@ -78,7 +78,7 @@ fn who_is_stopped_without_a_majority_says_what_it_waits_for() {
 #[test]
 fn members_remove_themselves_when_they_are_asked() {
     let test = "members_remove_themselves_when_they_are_asked";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -102,7 +102,7 @@ fn members_remove_themselves_when_they_are_asked() {
 #[test]
 fn who_waits_at_a_member_that_was_removed_is_told() {
     let test = "who_waits_at_a_member_that_was_removed_is_told";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }

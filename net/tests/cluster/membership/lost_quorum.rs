@@ -4,15 +4,15 @@ use super::{enlarge, list};
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters};
-use crate::support::grpc::Client;
-use crate::support::random::Random;
-use crate::support::server::Server;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
+use reeve_testing::server::Server;
+use reeve_testing::{run, scheduler};
 
 #[test]
 fn a_lost_quorum_is_recovered() {
     let test = "a_lost_quorum_is_recovered";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
@@ -64,7 +64,7 @@ fn a_lost_quorum_is_recovered() {
 /// A unit file starts its member with the same flags each time.
 #[test]
 fn the_flag_left_in_place_loses_nothing() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("the_flag_left_in_place_loses_nothing") {
         return;
     }

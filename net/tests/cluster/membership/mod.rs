@@ -19,10 +19,10 @@ use reeve_api::etcdserverpb::{
 use tonic::Status;
 
 use crate::members::{self, Cluster, name, url};
-use crate::support::grpc::Client;
-use crate::support::ports;
-use crate::support::run;
-use crate::support::server::Launch;
+use reeve_testing::grpc::Client;
+use reeve_testing::ports;
+use reeve_testing::run;
+use reeve_testing::server::Launch;
 
 /// How long a change may take that has to wait for others. A failure, not a measure.
 const PATIENCE: Duration = Duration::from_secs(60);

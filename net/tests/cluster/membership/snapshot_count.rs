@@ -7,13 +7,13 @@ use reeve_node::phrases::SNAPSHOT_INSTALLED;
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::Plan;
-use crate::support::random::Random;
-use crate::support::{programs, turn};
+use reeve_testing::random::Random;
+use reeve_testing::{programs, scheduler};
 
 #[test]
 fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
     let test = "a_low_snapshot_count_forces_a_snapshot_transfer_under_load";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }

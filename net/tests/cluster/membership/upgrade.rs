@@ -9,9 +9,9 @@ use reeve_engine::command::COMMAND_FORMAT;
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters};
-use crate::support::programs;
-use crate::support::random::Random;
-use crate::support::{notice, turn};
+use reeve_testing::programs;
+use reeve_testing::random::Random;
+use reeve_testing::{notice, scheduler};
 
 const FORMAT: &str = "REEVE_COMMAND_FORMAT";
 
@@ -33,7 +33,7 @@ fn upgrade(cluster: &mut Cluster, member: usize) {
 #[test]
 fn a_cluster_is_upgraded_member_by_member() {
     let test = "a_cluster_is_upgraded_member_by_member";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::ports;
+use reeve_testing::ports;
 
 use tape::Recorder;
 

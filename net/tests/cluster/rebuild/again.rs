@@ -7,13 +7,13 @@ use super::{PATIENCE, await_three_voters, id_of, members, rebuild, waiting, writ
 use crate::members::{Cluster, Plan};
 use crate::membership::{add, newcomer};
 use crate::network::Rule;
-use crate::support::{programs, run, turn};
+use reeve_testing::{programs, run, scheduler};
 
 /// A member that was rebuilt and is damaged again before it has caught up may have promised something already.
 #[test]
 fn a_member_that_is_damaged_again_while_it_catches_up_gets_another_id() {
     let test = "a_member_that_is_damaged_again_while_it_catches_up_gets_another_id";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -100,7 +100,7 @@ fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked:
 #[test]
 fn an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back() {
     let test = "an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -134,7 +134,7 @@ fn an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back() {
 #[test]
 fn an_interrupted_rebuild_takes_the_place_that_it_was_given() {
     let test = "an_interrupted_rebuild_takes_the_place_that_it_was_given";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -158,7 +158,7 @@ fn an_interrupted_rebuild_takes_the_place_that_it_was_given() {
 #[test]
 fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     let test = "an_interrupted_rebuild_of_a_learner_leaves_it_a_learner";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -192,7 +192,7 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
 #[test]
 fn a_rebuild_is_refused_while_there_is_no_room_for_a_learner() {
     let test = "a_rebuild_is_refused_while_there_is_no_room_for_a_learner";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }

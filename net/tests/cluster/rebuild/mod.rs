@@ -15,9 +15,9 @@ use reeve_api::etcdserverpb::{
 };
 
 use crate::members::{Cluster, Plan};
-use crate::support::grpc::Client;
-use crate::support::server::DATA_DAMAGED;
-use crate::support::{programs, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::{programs, run, scheduler};
 
 const KEYS: u32 = 150;
 
@@ -114,7 +114,7 @@ pub fn await_three_voters(cluster: &mut Cluster, asked: usize, old: u64) {
 
 #[test]
 fn a_damaged_member_is_rebuilt_by_one_command() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("a_damaged_member_is_rebuilt_by_one_command") {
         return;
     }
@@ -166,7 +166,7 @@ fn a_damaged_member_is_rebuilt_by_one_command() {
 
 #[test]
 fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("a_fenced_member_does_not_start_before_it_is_rebuilt") {
         return;
     }
@@ -195,7 +195,7 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
 
 #[test]
 fn a_rebuild_is_refused_where_it_could_do_harm() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve("a_rebuild_is_refused_where_it_could_do_harm") {
         return;
     }

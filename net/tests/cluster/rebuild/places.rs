@@ -5,9 +5,9 @@ use std::fs;
 use super::{await_three_voters, id_of, rebuild, waiting, write};
 use crate::members::Plan;
 use crate::membership::{add, newcomer};
-use crate::support::server::DATA_DAMAGED;
-use crate::support::small_disk::SmallDisk;
-use crate::support::{programs, run, turn};
+use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{programs, run, scheduler};
 
 /// Megabytes for the segments of the damaged log and of the new one.
 const LOG_MEGABYTES: u64 = 600;
@@ -16,7 +16,7 @@ const LOG_MEGABYTES: u64 = 600;
 #[test]
 fn a_log_on_a_disk_of_its_own_is_put_aside_there() {
     let test = "a_log_on_a_disk_of_its_own_is_put_aside_there";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -63,7 +63,7 @@ fn a_log_on_a_disk_of_its_own_is_put_aside_there() {
 #[test]
 fn a_rebuilt_member_whose_first_start_was_cut_short_keeps_its_place() {
     let test = "a_rebuilt_member_whose_first_start_was_cut_short_keeps_its_place";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -86,7 +86,7 @@ fn a_rebuilt_member_whose_first_start_was_cut_short_keeps_its_place() {
 #[test]
 fn a_rebuilt_member_that_has_lost_its_log_does_not_take_its_place_again() {
     let test = "a_rebuilt_member_that_has_lost_its_log_does_not_take_its_place_again";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -127,7 +127,7 @@ fn a_rebuilt_member_that_has_lost_its_log_does_not_take_its_place_again() {
 #[test]
 fn a_rebuilt_member_that_has_lost_everything_does_not_found_again() {
     let test = "a_rebuilt_member_that_has_lost_everything_does_not_found_again";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -156,7 +156,7 @@ fn a_rebuilt_member_that_has_lost_everything_does_not_found_again() {
 #[test]
 fn a_start_finishes_a_rebuild_that_was_cut_short_at_its_end() {
     let test = "a_start_finishes_a_rebuild_that_was_cut_short_at_its_end";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -178,7 +178,7 @@ fn a_start_finishes_a_rebuild_that_was_cut_short_at_its_end() {
 #[test]
 fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     let test = "a_member_that_joined_and_has_lost_its_disk_does_not_join_again";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }

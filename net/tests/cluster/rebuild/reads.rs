@@ -8,9 +8,9 @@ use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 
 use super::{await_three_voters, id_of, rebuild};
 use crate::members::Plan;
-use crate::support::grpc::Client;
-use crate::support::server::DATA_DAMAGED;
-use crate::support::{programs, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::{programs, run, scheduler};
 
 /// More than a start checks as a whole (64 MiB).
 const VALUES: usize = 76;
@@ -65,7 +65,7 @@ async fn read(endpoint: &str, number: usize) -> Option<Vec<u8>> {
 #[test]
 fn a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt() {
     let test = "a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use super::PATIENCE;
 use crate::members::Plan;
-use crate::secured::certificates::{Authority, Subject};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::{programs, turn};
+use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::{programs, scheduler};
 
 #[test]
 fn a_member_is_rebuilt_with_tls_and_authentication() {
     let test = "a_member_is_rebuilt_with_tls_and_authentication";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = programs::Oracle::find(test).filter(|_| programs::only_for_reeve(test))
     else {
         return;

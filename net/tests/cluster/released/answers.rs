@@ -14,7 +14,7 @@ use reeve_api::mvccpb::KeyValue;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::support::grpc::Client;
+use reeve_testing::grpc::Client;
 
 /// Past revisions that are looked at, about.
 const PAST: i64 = 12;

@@ -13,7 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 
 use super::past::{compact, delete, put};
-use crate::support::grpc::Client;
+use reeve_testing::grpc::Client;
 
 /// The prefix of the keys that make the store large.
 pub const PREFIX: &str = "many/";

@@ -18,9 +18,9 @@ use tempfile::TempDir;
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name, url};
-use crate::support::random::Random;
-use crate::support::server::{Launch, Membership};
-use crate::support::{notice, programs, run, turn};
+use reeve_testing::random::Random;
+use reeve_testing::server::{Launch, Membership};
+use reeve_testing::{notice, programs, run, scheduler};
 
 /// Each release with its fixtures. The first one had no separate layout for large stores.
 const RELEASES: [(&str, &[(&str, usize)]); 2] =
@@ -72,7 +72,7 @@ fn assert_same(found: &str, expected: &str, what: &str) {
 #[test]
 fn what_a_release_wrote_opens_whole() {
     let test = "what_a_release_wrote_opens_whole";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -158,7 +158,7 @@ const SETTLING: Duration = Duration::from_secs(3);
 #[test]
 fn a_release_is_upgraded_member_by_member() {
     let test = "a_release_is_upgraded_member_by_member";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) || !forms_clusters(test) {
         return;
     }

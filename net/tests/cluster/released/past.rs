@@ -13,7 +13,7 @@ use reeve_api::etcdserverpb::{
     kv_methods, lease_methods,
 };
 
-use crate::support::grpc::Client;
+use reeve_testing::grpc::Client;
 
 /// Long enough for the data to be opened in many years.
 const TTL: i64 = 4_000_000_000;

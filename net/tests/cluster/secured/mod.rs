@@ -1,11 +1,6 @@
 //! Members that speak TLS with each other: with certificates of an authority, or of their own making; and members whose
 //! certificate is not good enough.
 
-// Shared with the tests of the library, which use more of it.
-#[allow(dead_code)]
-#[path = "../../../src/tls/test_certificates.rs"]
-pub mod certificates;
-
 use std::io::Read as _;
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -24,12 +19,12 @@ use tempfile::TempDir;
 use crate::bad_input::{Standing, assert_logs};
 use crate::history::{Workload, assert_sound};
 use crate::members::{Cluster, Plan, forms_clusters, name};
-use crate::support::grpc::Client;
-use crate::support::random::Random;
-use crate::support::server::{Launch, Membership};
-use crate::support::{notice, ports, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
+use reeve_testing::server::{Launch, Membership};
+use reeve_testing::{notice, ports, run, scheduler};
 
-use certificates::{Authority, Files, Subject};
+use reeve_testing::certificates::{Authority, Files, Subject};
 
 const CLIENTS: usize = 6;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -152,7 +147,7 @@ fn assert_survives_a_kill(test: &str, cluster: &mut Cluster) {
 
 #[test]
 fn members_with_certificates_of_one_authority() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "members_with_certificates_of_one_authority";
     if !forms_clusters(test) {
         return;
@@ -211,7 +206,7 @@ fn members_with_certificates_of_one_authority() {
 
 #[test]
 fn members_with_certificates_of_their_own_making() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "members_with_certificates_of_their_own_making";
     if !forms_clusters(test) {
         return;
@@ -255,7 +250,7 @@ fn shake_hands(port: u16, believed: &[u8], stop: &AtomicBool) -> u64 {
 
 #[test]
 fn handshakes_over_and_over() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let test = "handshakes_over_and_over";
     if !forms_clusters(test) {
         return;
@@ -316,7 +311,7 @@ fn assert_refused(
 
 #[test]
 fn a_certificate_of_another_authority() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_certificate_of_another_authority";
     if !forms_clusters(test) {
         return;
@@ -344,7 +339,7 @@ fn a_certificate_of_another_authority() {
 
 #[test]
 fn a_certificate_with_another_name() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_certificate_with_another_name";
     if !forms_clusters(test) {
         return;
@@ -373,9 +368,9 @@ fn a_certificate_with_another_name() {
 /// etcd says nothing to the one who dials from the wrong address; reeve does.
 #[test]
 fn a_certificate_for_another_address() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_certificate_for_another_address";
-    if !forms_clusters(test) || !crate::support::programs::only_for_reeve(test) {
+    if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
     let vault = Vault::new();
@@ -393,9 +388,9 @@ fn a_certificate_for_another_address() {
 
 #[test]
 fn a_member_without_tls() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "a_member_without_tls";
-    if !forms_clusters(test) || !crate::support::programs::only_for_reeve(test) {
+    if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
     let vault = Vault::new();

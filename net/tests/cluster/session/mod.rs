@@ -18,27 +18,18 @@
 //! Both sides run on the same ports, one after the other, so that etcd and the server under test give their members the same
 //! identifiers.
 
-#[path = "../../end_to_end/session/mask.rs"]
-mod mask;
-#[path = "../../end_to_end/session/order.rs"]
-mod order;
-#[path = "../../end_to_end/session/run.rs"]
-mod run;
-#[path = "../../end_to_end/session/script.rs"]
-mod script;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::members::{Cluster, Plan, forms_clusters, newcomer};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::programs::{self, Oracle};
-use crate::support::random::Random;
-use crate::support::{ports, rounds, turn};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::random::Random;
+use reeve_testing::{ports, rounds, scheduler};
 
-use mask::Mask;
-use run::{Subject, Transcript};
-use script::Script;
+use reeve_testing::session::mask::Mask;
+use reeve_testing::session::run::{self, Subject, Transcript};
+use reeve_testing::session::script::Script;
 
 /// A cluster under a script.
 struct Stage {
@@ -165,7 +156,7 @@ fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
 
 /// Runs a script against etcd and against the server under test, the latter once for each member that is killed.
 fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<Item = usize>) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::{as_reeve, ctl, oracle};
-use crate::support::server::Launch;
-use crate::support::small_disk::SmallDisk;
-use crate::support::turn;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
+use reeve_testing::small_disk::SmallDisk;
 
 /// Every path with a hash of its content.
 fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
@@ -65,7 +65,7 @@ fn with_replaced(path: &Path, old: &[u8], new: &[u8], check: impl FnOnce()) {
 
 #[test]
 fn locked_corrupt_foreign_and_newer_directories_are_refused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle("switch::bad_input") else {
         return;
     };
@@ -114,7 +114,7 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
 
 #[test]
 fn too_little_disk_space_is_refused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "switch::disk_space";
     let (Some(oracle), Some(disk)) = (oracle(test), SmallDisk::mount(test, 200)) else {
         return;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::etcdctl::{Answer, Etcdctl};
-use crate::support::http1::Http;
-use crate::support::programs::{self, Oracle};
-use crate::support::server::{Launch, Server};
+use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::http1::Http;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::server::{Launch, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -15,11 +15,11 @@ use super::{
 use crate::faults::{assert_writes, begin};
 use crate::history::{Workload, assert_sound};
 use crate::members::{Cluster, Plan, name};
-use crate::secured::certificates::{Authority, Subject};
-use crate::support::programs::{self, Oracle};
-use crate::support::random::Random;
-use crate::support::server::Membership;
-use crate::support::{ports, turn};
+use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::random::Random;
+use reeve_testing::server::Membership;
+use reeve_testing::{ports, scheduler};
 
 const FORWARDING: &str = "forwarding clients to etcd";
 const WAITING: &str = "waiting for a majority";
@@ -92,7 +92,7 @@ fn advance(cluster: &Cluster, member: usize, stages: &[Stage]) -> u64 {
 #[test]
 fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let test = "switch::three";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::beside_the_tests("reeveutl"))
     else {
         return;
@@ -165,7 +165,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
 #[test]
 fn five_members_are_replaced_while_they_are_killed() {
     let test = "switch::five";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut random = Random::announced(test);
@@ -203,7 +203,7 @@ fn five_members_are_replaced_while_they_are_killed() {
 #[test]
 fn all_members_are_replaced_at_once() {
     let test = "switch::at_once";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut cluster = etcd_cluster(&oracle, 3);
@@ -231,7 +231,7 @@ fn all_members_are_replaced_at_once() {
 #[test]
 fn members_restored_by_etcdutl_form_a_cluster() {
     let test = "switch::restored";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let mut cluster = Plan::new(3).directly().start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -278,7 +278,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
 #[test]
 fn a_cluster_with_tls_and_auth_is_replaced() {
     let test = "switch::secured";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let authority = Authority::new("ca");
@@ -374,7 +374,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
 #[test]
 fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
     let test = "switch::forced";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let mut cluster = etcd_cluster(&oracle, 3);
     ctl(&oracle, &cluster.members[0], "put a 1");

@@ -10,9 +10,9 @@ use reeve_import::switch::Switch;
 use super::{
     LAZY, as_reeve, assert_etcd_refuses, await_log, ctl, data_flag, oracle, tool, try_ctl,
 };
-use crate::support::programs::{self, Oracle};
-use crate::support::server::{Launch, Server};
-use crate::support::turn;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::scheduler;
+use reeve_testing::server::{Launch, Server};
 
 const ROOT: &str = "--user=root:secret";
 
@@ -76,7 +76,7 @@ fn has_markers(data: &Path) -> bool {
 
 #[test]
 fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::killed"), reeveutl()) else {
         return;
     };
@@ -123,7 +123,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
 
 #[test]
 fn an_import_continues_after_a_crash_at_each_stage() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle("switch::stages") else {
         return;
     };
@@ -153,7 +153,7 @@ fn an_import_continues_after_a_crash_at_each_stage() {
 
 #[test]
 fn a_copy_of_member_snap_db_is_restored() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::copy"), reeveutl()) else {
         return;
     };
@@ -188,7 +188,7 @@ fn a_copy_of_member_snap_db_is_restored() {
 /// The sample is a data directory of etcd 3.4 that `record` has made.
 #[test]
 fn a_directory_of_etcd_3_4_is_imported() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::old"), reeveutl()) else {
         return;
     };

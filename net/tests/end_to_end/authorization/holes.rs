@@ -2,10 +2,6 @@
 //! applied (`engine/tests/authorization`).
 
 use super::{Guarded, PASSWORD, log_in, run, said};
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::server::Launch;
-use crate::support::turn;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{
@@ -13,6 +9,10 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::v3electionpb::{CampaignRequest, election_methods};
 use reeve_api::v3lockpb::{LockRequest, lock_methods};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 use regex::bytes::Regex;
 
 const DENIED: &str = "PermissionDenied: etcdserver: permission denied";
@@ -43,7 +43,7 @@ async fn lease_of_root(root: &mut Client) -> i64 {
 
 #[test]
 fn cve_2023_32082_keys_of_a_lease_are_shown_to_those_who_may_read_them() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
         let id = lease_of_root(&mut guarded.root).await;
@@ -66,7 +66,7 @@ fn cve_2023_32082_keys_of_a_lease_are_shown_to_those_who_may_read_them() {
 
 #[test]
 fn cve_2026_33413_nothing_is_answered_to_those_who_have_not_logged_in() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
         let id = lease_of_root(&mut guarded.root).await;
@@ -95,7 +95,7 @@ fn cve_2026_33413_nothing_is_answered_to_those_who_have_not_logged_in() {
 
 #[test]
 fn cve_2026_73499_a_right_on_one_key_does_not_show_all_behind_it() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
         for (range_end, is_refused) in [("", false), ("\0", true), ("b", true)] {
@@ -130,7 +130,7 @@ fn cve_2026_73499_a_right_on_one_key_does_not_show_all_behind_it() {
 
 #[test]
 fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let hidden = "a-hidden-password";
         let launch = Launch::under_test()
@@ -197,7 +197,7 @@ fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
 
 #[test]
 fn cve_2018_16886_a_gateway_is_not_taken_for_whom_its_certificate_names() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let guarded = Guarded::start(Launch::under_test(), &read_a()).await;
         let mut gateway = guarded.nobody.clone().with("grpcgateway-accept", "*/*");
@@ -211,7 +211,7 @@ fn cve_2018_16886_a_gateway_is_not_taken_for_whom_its_certificate_names() {
 
 #[test]
 fn whoever_has_not_logged_in_leaves_no_lease_behind() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
         let lock = LockRequest {

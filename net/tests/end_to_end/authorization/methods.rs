@@ -1,16 +1,16 @@
 //! Every method with every kind of caller says what etcd says.
 
 use super::{Guarded, run, said};
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::turn;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
     watch_methods,
 };
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -274,7 +274,7 @@ async fn everything(launch: Launch) -> BTreeMap<String, String> {
 
 #[test]
 fn every_method_says_what_etcd_says() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("every_method_says_what_etcd_says") else {
         return;
     };

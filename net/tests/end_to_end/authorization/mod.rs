@@ -5,11 +5,11 @@ mod holes;
 mod methods;
 mod tokens;
 
-use crate::support::grpc::Client;
-use crate::support::server::{Launch, Server};
 use bytes::Bytes;
 use reeve_api::authpb::{Permission, UserAddOptions};
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::{Launch, Server};
 use tonic::Status;
 
 /// The password of everybody in these tests.

@@ -1,18 +1,18 @@
 //! Logging in, and what tokens are good for.
 
 use super::{Guarded, PASSWORD, change, log_in, run, said};
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::turn;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 use std::time::{Duration, Instant};
 
 const INVALID: &str = "Unauthenticated: etcdserver: invalid auth token";
 
 #[test]
 fn who_logs_in_without_authorization_is_told_so() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let server = Launch::under_test().start();
         let mut client = Client::connect(&server.endpoint()).await;
@@ -30,7 +30,7 @@ fn who_logs_in_without_authorization_is_told_so() {
 
 #[test]
 fn a_token_is_taken_wherever_etcd_takes_it() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
         let token = log_in(&mut guarded.nobody, "ann", PASSWORD)
@@ -69,7 +69,7 @@ fn a_token_is_taken_wherever_etcd_takes_it() {
 
 #[test]
 fn a_new_password_ends_the_old_tokens() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
         guarded.ann.get(b"a").await.expect("ann may read this");
@@ -91,7 +91,7 @@ fn a_new_password_ends_the_old_tokens() {
 
 #[test]
 fn a_user_who_is_deleted_is_out() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("a_user_who_is_deleted_is_out").map(|oracle| oracle.etcd());
     let etcd = oracle.map(Launch::program);
     run(async {
@@ -114,7 +114,7 @@ fn a_user_who_is_deleted_is_out() {
 
 #[test]
 fn wrong_passwords_by_the_thousand_delay_nobody_else() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     run(async {
         let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
         let begun = Instant::now();
@@ -172,7 +172,7 @@ fn signing(folder: &std::path::Path, program: Launch) -> Launch {
 
 #[test]
 fn a_changed_secret_is_taken_without_a_restart() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = tempfile::tempdir().expect("a folder");
     run(async {
         let launch = signing(folder.path(), Launch::under_test());
@@ -203,7 +203,7 @@ fn a_changed_secret_is_taken_without_a_restart() {
 
 #[test]
 fn signed_tokens_are_good_at_etcd_and_the_other_way_round() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("signed_tokens_are_good_at_etcd") else {
         return;
     };

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{PutRequest, RangeRequest, kv_methods};
 
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 /// A wrong call.
 struct Wrong {
@@ -125,7 +125,7 @@ fn wrong_calls() -> Vec<Wrong> {
 
 #[test]
 fn wrong_calls_are_answered_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("wrong_calls_are_answered_as_by_etcd");
     let mut server = Launch::under_test().start();
     let etcd = oracle.map(|oracle| Launch::program(oracle.etcd()).start());
@@ -166,7 +166,7 @@ async fn answer(client: &mut Client, call: &Wrong) -> (i32, String) {
 
 #[test]
 fn a_range_that_asks_for_nonsense_is_refused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

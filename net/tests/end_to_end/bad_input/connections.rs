@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::support::grpc::Client;
-use crate::support::honest::Honest;
-use crate::support::http2::{Connection, PREFACE};
-use crate::support::process::{allow_many_files, limit_files, resident_bytes};
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{notice, ports, rounds, run, turn};
+use reeve_testing::background_client::Honest;
+use reeve_testing::grpc::Client;
+use reeve_testing::http2::{Connection, PREFACE};
+use reeve_testing::process::{allow_many_files, limit_files, resident_bytes};
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, ports, rounds, run, scheduler};
 
 /// What a connection may cost the server (reliability goals, D16).
 const BYTES_EACH: u64 = 256 << 10;
@@ -31,7 +31,7 @@ fn possible() -> u64 {
 
 #[test]
 fn thousands_of_connections_that_call() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let count = possible();
     let mut server = Launch::under_test().start();
     let honest = Honest::start(server.endpoint());
@@ -62,7 +62,7 @@ fn thousands_of_connections_that_call() {
 /// Clients see only that nobody answers, so the log has to tell. It passes when others go.
 #[test]
 fn who_has_no_files_left_for_connections_says_so() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("who_has_no_files_left_for_connections_says_so") {
         return;
     }
@@ -84,7 +84,7 @@ fn who_has_no_files_left_for_connections_says_so() {
 
 #[test]
 fn thousands_of_connections_that_say_nothing() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let count = possible();
     let (plain, secure) = (ports::free(), ports::free());
     let urls = format!("http://127.0.0.1:{plain},https://127.0.0.1:{secure}");

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::refusals::contents;
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::server::{DATA_DAMAGED, Launch, Server};
-use crate::support::{notice, rounds, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::{DATA_DAMAGED, Launch, Server};
+use reeve_testing::{notice, rounds, run, scheduler};
 
 const KEYS: u64 = 1000;
 
@@ -163,7 +163,7 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool
 
 #[test]
 fn damage_after_a_clean_stop() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if only_for_reeve("damage_after_a_clean_stop") {
         damaged_starts(true);
     }
@@ -171,7 +171,7 @@ fn damage_after_a_clean_stop() {
 
 #[test]
 fn damage_after_a_kill() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if only_for_reeve("damage_after_a_kill") {
         damaged_starts(false);
     }

@@ -1,12 +1,12 @@
 //! A disk that runs full: writes are refused with etcd's error, reads go on, and nothing that was acknowledged is lost,
 //! neither then nor after a kill.
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::server::{Launch, Server};
-use crate::support::small_disk::SmallDisk;
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{notice, run, scheduler};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
@@ -76,7 +76,7 @@ async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
 
 #[test]
 fn disk_full() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd ends when its disk is full.
     if !only_for_reeve("disk_full") {
         return;

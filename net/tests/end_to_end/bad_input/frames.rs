@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use crate::support::honest::Honest;
-use crate::support::http2::*;
-use crate::support::process::resident_bytes;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::server::{Launch, Server};
-use crate::support::turn;
+use reeve_testing::background_client::Honest;
+use reeve_testing::http2::*;
+use reeve_testing::process::resident_bytes;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::scheduler;
+use reeve_testing::server::{Launch, Server};
 
 /// How long the server may take to close a connection that has broken the rules.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(30);
@@ -303,8 +303,8 @@ const GARBAGE: &[(&str, Sending)] = &[
 
 fn server_with_a_large_value() -> Server {
     let server = Launch::under_test().start();
-    crate::support::run(async {
-        let mut client = crate::support::grpc::Client::connect(&server.endpoint()).await;
+    reeve_testing::run(async {
+        let mut client = reeve_testing::grpc::Client::connect(&server.endpoint()).await;
         client
             .put(b"large", &vec![b'v'; 1 << 20])
             .await
@@ -315,7 +315,7 @@ fn server_with_a_large_value() -> Server {
 
 #[test]
 fn wrong_frames() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd lets some of these connections live.
     if !only_for_reeve("wrong_frames") {
         return;
@@ -367,7 +367,7 @@ fn wrong_frames() {
 
 #[test]
 fn what_is_no_http_at_all() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd lets some of these connections live.
     if !only_for_reeve("what_is_no_http_at_all") {
         return;

@@ -9,12 +9,12 @@ use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 
-use crate::support::grpc::Client;
-use crate::support::honest::Honest;
-use crate::support::process::peak_resident_bytes;
-use crate::support::programs::under_test_is_reeve;
-use crate::support::server::Launch;
-use crate::support::{notice, rounds, run, turn};
+use reeve_testing::background_client::Honest;
+use reeve_testing::grpc::Client;
+use reeve_testing::process::peak_resident_bytes;
+use reeve_testing::programs::under_test_is_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, rounds, run, scheduler};
 
 const VALUE: usize = 64;
 /// Puts in one transaction: etcd's limit.
@@ -68,7 +68,7 @@ fn everything() -> RangeRequest {
 
 #[test]
 fn a_range_over_and_a_delete_of_many_keys() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let keys = rounds("REEVE_LARGE_KEYS", 100_000, 300_000);
     let mut server = Launch::under_test()
         .argument("--warning-apply-duration=1ms")

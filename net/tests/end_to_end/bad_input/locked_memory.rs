@@ -3,9 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::programs::only_for_reeve;
-use crate::support::server::Launch;
-use crate::support::{notice, programs, turn};
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, programs, scheduler};
 
 /// So many KiB a user may lock: enough for the rings of one server with two reactors.
 const LIMIT_KIB: u32 = 560;
@@ -14,7 +14,7 @@ const SERVERS: usize = 8;
 
 #[test]
 fn who_finds_no_memory_to_lock_says_so_and_ends() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "who_finds_no_memory_to_lock_says_so_and_ends";
     if !only_for_reeve(test) {
         return;

@@ -9,14 +9,14 @@ use reeve_api::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, kv_methods,
 };
 
-use crate::support::grpc::Client;
-use crate::support::http2::{
+use reeve_testing::grpc::Client;
+use reeve_testing::http2::{
     Connection, DATA, END_HEADERS, END_STREAM, HEADERS, call_headers, frame, message,
 };
-use crate::support::process::peak_resident_bytes;
-use crate::support::programs::under_test_is_reeve;
-use crate::support::server::Launch;
-use crate::support::{notice, run, turn};
+use reeve_testing::process::peak_resident_bytes;
+use reeve_testing::programs::under_test_is_reeve;
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, run, scheduler};
 
 /// Calls that each of the two clients begins; their answers together would take 600 MB.
 const CALLS: u32 = 1500;
@@ -36,7 +36,7 @@ fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
 /// One answer is a single large value, the other so many small ones that they are not read at one go.
 #[test]
 fn answers_that_nobody_takes_are_not_made() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

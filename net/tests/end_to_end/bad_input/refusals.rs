@@ -9,9 +9,9 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::programs::{self, Oracle, only_for_reeve};
-use crate::support::server::{Launch, Refusal};
-use crate::support::{notice, turn};
+use reeve_testing::programs::{self, Oracle, only_for_reeve};
+use reeve_testing::server::{Launch, Refusal};
+use reeve_testing::{notice, scheduler};
 
 /// Every file below a folder with its content.
 pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -45,7 +45,7 @@ fn assert_says(refusal: &Refusal, code: i32, texts: &[&str]) {
 
 #[test]
 fn port_in_use() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let first = Launch::under_test().start();
     let second = Launch::under_test().client_port(first.client_port());
     let address = format!("127.0.0.1:{}", first.client_port());
@@ -54,7 +54,7 @@ fn port_in_use() {
 
 #[test]
 fn data_directory_of_a_running_server() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     // etcd waits for the lock instead.
     if !only_for_reeve("data_directory_of_a_running_server") {
         return;
@@ -68,7 +68,7 @@ fn data_directory_of_a_running_server() {
 
 #[test]
 fn data_directory_that_cannot_be_written() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = folder.path().join("file");
     fs::write(&file, "not a folder").expect("a file");
@@ -98,7 +98,7 @@ fn data_directory_that_cannot_be_written() {
 
 #[test]
 fn data_directory_of_etcd_is_left_alone() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let test = "data_directory_of_etcd_is_left_alone";
     if !only_for_reeve(test) {
         return;
@@ -164,7 +164,7 @@ const WRONG_ARGUMENTS: &[(&[&str], &str)] = &[
 
 #[test]
 fn wrong_arguments_end_with_the_exit_code_of_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("wrong_arguments_end_with_the_exit_code_of_etcd");
     let mut wrong = Vec::new();
     for (arguments, text) in WRONG_ARGUMENTS {
@@ -196,7 +196,7 @@ fn wrong_arguments_end_with_the_exit_code_of_etcd() {
 
 #[test]
 fn a_cluster_out_of_reach_is_not_joined() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_cluster_out_of_reach_is_not_joined") {
         return;
     }
@@ -209,7 +209,7 @@ fn a_cluster_out_of_reach_is_not_joined() {
 
 #[test]
 fn the_initial_flags_are_ignored_once_the_data_directory_is_filled() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut first = Launch::under_test().start();
     first.terminate();
     let mut again = first
@@ -222,7 +222,7 @@ fn the_initial_flags_are_ignored_once_the_data_directory_is_filled() {
 
 #[test]
 fn unknown_flag_ends_with_2() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let refusal = Launch::under_test().argument("--no-such-flag").refused();
     assert_says(
         &refusal,
@@ -233,7 +233,7 @@ fn unknown_flag_ends_with_2() {
 
 #[test]
 fn listening_needs_advertising() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let output = Command::new(programs::under_test())
         .arg("--listen-client-urls=http://127.0.0.1:1")
@@ -249,7 +249,7 @@ fn listening_needs_advertising() {
 
 #[test]
 fn version_and_help_end_with_0() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("version_and_help_end_with_0");
     let run = |program: PathBuf, argument: &str| {
         Command::new(program)
@@ -281,7 +281,7 @@ fn version_and_help_end_with_0() {
 
 #[test]
 fn termination_by_signals() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     for (signal, number) in [(Signal::TERM, 15), (Signal::INT, 2)] {
         let mut server = Launch::under_test().start();
         let status = server.end_with(signal);

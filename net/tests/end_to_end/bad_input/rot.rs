@@ -10,10 +10,10 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 use rustix::fs::OFlags;
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::server::{DATA_DAMAGED, Launch, Server};
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::{DATA_DAMAGED, Launch, Server};
+use reeve_testing::{run, scheduler};
 
 const KEYS: u32 = 600;
 const PAGE_BYTES: u64 = 8192;
@@ -121,7 +121,7 @@ fn ends_and_names(mut server: Server, pages: &[u64]) {
 
 #[test]
 fn a_changed_page_is_not_answered_from() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_changed_page_is_not_answered_from") {
         return;
     }
@@ -150,7 +150,7 @@ fn a_changed_page_is_not_answered_from() {
 
 #[test]
 fn a_changed_page_that_nobody_reads_is_found() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !only_for_reeve("a_changed_page_that_nobody_reads_is_found") {
         return;
     }

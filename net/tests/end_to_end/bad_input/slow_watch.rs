@@ -9,11 +9,11 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::support::grpc::{Client, decode};
-use crate::support::honest::Honest;
-use crate::support::process::resident_bytes;
-use crate::support::server::{Launch, Server};
-use crate::support::{run, turn};
+use reeve_testing::background_client::Honest;
+use reeve_testing::grpc::{Client, decode};
+use reeve_testing::process::resident_bytes;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{run, scheduler};
 
 const PUTS: i64 = 500;
 const VALUE: usize = 100_000;
@@ -79,7 +79,7 @@ async fn write(server: &Server) -> u64 {
 
 #[test]
 fn a_watch_that_nobody_reads() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let without = {
         let server = Launch::under_test().small_checkpoints().start();
         run(write(&server))

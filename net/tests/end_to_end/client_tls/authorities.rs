@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use rustls::version::TLS13;
 
-use super::certificates::{Authority, Files};
 use super::defaults::{Made, VOUCHES, chain, is_let_in};
 use super::{Scene, flag, launch, openssl, servers};
-use crate::support::notice;
-use crate::support::programs::Oracle;
+use reeve_testing::certificates::{Authority, Files};
+use reeve_testing::notice;
+use reeve_testing::programs::Oracle;
 
 /// What a certificate says that is for its holder alone.
 const ORDINARY: &str = "basicConstraints=CA:FALSE\n";

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use rustls::version::{TLS12, TLS13};
 
-use super::certificates::Files;
 use super::defaults::{chain, is_let_in};
 use super::{flag, start};
-use crate::support::programs::under_test;
+use reeve_testing::certificates::Files;
+use reeve_testing::programs::under_test;
 
 #[test]
 fn certificates_of_cfssl_are_taken() {

@@ -15,10 +15,10 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
 
-use super::certificates::{Authority, Files};
 use super::{Scene, flag, openssl, put, servers, shows, start};
-use crate::support::notice;
-use crate::support::programs::Oracle;
+use reeve_testing::certificates::{Authority, Files};
+use reeve_testing::notice;
+use reeve_testing::programs::Oracle;
 
 /// The number that is revoked.
 const REVOKED: u32 = 22;

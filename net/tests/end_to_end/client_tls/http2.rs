@@ -6,9 +6,9 @@ use std::process::Command;
 use regex::Regex;
 
 use super::{SERVER, Scene, flag, servers, shows, start};
-use crate::support::notice;
-use crate::support::programs::Oracle;
-use crate::support::server::Server;
+use reeve_testing::notice;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Server;
 
 /// How curl asks, and for what.
 const ASKED: [&[&str]; 13] = [
@@ -127,7 +127,7 @@ fn a_name_in_a_certificate_is_refused_by_the_gateway() {
             return notice("names and the gateway are not tried: there is no curl");
         };
         assert!(before.contains("\n2 200 "), "{which}: {before}");
-        let etcdctl = crate::support::etcdctl::Etcdctl {
+        let etcdctl = reeve_testing::etcdctl::Etcdctl {
             program: oracle.etcdctl(),
             endpoint: format!("https://{}", server.endpoint()),
         };

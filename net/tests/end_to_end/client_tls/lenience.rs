@@ -6,9 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Scene, flag, put, servers, start};
-use crate::support::http1::Http;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
 
 /// Lists for hardened servers name suites that nobody needs any more.
 #[test]

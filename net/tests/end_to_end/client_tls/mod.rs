@@ -2,10 +2,6 @@
 //! on etcd as well, if it is there, and has to end alike.
 
 mod authorities;
-// Shared with the tests of the library, which use more of it.
-#[allow(dead_code)]
-#[path = "../../../src/tls/test_certificates.rs"]
-pub mod certificates;
 mod cfssl;
 mod defaults;
 mod http2;
@@ -22,12 +18,12 @@ use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
 
-use crate::support::etcdctl::{Answer, Etcdctl};
-use crate::support::programs::{Oracle, under_test};
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, ports};
+use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::programs::{Oracle, under_test};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, ports};
 
-use certificates::{Authority, Files, Subject};
+use reeve_testing::certificates::{Authority, Files, Subject};
 
 /// Changed files have to be noticed within this time.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -386,7 +382,7 @@ fn files_that_cannot_be_used_are_refused_at_the_start() {
 
 #[test]
 fn one_port_serves_clients_with_and_without_tls() {
-    let _turn = crate::support::turn::shared();
+    let _permit = reeve_testing::scheduler::shared();
     let Some(oracle) = Oracle::find("one_port_serves_clients_with_and_without_tls") else {
         return;
     };

@@ -4,9 +4,9 @@ use rustls::version::TLS13;
 
 use super::defaults::{chain, is_let_in};
 use super::{CLIENT, Scene, Subject, flag, openssl, put, servers, shows, start};
-use crate::support::etcdctl::Etcdctl;
-use crate::support::programs::{Oracle, under_test, under_test_is_reeve};
-use crate::support::{notice, ports};
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::programs::{Oracle, under_test, under_test_is_reeve};
+use reeve_testing::{notice, ports};
 
 /// Makes two users: `root`, and `ann`, who may read one key.
 const USERS: [&str; 8] = [

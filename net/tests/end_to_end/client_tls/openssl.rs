@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::certificates::Files;
+use reeve_testing::certificates::Files;
 
 /// The commands that write a key each, after the name of its form. `OUT` stands for the file.
 const KEYS: [(&str, &str); 6] = [

@@ -4,9 +4,9 @@ use rustls::version::TLS13;
 
 use super::defaults::{ask, chain};
 use super::{CLIENT, Scene, Subject, flag, servers};
-use crate::support::ports;
-use crate::support::programs::Oracle;
-use crate::support::server::{Launch, Membership};
+use reeve_testing::ports;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Membership};
 
 #[test]
 fn certificates_are_judged_on_the_port_for_members_as_is_set() {

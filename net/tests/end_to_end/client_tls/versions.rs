@@ -13,7 +13,7 @@ use rustls::{
 
 use super::defaults::chain;
 use super::{Scene, servers, start};
-use crate::support::programs::Oracle;
+use reeve_testing::programs::Oracle;
 
 /// What a client who knows these versions and the server agree on, if they do.
 fn agreed(

@@ -14,11 +14,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::support::grpc::Client;
-use crate::support::programs::only_for_reeve;
-use crate::support::random::Random;
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, rounds, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, rounds, run, scheduler};
 
 use verify::Store;
 use writer::{Writer, Written};
@@ -27,14 +27,14 @@ const WRITERS: u64 = 32;
 
 #[test]
 fn kill_9_loses_nothing() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     survive(Launch::under_test(), rounds("REEVE_CRASH_ROUNDS", 10, 50));
 }
 
 /// With bounds so small that the server is in the middle of a checkpoint most of the time.
 #[test]
 fn kill_9_in_the_middle_of_checkpoints_loses_nothing() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if only_for_reeve("kill_9_in_the_middle_of_checkpoints_loses_nothing") {
         let half = rounds("REEVE_CRASH_ROUNDS", 10, 50) / 2;
         survive(Launch::under_test().small_checkpoints(), half);

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 
 use super::writer::{Pair, Written, prefix};
-use crate::support::grpc::Client;
-use crate::support::random::Random;
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
 
 /// How many writes of each writer are looked up at their revisions after each round.
 const OLD_VALUES: u64 = 5;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse, kv_methods};
 
-use crate::support::grpc::Client;
-use crate::support::random::Random;
+use reeve_testing::grpc::Client;
+use reeve_testing::random::Random;
 
 /// A pair as it was sent.
 #[derive(Clone, Debug)]

@@ -1,9 +1,9 @@
 //! Requests that never end, answers that nobody takes, and bodies beyond every limit.
 
 use super::fresh;
-use crate::support::http1::Http;
-use crate::support::process::{allow_many_files, resident_bytes};
-use crate::support::turn;
+use reeve_testing::http1::Http;
+use reeve_testing::process::{allow_many_files, resident_bytes};
+use reeve_testing::scheduler;
 use std::time::{Duration, Instant};
 
 const CONNECTIONS: usize = 1_000;
@@ -12,7 +12,7 @@ const BYTES_EACH: u64 = 256 << 10;
 
 #[test]
 fn requests_that_never_end_cost_little() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     allow_many_files();
     let (mut server, mut honest) = fresh();
     let before = resident_bytes(server.pid());
@@ -45,7 +45,7 @@ fn requests_that_never_end_cost_little() {
 
 #[test]
 fn answers_that_nobody_takes_are_not_held() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (server, mut http) = fresh();
     let value = "A".repeat(1 << 16);
     for number in 0..512 {
@@ -74,7 +74,7 @@ fn answers_that_nobody_takes_are_not_held() {
 
 #[test]
 fn what_is_too_large_or_too_deep_is_refused_soon() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (mut server, _) = fresh();
     let ask = |body: &str| {
         let mut http = Http::connect(&server.endpoint());

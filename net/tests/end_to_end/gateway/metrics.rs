@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::watch_methods;
 
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 /// What etcd's own alerts and dashboard read.
 const WATCHED: &[&str] = &[
@@ -96,7 +96,7 @@ fn scrape(endpoint: &str) -> String {
 
 #[test]
 fn what_dashboards_read_is_there() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().argument("--metrics=extensive").start();
     let put = Http::connect(&server.endpoint()).ask("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
     assert_eq!(put.status, 200);
@@ -136,7 +136,7 @@ fn what_dashboards_read_is_there() {
 
 #[test]
 fn metrics_look_like_etcds() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::metrics::metrics_look_like_etcds") else {
         return;
     };
@@ -251,7 +251,7 @@ fn watch(endpoint: &str) -> Http {
 
 #[test]
 fn requests_are_counted_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::metrics::requests_are_counted") else {
         return;
     };
@@ -299,7 +299,7 @@ fn requests_are_counted_as_by_etcd() {
 
 #[test]
 fn scrapes_are_packed_for_those_who_ask_and_hold_nobody_up() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     let mut http = Http::connect(&server.endpoint());
     http.send(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\r\n");

@@ -5,11 +5,10 @@ mod metrics;
 mod requests;
 mod streams;
 
-use crate::differential::served_paths;
-use crate::support::http1::{Answer, Http};
-use crate::support::programs::Oracle;
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, turn};
+use reeve_testing::http1::{Answer, Http};
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, scheduler};
 use requests::{Request, SESSIONS, STREAMS};
 
 /// Blots out what differs between two servers, and the spaces that Go puts in or not from one build to the next.
@@ -120,7 +119,7 @@ impl Side {
 
 #[test]
 fn answers_are_etcds() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::answers_are_etcds") else {
         return;
     };
@@ -154,7 +153,7 @@ fn answers_are_etcds() {
 fn every_path_is_compared() {
     let sessions = SESSIONS.iter().flat_map(|(_, requests)| *requests);
     let asked: Vec<&str> = sessions.chain(STREAMS).map(|request| request.1).collect();
-    for (path, _) in served_paths() {
+    for (path, _) in reeve_net::GATEWAY_ROUTES {
         // The test of snapshots looks at it: no two servers make the same file.
         if *path != "maintenance/snapshot" {
             assert!(asked.contains(&&*format!("/v3/{path}")), "{path}");
@@ -170,7 +169,7 @@ fn fresh() -> (Server, Http) {
 
 #[test]
 fn headers_reach_the_method() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let mut timeout = |value: &str| {
         let header = format!("Grpc-Timeout: {value}");
@@ -186,7 +185,7 @@ fn headers_reach_the_method() {
 
 #[test]
 fn large_answers_come_in_pieces_and_whole() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let value = "A".repeat(1_000_000);
     for key in ["YQ==", "Yg==", "Yw==", "ZA=="] {
@@ -210,7 +209,7 @@ fn large_answers_come_in_pieces_and_whole() {
 
 #[test]
 fn bodies_in_chunks_and_after_a_question() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let body = "8\r\n{\"key\":\"\r\n7;x=y\r\nYQ==\"} \r\n0\r\nTrailer: x\r\n\r\n";
@@ -234,7 +233,7 @@ fn bodies_in_chunks_and_after_a_question() {
 /// Clients of HTTP/1.0 that keep their connections, such as `ab -k`, and those who send whole URLs, as to a proxy.
 #[test]
 fn requests_of_unusual_clients_are_answered_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::requests_of_unusual_clients") else {
         return;
     };

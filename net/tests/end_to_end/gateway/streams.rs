@@ -2,10 +2,10 @@
 
 use super::requests::STREAMS;
 use super::{Mask, fresh};
-use crate::support::http1::Http;
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::turn;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::Oracle;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 use std::time::{Duration, Instant};
 
 fn line(http: &mut Http) -> serde_json::Value {
@@ -48,7 +48,7 @@ fn first_answers(launch: Launch) -> Vec<(u16, String)> {
 
 #[test]
 fn first_answers_are_etcds() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::streams::first_answers_are_etcds") else {
         return;
     };
@@ -64,7 +64,7 @@ fn first_answers_are_etcds() {
 
 #[test]
 fn a_watch_goes_on() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (mut server, mut http) = fresh();
     let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
@@ -96,7 +96,7 @@ fn a_watch_goes_on() {
 
 #[test]
 fn a_watch_that_makes_no_sense_is_refused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let answer = http.ask("POST", "/v3/watch", &[], r#"{"create_request":{"key":1}}"#);
     assert_eq!(answer.status, 400);
@@ -134,7 +134,7 @@ const UPGRADE: &[&str] = &[
 
 #[test]
 fn a_watch_over_a_websocket() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     let mut http = Http::connect(&server.endpoint());
     let answer = http.ask("GET", "/v3/watch", UPGRADE, "");
@@ -157,7 +157,7 @@ fn a_watch_over_a_websocket() {
 
 #[test]
 fn a_single_call_over_a_websocket() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     assert_eq!(http.ask("GET", "/v3/kv/put", UPGRADE, "").status, 101);
     http.send(&frame(1, br#"{"key":"YQ=="}"#));

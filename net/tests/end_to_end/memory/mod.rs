@@ -12,7 +12,7 @@ mod requests;
 mod scene;
 mod watches;
 
-use crate::support::process::resident_bytes;
+use reeve_testing::process::resident_bytes;
 use scene::Scene;
 
 #[test]

@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 use tonic::Streaming;
 
 use super::scene::{END, FIRST, Scene, begin, key, load, next, scaled, value};
-use crate::support::http2::*;
-use crate::support::run;
+use reeve_testing::http2::*;
+use reeve_testing::run;
 
 const METHODS: [&str; 3] = [kv_methods::RANGE, kv_methods::TXN, kv_methods::RANGE_STREAM];
 const MEGABYTE: usize = 1_000_000;

@@ -9,9 +9,9 @@ use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 
 use super::scene::{END, FIRST, Scene, key, scaled, value};
-use crate::support::grpc::Client;
-use crate::support::http2::*;
-use crate::support::run;
+use reeve_testing::grpc::Client;
+use reeve_testing::http2::*;
+use reeve_testing::run;
 
 /// Puts `count` values at once, spread over `connections`.
 async fn burst(scene: &Scene, connections: u64, count: u64, bytes: usize) {

@@ -13,11 +13,11 @@ use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse, kv_methods};
 use tonic::Streaming;
 
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::process::resident_bytes;
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, run, setting, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::process::resident_bytes;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, run, scheduler, setting};
 
 const MEMORY_MEGABYTES: u64 = 256;
 
@@ -67,7 +67,7 @@ impl Scene {
     }
 
     pub fn with_reactors(name: &'static str, reactors: u64) -> Scene {
-        let turn = turn::alone();
+        let turn = scheduler::alone();
         let cgroup = Cgroup::create();
         let mut launch = Launch::under_test()
             .memory(MEMORY_MEGABYTES)

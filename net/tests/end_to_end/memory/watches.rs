@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tonic::Streaming;
 
 use super::scene::{END, FIRST, Scene, key, load, next, scaled, value};
-use crate::support::{notice, run};
+use reeve_testing::{notice, run};
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 

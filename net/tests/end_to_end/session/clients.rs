@@ -1,13 +1,13 @@
 //! `reevectl` beside etcdctl: both carry out the same scripts.
 
 use super::path_of;
-use super::run::{Transcript, run};
-use super::script::Script;
-use crate::support::etcdctl::Etcdctl;
-use crate::support::programs::{Oracle, beside_the_tests};
-use crate::support::server::Launch;
-use crate::support::turn;
 use reeve_bbolt::Database;
+use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::programs::{Oracle, beside_the_tests};
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
+use reeve_testing::session::run::{Transcript, run};
+use reeve_testing::session::script::Script;
 use std::time::{Duration, Instant};
 
 /// Differences that are there on purpose: the script, and what the line says.
@@ -24,7 +24,7 @@ const ON_PURPOSE: &[(&str, &str)] = &[
 ];
 
 fn compare_clients(names: &[&str]) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("session::clients") else {
         return;
     };
@@ -88,7 +88,7 @@ fn leases_members_and_users() {
 /// What takes two clusters, or ends in a file.
 #[test]
 fn mirrors_follow_and_snapshots_are_saved() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(program) = beside_the_tests("reevectl") else {
         return;
     };

@@ -22,19 +22,15 @@
 //! ```
 
 mod clients;
-mod mask;
-mod order;
-mod run;
-mod script;
 
 use std::path::{Path, PathBuf};
 
-use crate::support::programs::Oracle;
-use crate::support::server::Launch;
-use crate::support::turn;
+use reeve_testing::programs::Oracle;
+use reeve_testing::scheduler;
+use reeve_testing::server::Launch;
 
-use run::Transcript;
-use script::Script;
+use reeve_testing::session::run::{self, Transcript};
+use reeve_testing::session::script::Script;
 
 fn path_of(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -44,7 +40,7 @@ fn path_of(name: &str) -> PathBuf {
 
 /// Runs one script against both and fails with all differences.
 fn compare(name: &str, arguments: &[&str]) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find(&format!("session::{name}")) else {
         return;
     };

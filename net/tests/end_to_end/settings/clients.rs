@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use reeve_api::etcdserverpb::kv_methods;
 
-use crate::support::http1::Http;
-use crate::support::http2::{
+use reeve_testing::http1::Http;
+use reeve_testing::http2::{
     Connection, END_HEADERS, End, HEADERS, PING, SETTINGS, call_headers, frame,
 };
-use crate::support::programs::{Oracle, under_test};
-use crate::support::server::Launch;
-use crate::support::{notice, turn};
+use reeve_testing::programs::{Oracle, under_test};
+use reeve_testing::server::Launch;
+use reeve_testing::{notice, scheduler};
 
 /// The same of etcd and of the server under test, each with these arguments.
 fn both<T>(oracle: &Oracle, arguments: &[&str], ask: impl Fn(&str) -> T) -> [T; 2] {
@@ -26,7 +26,7 @@ fn both<T>(oracle: &Oracle, arguments: &[&str], ask: impl Fn(&str) -> T) -> [T; 
 
 #[test]
 fn pages_hosts_and_the_gateway_may_be_shut_out() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("cors, host-whitelist, enable-grpc-gateway") else {
         return;
     };
@@ -81,7 +81,7 @@ fn pages_hosts_and_the_gateway_may_be_shut_out() {
 
 #[test]
 fn watchers_are_told_of_their_progress_as_often_as_is_set() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("watch-progress-notify-interval") else {
         return;
     };
@@ -108,7 +108,7 @@ fn watchers_are_told_of_their_progress_as_often_as_is_set() {
 /// The limit of calls, and how often either side may ask whether the other one is there.
 #[test]
 fn connections_keep_to_what_is_set() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("max-concurrent-streams, grpc-keepalive") else {
         return;
     };
@@ -151,7 +151,7 @@ fn connections_keep_to_what_is_set() {
 
 #[test]
 fn a_certificate_of_the_servers_own_making_lasts_as_long_as_is_set() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("self-signed-cert-validity") else {
         return;
     };

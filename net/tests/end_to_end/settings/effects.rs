@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::support::http1::Http;
-use crate::support::programs::{Oracle, only_for_reeve, under_test};
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, turn};
+use reeve_testing::http1::Http;
+use reeve_testing::programs::{Oracle, only_for_reeve, under_test};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, scheduler};
 
 const READY: &str = "ready to serve client requests";
 
@@ -16,7 +16,7 @@ fn folder() -> tempfile::TempDir {
 
 #[test]
 fn the_log_goes_where_it_is_sent() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
     let outputs = format!("--log-outputs=stderr,{}", file.display());
@@ -41,7 +41,7 @@ fn the_log_goes_where_it_is_sent() {
 
 #[test]
 fn a_log_that_cannot_be_opened_is_named() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let missing = folder().path().join("missing/reeve.log");
     let refusal = Launch::under_test()
         .argument(format!("--log-outputs={}", missing.display()))
@@ -56,7 +56,7 @@ fn a_log_that_cannot_be_opened_is_named() {
 
 #[test]
 fn the_log_has_columns_for_people() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test()
         .argument("--log-format=console")
         .start();
@@ -71,7 +71,7 @@ fn the_log_has_columns_for_people() {
 
 #[test]
 fn a_full_log_file_is_put_aside() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
     fs::write(&file, vec![b'\n'; 1 << 20]).expect("a file");
@@ -97,7 +97,7 @@ fn locked(server: &Server) -> u64 {
 
 #[test]
 fn memory_is_locked_but_not_the_page_file() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let name = "memory_is_locked_but_not_the_page_file";
     if !only_for_reeve(name) {
         return;
@@ -116,7 +116,7 @@ fn memory_is_locked_but_not_the_page_file() {
 
 #[test]
 fn two_servers_share_a_port_if_both_want_to() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let launch = || Launch::under_test().argument("--socket-reuse-port");
     let first = launch().start();
     let mut second = launch().client_port(first.client_port()).start();
@@ -125,7 +125,7 @@ fn two_servers_share_a_port_if_both_want_to() {
 
 #[test]
 fn old_revisions_are_compacted_without_being_asked() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("settings::effects::compaction").map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
         let server = Launch::program(program)
@@ -157,7 +157,7 @@ fn old_revisions_are_compacted_without_being_asked() {
 /// A lease lives through an election and a half, in whole heartbeats.
 #[test]
 fn leases_are_no_shorter_than_elections() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let oracle = Oracle::find("settings::effects::leases").map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
         let server = Launch::program(program)

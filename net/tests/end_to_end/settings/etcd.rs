@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use super::cases::{self, Case};
 use super::{Results, expected_results};
-use crate::support::etcdctl::wait;
-use crate::support::programs::Oracle;
-use crate::support::random::Random;
-use crate::support::server::Log;
-use crate::support::{notice, rounds, turn};
+use reeve_testing::etcdctl::wait;
+use reeve_testing::programs::Oracle;
+use reeve_testing::random::Random;
+use reeve_testing::server::Log;
+use reeve_testing::{notice, rounds, scheduler};
 
 /// The line in which etcd says what it took.
 const STARTING: &str = "starting an etcd server";
@@ -190,7 +190,7 @@ fn has_networks() -> bool {
 
 #[test]
 fn the_noted_results_are_those_of_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let name = "the_noted_results_are_those_of_etcd";
     let Some(oracle) = Oracle::find(name) else {
         return;

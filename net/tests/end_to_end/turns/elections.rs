@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tonic::Streaming;
 
 use super::{MOMENT, PATIENCE, Shown, Story, compare, shown, with_header};
-use crate::support::turn;
+use reeve_testing::scheduler;
 
 with_header!(
     CampaignResponse,
@@ -90,7 +90,7 @@ impl Story {
 
 #[test]
 fn leaders_follow_each_other() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("elections", async |story| {
         story.grant(&[1, 2, 3]).await;
         story.leader().await;
@@ -118,7 +118,7 @@ fn leaders_follow_each_other() {
 
 #[test]
 fn who_observes_is_told_of_each_leader() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("observed elections", async |story| {
         story.grant(&[1, 2]).await;
         let early = story.observe().await;
@@ -142,7 +142,7 @@ fn who_observes_is_told_of_each_leader() {
 
 #[test]
 fn a_candidate_that_goes_away_resigns() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("abandoned elections", async |story| {
         story.grant(&[1, 2, 3]).await;
         story.campaign(1, "one").await;
@@ -161,7 +161,7 @@ fn a_candidate_that_goes_away_resigns() {
 
 #[test]
 fn elections_are_refused_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("refused elections", async |story| {
         story.campaign(77, "nobody").await;
         story.proclaim(None, "nobody").await;

@@ -7,9 +7,9 @@ use reeve_api::v3lockpb::{
 };
 
 use super::{Shown, Story, compare, with_header};
-use crate::support::grpc::Client;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 with_header!(LockResponse, UnlockResponse);
 
@@ -29,7 +29,7 @@ impl Story {
 
 #[test]
 fn locks_pass_from_one_client_to_the_next() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("locks", async |story| {
         story.grant(&[1, 2, 3]).await;
         story.call::<LockResponse>(LOCK, &by(1)).await;
@@ -45,7 +45,7 @@ fn locks_pass_from_one_client_to_the_next() {
 
 #[test]
 fn a_client_that_goes_away_gives_up_its_place() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("abandoned locks", async |story| {
         story.grant(&[1, 2, 3]).await;
         story.call::<LockResponse>(LOCK, &by(1)).await;
@@ -60,7 +60,7 @@ fn a_client_that_goes_away_gives_up_its_place() {
 
 #[test]
 fn a_lease_that_ends_while_its_client_waits_ends_the_waiting() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("expired locks", async |story| {
         story.grant(&[1, 2]).await;
         story.call::<LockResponse>(LOCK, &by(1)).await;
@@ -73,7 +73,7 @@ fn a_lease_that_ends_while_its_client_waits_ends_the_waiting() {
 
 #[test]
 fn locks_are_refused_as_by_etcd() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     compare("refused locks", async |story| {
         story.call::<LockResponse>(LOCK, &by(77)).await;
         story.call::<LockResponse>(LOCK, &by(-1)).await;
@@ -94,7 +94,7 @@ fn a_lease_is_granted_where_none_is_named() {
     use reeve_api::etcdserverpb::{
         LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, lease_methods::LEASE_TIME_TO_LIVE,
     };
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

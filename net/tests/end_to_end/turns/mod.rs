@@ -16,10 +16,10 @@ use reeve_api::etcdserverpb::{
 };
 use tokio::task::JoinHandle;
 
-use crate::support::grpc::Client;
-use crate::support::programs::Oracle;
-use crate::support::run;
-use crate::support::server::Launch;
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::Oracle;
+use reeve_testing::run;
+use reeve_testing::server::Launch;
 
 /// Long enough for an answer that does not have to wait.
 const MOMENT: Duration = Duration::from_millis(300);

@@ -3,7 +3,7 @@
 //! The servers number their indexes differently, so a request refers to the nth successful write: `{n}` stands for its index,
 //! and `[n]` for the in-order key name with that index. Names and values contain no digits.
 
-use crate::support::random::Random;
+use reeve_testing::random::Random;
 
 /// TTLs are multiples of this many seconds, so that nothing expires and the remaining time can be rounded.
 pub const TTL_UNIT: u64 = 100_000;

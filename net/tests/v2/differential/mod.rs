@@ -7,8 +7,8 @@ mod side;
 
 use crate::client::{Client, Waiter};
 use crate::servers;
-use crate::support::{notice, random::Random, rounds};
 use generate::{Generator, Request};
+use reeve_testing::{notice, random::Random, rounds};
 use serde_json::Value;
 use side::Side;
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 
 use super::generate::{Request, TTL_UNIT};
 use crate::client::{Client, index};
-use crate::support::http1::Answer;
-use crate::support::server::{Launch, Server};
+use reeve_testing::http1::Answer;
+use reeve_testing::server::{Launch, Server};
 use serde_json::{Value, json};
 
 pub struct Side {

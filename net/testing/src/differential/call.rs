@@ -6,13 +6,13 @@ use reeve_api::etcdserverpb::*;
 use reeve_api::schema;
 use tonic::Status;
 
-use super::{over_http, translate};
-use crate::support::grpc::{Client, decode};
-use crate::support::http1::Http;
+use super::servers::Servers;
+use super::{gateway, translate};
+use crate::grpc::{Client, decode};
 
 /// A request.
 #[derive(Clone, Debug)]
-pub enum Call {
+pub(super) enum Call {
     Range(RangeRequest),
     RangeStream(RangeRequest),
     Put(PutRequest),
@@ -30,7 +30,7 @@ pub enum Call {
 
 /// What comes back.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
+pub(super) enum Reply {
     Range(RangeResponse),
     Put(PutResponse),
     DeleteRange(DeleteRangeResponse),
@@ -46,7 +46,7 @@ pub enum Reply {
 }
 
 /// A reply, or the code and text of an error.
-pub type Answer = Result<Reply, (i32, String)>;
+pub(super) type Answer = Result<Reply, (i32, String)>;
 
 impl Call {
     /// The method's path, and the request as it is sent.
@@ -70,7 +70,7 @@ impl Call {
     }
 
     /// The path of the method that is called.
-    pub fn path(&self) -> &'static str {
+    pub(super) fn path(&self) -> &'static str {
         self.encoded().0
     }
 
@@ -92,7 +92,7 @@ impl Call {
     }
 
     /// Sends the request by gRPC and waits for the answer.
-    pub async fn send(&self, client: &mut Client) -> Answer {
+    pub(super) async fn send(&self, client: &mut Client) -> Answer {
         self.ask(client)
             .await
             .map_err(|status| (status.code() as i32, status.message().to_string()))
@@ -119,14 +119,14 @@ impl Call {
     }
 
     /// Sends the request over the JSON gateway, or by gRPC if that has no path for it.
-    pub async fn send_as_json(&self, client: &mut Client, http: &mut Http) -> Answer {
+    pub(super) async fn send_as_json(&self, client: &mut Client, servers: &mut Servers) -> Answer {
         let (path, request) = self.encoded();
         let method = schema::method(path).expect("a method");
-        if !over_http::has_path(method) {
+        if !gateway::has_path(servers.routes, method) {
             return self.send(client).await;
         }
         let request = translate::to_json(method.request, request);
-        let answer = over_http::ask(http, None, method, &request)?;
+        let answer = gateway::ask(servers, None, method, &request)?;
         Ok(self.reply(path, translate::to_wire(method.response, &answer)))
     }
 }
@@ -143,7 +143,7 @@ impl<T: Message> Encoded for T {
 
 /// What tells a server and a term of it from others.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub(super) struct Identity {
     pub cluster: u64,
     pub member: u64,
     pub term: u64,
@@ -153,7 +153,7 @@ pub struct Identity {
 
 impl Identity {
     /// Asks the server.
-    pub async fn of(client: &mut Client) -> Identity {
+    pub(super) async fn of(client: &mut Client) -> Identity {
         let request = RangeRequest {
             key: Bytes::from_static(b"k"),
             ..RangeRequest::default()

@@ -1,6 +1,6 @@
 //! Random numbers from one seed, the same on every machine and in every version.
 
-use super::notice;
+use super::{notice, target};
 use reeve_random::SplitMix64;
 
 /// A generator; two with one seed give the same numbers.
@@ -21,11 +21,12 @@ impl Random {
         };
         notice(&format!(
             "{test}: seed {seed}; repeat with REEVE_SEED={seed} cargo test --workspace --test {} {test}",
-            env!("CARGO_CRATE_NAME"),
+            target::test_name(),
         ));
         Random(SplitMix64::new(seed))
     }
 
+    #[allow(clippy::should_implement_trait, reason = "the sequence never ends")]
     pub fn next(&mut self) -> u64 {
         self.0.draw()
     }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::support::grpc::{Client, decode};
+use crate::grpc::{Client, decode};
 
 /// How long a watch may take to show what has happened.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ const ALL_WATCHES: i64 = -1;
 
 /// What a watch from the past has shown.
 #[derive(Debug, PartialEq)]
-pub struct Shown {
+pub(super) struct Shown {
     id: i64,
     events: Vec<Event>,
     /// The compacted revision and the reason, if the server ended the watch.
@@ -29,13 +29,13 @@ pub struct Shown {
 }
 
 /// A watch of every key that goes on.
-pub struct Tail {
+pub(super) struct Tail {
     stream: Stream,
 }
 
 impl Tail {
     /// Watches from now on.
-    pub async fn open(client: &mut Client) -> Tail {
+    pub(super) async fn open(client: &mut Client) -> Tail {
         let create = WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -49,7 +49,7 @@ impl Tail {
     }
 
     /// The events that have come since the last call, up to `revision`.
-    pub async fn drain(&mut self, revision: i64) -> Vec<Event> {
+    pub(super) async fn drain(&mut self, revision: i64) -> Vec<Event> {
         let mut events = Vec::new();
         let canceled = self.stream.read_until(revision, &mut events).await;
         assert_eq!(canceled, None, "the watch goes on");
@@ -58,7 +58,11 @@ impl Tail {
 }
 
 /// Opens a watch and reads until it has shown everything up to `until`.
-pub async fn catch_up(client: &mut Client, create: &WatchCreateRequest, until: i64) -> Shown {
+pub(super) async fn catch_up(
+    client: &mut Client,
+    create: &WatchCreateRequest,
+    until: i64,
+) -> Shown {
     let mut stream = Stream::open(client, create).await;
     let created = stream.next().await;
     assert!(created.created, "{created:?}");

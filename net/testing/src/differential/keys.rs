@@ -6,16 +6,16 @@ use std::path::PathBuf;
 
 use reeve_api::etcdserverpb::WatchCreateRequest;
 
-use crate::support::grpc::Client;
-use crate::support::programs::{Oracle, under_test};
-use crate::support::random::Random;
-use crate::support::{notice, run, turn};
+use crate::grpc::Client;
+use crate::programs::{Oracle, under_test};
+use crate::random::Random;
+use crate::{notice, run, scheduler};
 
+use super::Setup;
 use super::call::{Answer, Call, Identity};
 use super::generate::Generator;
-use super::members::{RESTARTS, requests};
+use super::normalize;
 use super::servers::Servers;
-use super::settle;
 use super::tally::Tally;
 use super::watches::{Shown, Tail, catch_up};
 
@@ -47,8 +47,8 @@ struct Side {
 }
 
 impl Side {
-    async fn new(program: PathBuf) -> Side {
-        Side::attach(Servers::start(program, &[])).await
+    async fn new(setup: &Setup, program: PathBuf) -> Side {
+        Side::attach(Servers::start(setup, program, &[])).await
     }
 
     /// Connects to all members, and watches everything from now on.
@@ -72,10 +72,10 @@ impl Side {
         self.servers.turn_to(member);
         let (client, identity) = &mut self.members[member];
         let answer = match as_json {
-            true => call.send_as_json(client, self.servers.http()).await,
+            true => call.send_as_json(client, &mut self.servers).await,
             false => call.send(client).await,
         };
-        settle::answer(call, answer, identity)
+        normalize::answer(call, answer, identity)
     }
 
     async fn catch_up(&mut self, member: usize, create: &WatchCreateRequest, until: i64) -> Shown {
@@ -101,13 +101,13 @@ struct Pair {
 }
 
 impl Pair {
-    async fn new(oracle: &Oracle, seed: u64) -> Pair {
+    async fn new(setup: &Setup, oracle: &Oracle, seed: u64) -> Pair {
         Pair {
-            etcd: Side::new(oracle.etcd()).await,
-            own: Side::new(under_test()).await,
+            etcd: Side::new(setup, oracle.etcd()).await,
+            own: Side::new(setup, under_test()).await,
             random: Random::new(seed),
             sent: 0,
-            tally: Tally::new("differential"),
+            tally: Tally::new("differential::keys"),
             last: VecDeque::new(),
         }
     }
@@ -190,20 +190,20 @@ impl Pair {
     }
 }
 
-#[test]
-fn differential() {
-    let _turn = turn::shared();
-    let Some(oracle) = Oracle::find("differential") else {
+/// Runs the comparison, or skips it if etcd is not built.
+pub fn test(setup: &Setup) {
+    let _permit = scheduler::shared();
+    let Some(oracle) = Oracle::find("differential::keys") else {
         return;
     };
-    let mut random = Random::announced("differential");
+    let mut random = Random::announced("differential::keys");
     let seed = random.next();
-    run(compare(&oracle, seed, requests()));
+    run(compare(setup, &oracle, seed, setup.requests));
 }
 
-async fn compare(oracle: &Oracle, seed: u64, requests: u64) {
+async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
     let mut generator = Generator::new(seed);
-    let mut pair = Pair::new(oracle, seed).await;
+    let mut pair = Pair::new(setup, oracle, seed).await;
     let mut watches = 0;
     for number in 1..=requests {
         let call = generator.call();
@@ -220,7 +220,7 @@ async fn compare(oracle: &Oracle, seed: u64, requests: u64) {
             pair.watch(&mut generator).await;
             watches += 1;
         }
-        if number % (requests / RESTARTS).max(1) == 0 {
+        if number % (requests / setup.restarts).max(1) == 0 {
             pair.drain(generator.revision).await;
             pair.sweep(&mut generator).await;
             let is_clean = pair.random.chance(50);
@@ -229,7 +229,7 @@ async fn compare(oracle: &Oracle, seed: u64, requests: u64) {
         }
     }
     notice(&format!(
-        "differential: {watches} watches from the past shown alike, revision {} reached",
+        "differential::keys: {watches} watches from the past shown alike, revision {} reached",
         generator.revision
     ));
     pair.tally.finish(ERRORS);

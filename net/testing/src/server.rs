@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::etcdctl::wait;
-use super::{ports, process, programs};
+use super::{ports, process, programs, target};
 
 /// How long a start may take before it counts as failed.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -124,7 +124,7 @@ impl Launch {
     pub fn program(program: PathBuf) -> Launch {
         let temporary = tempfile::Builder::new()
             .prefix("server-")
-            .tempdir_in(env!("CARGO_TARGET_TMPDIR"))
+            .tempdir_in(target::tmp_dir())
             .expect("a temporary folder");
         let peer_port = ports::free();
         let peer_url = format!("http://127.0.0.1:{peer_port}");

@@ -1,20 +1,30 @@
 //! What the tests of the running server share: programs, processes, clients and random numbers.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::print_stderr,
+    missing_docs,
+    reason = "test support"
+)]
 
+pub mod background_client;
+pub mod certificates;
+pub mod differential;
 pub mod etcdctl;
 pub mod grpc;
-pub mod honest;
 pub mod http1;
 pub mod http2;
-
 pub mod ports;
 pub mod process;
 pub mod programs;
 pub mod random;
+pub mod scheduler;
 pub mod server;
+pub mod session;
 pub mod slow_disk;
 pub mod small_disk;
-pub mod turn;
-pub mod watching;
+mod target;
+pub mod watch;
 
 use std::io::Write as _;
 

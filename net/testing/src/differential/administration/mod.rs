@@ -11,14 +11,14 @@ use reeve_api::schema;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::over_http::{self, Refusal};
+use super::gateway::{self, Refusal};
 use super::servers::Servers;
 use super::tally::Tally;
-use super::{members, translate};
-use crate::support::grpc::Client;
-use crate::support::programs::{Oracle, under_test};
-use crate::support::random::Random;
-use crate::support::{run, turn};
+use super::{Setup, translate};
+use crate::grpc::Client;
+use crate::programs::{Oracle, under_test};
+use crate::random::Random;
+use crate::{run, scheduler};
 
 use requests::{Ask, CALLERS, LEASES, Requests};
 
@@ -87,10 +87,10 @@ struct Side {
 }
 
 impl Side {
-    async fn new(program: PathBuf) -> Side {
+    async fn new(setup: &Setup, program: PathBuf) -> Side {
         let arguments = ["--bcrypt-cost=4", "--auth-token-ttl=100000"];
         let mut side = Side {
-            servers: Servers::start(program, &arguments),
+            servers: Servers::start(setup, program, &arguments),
             nobodies: Vec::new(),
             tokens: vec![None; CALLERS.len()],
             names: Vec::new(),
@@ -135,8 +135,8 @@ impl Side {
     ) -> Result<Value, Refusal> {
         let method = schema::method(path).expect("a method");
         let token = self.tokens[caller].clone();
-        if as_json && over_http::has_path(method) {
-            return over_http::ask(self.servers.http(), token.as_deref(), method, request);
+        if as_json && gateway::has_path(self.servers.routes, method) {
+            return gateway::ask(&mut self.servers, token.as_deref(), method, request);
         }
         let mut client = self.nobodies[self.servers.asked()].clone();
         if let Some(token) = token {
@@ -229,22 +229,22 @@ impl Side {
     }
 }
 
-#[test]
-fn differential_of_administration() {
-    let _turn = turn::shared();
-    let Some(oracle) = Oracle::find("differential_of_administration") else {
+/// Runs the comparison, or skips it if etcd is not built.
+pub fn test(setup: &Setup) {
+    let _permit = scheduler::shared();
+    let Some(oracle) = Oracle::find("differential::administration") else {
         return;
     };
-    let mut random = Random::announced("differential_of_administration");
-    run(compare(&oracle, &mut random, members::requests()));
+    let mut random = Random::announced("differential::administration");
+    run(compare(setup, &oracle, &mut random, setup.requests));
 }
 
-async fn compare(oracle: &Oracle, random: &mut Random, count: u64) {
+async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64) {
     let mut pair = Pair {
-        etcd: Side::new(oracle.etcd()).await,
-        own: Side::new(under_test()).await,
+        etcd: Side::new(setup, oracle.etcd()).await,
+        own: Side::new(setup, under_test()).await,
         random: Random::new(random.next()),
-        tally: Tally::new("differential_of_administration"),
+        tally: Tally::new("differential::administration"),
     };
     pair.etcd.servers.members.settle();
     pair.own.servers.members.settle();

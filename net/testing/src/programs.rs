@@ -1,10 +1,10 @@
 //! Where the programs are: the server under test and the oracle.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
-use super::notice;
+use super::{notice, target};
 
 /// The server under test: `REEVE_BIN`, or the `reeve` that cargo built for this test. Pointing `REEVE_BIN` at etcd
 /// itself tests the tests.
@@ -12,10 +12,7 @@ pub fn under_test() -> PathBuf {
     if let Ok(path) = std::env::var("REEVE_BIN") {
         return PathBuf::from(path);
     }
-    match option_env!("CARGO_BIN_EXE_reeve") {
-        Some(path) => PathBuf::from(path),
-        None => panic!("this build has no binary `reeve`; set REEVE_BIN"),
-    }
+    target::profile_dir().join("reeve")
 }
 
 /// How servers under test wait for sockets and disk, the value of `--io`, if `REEVE_IO` says it.
@@ -50,9 +47,7 @@ pub fn only_for_reeve(test: &str) -> bool {
 
 /// A program of this repository that was built with these tests, if it was. Where nothing may be skipped it has to be there.
 pub fn beside_the_tests(name: &str) -> Option<PathBuf> {
-    let program = Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .with_file_name("debug")
-        .join(name);
+    let program = target::subdirectory("debug").join(name);
     if program.is_file() {
         return Some(program);
     }
@@ -73,7 +68,7 @@ impl Oracle {
     pub fn find(test: &str) -> Option<Oracle> {
         let folder = match std::env::var("REEVE_ORACLE") {
             Ok(path) => PathBuf::from(path),
-            Err(_) => Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle"),
+            Err(_) => target::subdirectory("oracle"),
         };
         if folder.join("etcd").is_file() && folder.join("etcdctl").is_file() {
             return Some(Oracle { folder });

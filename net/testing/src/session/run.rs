@@ -10,8 +10,8 @@ use regex::Regex;
 use super::mask::Mask;
 use super::order;
 use super::script::{Action, Script, Step};
-use crate::support::etcdctl::{Answer, Background, Etcdctl};
-use crate::support::server::Server;
+use crate::etcdctl::{Answer, Background, Etcdctl};
+use crate::server::Server;
 
 /// How long `@` and `=` wait before the difference is left to show itself.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -48,10 +48,7 @@ impl Transcript {
             })
             .collect()
     }
-}
 
-impl Transcript {
-    #[allow(dead_code, reason = "the sessions of clusters compare servers alone")]
     /// A text for each step in which another client tells something else. What clients say of their connections is their
     /// own affair, and so is the form of what they say about wrong flags.
     pub fn differences_of_clients(&self, other: &Transcript) -> Vec<String> {
@@ -70,7 +67,6 @@ impl Transcript {
 }
 
 /// The lines in which a client says what is wrong.
-#[allow(dead_code, reason = "as above")]
 fn errors(text: &str) -> String {
     let said = text.lines().filter(|line| line.starts_with("Error: "));
     said.collect::<Vec<_>>().join("\n")

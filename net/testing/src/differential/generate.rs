@@ -8,7 +8,7 @@ use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::*;
 
 use super::call::{Answer, Call, Reply};
-use crate::support::random::Random;
+use crate::random::Random;
 
 /// Long enough that no lease ends during a test.
 const LEASE_SECONDS: i64 = 100_000;
@@ -16,7 +16,7 @@ const LEASE_SECONDS: i64 = 100_000;
 const KEYS: u64 = 48;
 
 /// The source of requests; it knows from the answers where the store stands.
-pub struct Generator {
+pub(super) struct Generator {
     random: Random,
     /// The store's revision.
     pub revision: i64,
@@ -26,7 +26,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    pub fn new(seed: u64) -> Generator {
+    pub(super) fn new(seed: u64) -> Generator {
         Generator {
             random: Random::new(seed),
             revision: 1,
@@ -37,7 +37,7 @@ impl Generator {
     }
 
     /// The next request.
-    pub fn call(&mut self) -> Call {
+    pub(super) fn call(&mut self) -> Call {
         match self.random.below(1000) {
             0..250 => Call::Put(self.put()),
             250..480 => Call::Range(self.range()),
@@ -67,7 +67,7 @@ impl Generator {
     }
 
     /// Takes from an answer what later requests should know.
-    pub fn learn(&mut self, call: &Call, answer: &Answer) {
+    pub(super) fn learn(&mut self, call: &Call, answer: &Answer) {
         let Ok(reply) = answer else { return };
         let header = match (call, reply) {
             (_, Reply::Put(response)) => &response.header,
@@ -92,7 +92,7 @@ impl Generator {
     }
 
     /// Reads of everything at revisions spread over what is kept.
-    pub fn sweep(&mut self) -> Vec<Call> {
+    pub(super) fn sweep(&mut self) -> Vec<Call> {
         let all = |revision| {
             Call::Range(RangeRequest {
                 key: Bytes::from_static(b"\0"),
@@ -117,7 +117,7 @@ impl Generator {
     }
 
     /// A watch that starts in the past; one that waits for the future would never say that it has shown everything.
-    pub fn watch(&mut self) -> WatchCreateRequest {
+    pub(super) fn watch(&mut self) -> WatchCreateRequest {
         let (key, range_end) = self.interval();
         let filters = match self.random.below(10) {
             0 => vec![0],

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::notice;
+use crate::notice;
 
 /// From so many requests on, everything that a run can show has to have happened.
 const LONG: u64 = 20_000;
@@ -10,7 +10,7 @@ const LONG: u64 = 20_000;
 const SHORT: u64 = 900;
 
 /// Counts of one run.
-pub struct Tally {
+pub(super) struct Tally {
     test: &'static str,
     total: u64,
     kinds: BTreeMap<&'static str, u64>,
@@ -18,7 +18,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(test: &'static str) -> Tally {
+    pub(super) fn new(test: &'static str) -> Tally {
         Tally {
             test,
             total: 0,
@@ -28,7 +28,7 @@ impl Tally {
     }
 
     /// Counts a request, by the path of its method, and the text of its error.
-    pub fn count(&mut self, path: &'static str, error: Option<&str>) {
+    pub(super) fn count(&mut self, path: &'static str, error: Option<&str>) {
         self.total += 1;
         let kind = path.rsplit('/').next().unwrap_or(path);
         *self.kinds.entry(kind).or_default() += 1;
@@ -39,7 +39,7 @@ impl Tally {
 
     /// Prints the counts. Each kind has to be a hundredth of the requests, errors a tenth, and a long run must have had all of
     /// `expected`, which are texts without `etcdserver: ` before them.
-    pub fn finish(&self, expected: &[&str]) {
+    pub(super) fn finish(&self, expected: &[&str]) {
         let mut text = format!("{}: {} requests answered alike", self.test, self.total);
         for (kind, count) in &self.kinds {
             text += &format!("\n  {count:>8} {kind}");

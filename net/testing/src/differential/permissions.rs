@@ -8,16 +8,16 @@ use prost::Message;
 use reeve_api::authpb::{Permission, permission};
 use reeve_api::etcdserverpb::*;
 
+use super::Setup;
 use super::call::{Answer, Call, Identity};
 use super::generate::Generator;
-use super::members::requests;
+use super::normalize;
 use super::servers::Servers;
-use super::settle;
 use super::tally::Tally;
-use crate::support::grpc::Client;
-use crate::support::programs::{Oracle, under_test};
-use crate::support::random::Random;
-use crate::support::{run, turn};
+use crate::grpc::Client;
+use crate::programs::{Oracle, under_test};
+use crate::random::Random;
+use crate::{run, scheduler};
 
 const PASSWORD: &str = "secret";
 /// Who asks; the first says nothing of himself.
@@ -39,8 +39,8 @@ struct Side {
 }
 
 impl Side {
-    async fn new(program: PathBuf) -> Side {
-        let mut servers = Servers::start(program, &[]);
+    async fn new(setup: &Setup, program: PathBuf) -> Side {
+        let mut servers = Servers::start(setup, program, &[]);
         let mut members = Vec::new();
         for endpoint in servers.endpoints() {
             let mut nobody = Client::connect(&endpoint).await;
@@ -92,7 +92,7 @@ impl Side {
         let Member {
             users, identity, ..
         } = &mut self.members[member];
-        settle::answer(call, call.send(&mut users[who]).await, identity)
+        normalize::answer(call, call.send(&mut users[who]).await, identity)
     }
 }
 
@@ -201,21 +201,21 @@ fn is_empty(key: &[u8], range_end: &[u8]) -> bool {
     !range_end.is_empty() && range_end != [0] && range_end <= key
 }
 
-#[test]
-fn differential_of_rights() {
-    let _turn = turn::shared();
-    let Some(oracle) = Oracle::find("differential_of_rights") else {
+/// Runs the comparison, or skips it if etcd is not built.
+pub fn test(setup: &Setup) {
+    let _permit = scheduler::shared();
+    let Some(oracle) = Oracle::find("differential::permissions") else {
         return;
     };
-    let mut random = Random::announced("differential_of_rights");
-    run(compare(&oracle, &mut random, requests()));
+    let mut random = Random::announced("differential::permissions");
+    run(compare(setup, &oracle, &mut random, setup.requests));
 }
 
-async fn compare(oracle: &Oracle, random: &mut Random, requests: u64) {
+async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: u64) {
     let mut generator = Generator::new(random.next());
     let mut sides = [
-        Side::new(oracle.etcd()).await,
-        Side::new(under_test()).await,
+        Side::new(setup, oracle.etcd()).await,
+        Side::new(setup, under_test()).await,
     ];
     for change in beginnings() {
         for side in &mut sides {
@@ -223,7 +223,7 @@ async fn compare(oracle: &Oracle, random: &mut Random, requests: u64) {
             said.expect("a fresh server takes it");
         }
     }
-    let mut tally = Tally::new("differential_of_rights");
+    let mut tally = Tally::new("differential::permissions");
     let mut is_on = false;
     for number in 0..requests {
         let member = random.below(sides[0].members.len() as u64) as usize;

@@ -9,7 +9,7 @@ use reeve_api::schema::{Enum, Field, Kind, Message};
 use serde_json::{Map, Value, json};
 
 /// What a message holds; fields that have their default are not there.
-pub fn to_json(message: &Message, mut wire: Bytes) -> Value {
+pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
     let mut object = Map::new();
     while wire.has_remaining() {
         let (number, wire_type) = decode_key(&mut wire).expect("a key");
@@ -78,7 +78,7 @@ fn name_of(names: &Enum, number: i32) -> Option<&'static str> {
 }
 
 /// The message that holds this.
-pub fn to_wire(message: &Message, value: &Value) -> Bytes {
+pub(super) fn to_wire(message: &Message, value: &Value) -> Bytes {
     let mut wire = Vec::new();
     for (name, value) in value.as_object().expect("an object") {
         let field = message.field_named(name);

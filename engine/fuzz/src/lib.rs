@@ -21,7 +21,11 @@ const CORPUS: usize = 512;
 ///
 /// # Panics
 /// If the target panics.
-#[allow(clippy::disallowed_methods, reason = "it runs for a time")]
+#[allow(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    reason = "a test driver with a time limit"
+)]
 pub fn run(name: &str, seeds: &[Vec<u8>], mut target: impl FnMut(&[u8]) -> u64) {
     if let Ok(input) = env::var("REEVE_FUZZ_INPUT") {
         target(&from_hexadecimal(&input));
@@ -70,18 +74,18 @@ pub fn run(name: &str, seeds: &[Vec<u8>], mut target: impl FnMut(&[u8]) -> u64) 
 }
 
 /// Makes new inputs of old ones.
-pub struct Mutator {
+struct Mutator {
     state: u64,
 }
 
 impl Mutator {
     /// A mutator whose choices follow from the seed.
-    pub fn new(seed: u64) -> Self {
+    fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
     /// A number below `limit` (splitmix64).
-    pub fn below(&mut self, limit: usize) -> usize {
+    fn below(&mut self, limit: usize) -> usize {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -90,7 +94,7 @@ impl Mutator {
     }
 
     /// One of the corpus with one to eight changes.
-    pub fn mutate(&mut self, corpus: &[Vec<u8>]) -> Vec<u8> {
+    fn mutate(&mut self, corpus: &[Vec<u8>]) -> Vec<u8> {
         let mut input = corpus[self.below(corpus.len())].clone();
         for _ in 0..=self.below(8) {
             self.change(&mut input, corpus);

@@ -17,7 +17,7 @@ const LEASE_SLACK: i64 = 6 * 3600;
 const ELECTION: i64 = 5;
 
 /// The answer with identifiers masked and undefined orders put in one order.
-pub fn answer(call: &Call, answer: Answer, identity: &Identity) -> Answer {
+pub(super) fn answer(call: &Call, answer: Answer, identity: &Identity) -> Answer {
     let mut answer = answer;
     if let Ok(reply) = &mut answer {
         header(reply, identity);
@@ -58,7 +58,7 @@ fn header(reply: &mut Reply, identity: &Identity) {
 }
 
 /// Replaces the server's own identifiers; any other value stays and shows.
-pub fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
+pub(super) fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
     let mask = |value: &mut u64, own: u64| {
         if *value == own {
             *value = MASKED;

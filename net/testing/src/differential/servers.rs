@@ -3,32 +3,34 @@
 use std::mem::replace;
 use std::path::PathBuf;
 
-use super::members::Members;
-use crate::support::http1::Http;
+use super::{Members, Routes, Setup};
+use crate::http1::Http;
 
 /// All members of a side, with a connection for HTTP to each.
-pub struct Servers {
-    pub members: Members,
+pub(super) struct Servers {
+    pub members: Box<dyn Members>,
+    pub routes: Routes,
     https: Vec<Http>,
     asked: usize,
 }
 
 impl Servers {
-    pub fn start(program: PathBuf, arguments: &[&str]) -> Servers {
-        Servers::reach(Members::start(program, arguments))
+    pub(super) fn start(setup: &Setup, program: PathBuf, arguments: &[&str]) -> Servers {
+        Servers::connect((setup.start)(program, arguments), setup.routes)
     }
 
-    fn reach(mut members: Members) -> Servers {
+    fn connect(mut members: Box<dyn Members>, routes: Routes) -> Servers {
         let servers = members.servers().iter();
         Servers {
             https: servers.map(|it| Http::connect(&it.endpoint())).collect(),
             members,
+            routes,
             asked: 0,
         }
     }
 
     /// The same after an end and a new start.
-    pub fn again(mut self, is_clean: bool) -> Servers {
+    pub(super) fn again(mut self, is_clean: bool) -> Servers {
         for server in self.members.servers() {
             if is_clean {
                 server.terminate();
@@ -37,23 +39,23 @@ impl Servers {
             }
         }
         self.members.start_again();
-        Servers::reach(self.members)
+        Servers::connect(self.members, self.routes)
     }
 
     /// Whom the last request went to.
-    pub fn asked(&self) -> usize {
+    pub(super) fn asked(&self) -> usize {
         self.asked
     }
 
     /// `127.0.0.1:port` of each.
-    pub fn endpoints(&mut self) -> Vec<String> {
+    pub(super) fn endpoints(&mut self) -> Vec<String> {
         let servers = self.members.servers().iter();
         servers.map(|it| it.endpoint()).collect()
     }
 
     /// The next request goes to this member, which may lag behind the one before. A read that may not be old waits until it does
     /// not; this one needs no rights.
-    pub fn turn_to(&mut self, member: usize) {
+    pub(super) fn turn_to(&mut self, member: usize) {
         if replace(&mut self.asked, member) != member {
             // An alarm may refuse it after it has waited.
             let _told = self.http().ask("GET", "/readyz/linearizable_read", &[], "");
@@ -61,12 +63,12 @@ impl Servers {
     }
 
     /// The connection to whoever is asked.
-    pub fn http(&mut self) -> &mut Http {
+    pub(super) fn http(&mut self) -> &mut Http {
         &mut self.https[self.asked]
     }
 
     /// What they have printed, for messages.
-    pub fn printed(&mut self) -> String {
+    pub(super) fn printed(&mut self) -> String {
         let servers = self.members.servers().iter_mut();
         servers.map(|it| it.printed()).collect()
     }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The output of a command, its members in the order of their peer URLs (as JSON) or of their lines, and the keys of a lease
 /// in that of their names.
-pub fn settled(words: &[String], output: Vec<u8>) -> Vec<u8> {
+pub(super) fn settled(words: &[String], output: Vec<u8>) -> Vec<u8> {
     if words.iter().any(|word| word == "timetolive") {
         return with_sorted_keys(output);
     }

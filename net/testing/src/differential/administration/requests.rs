@@ -13,13 +13,13 @@ use reeve_api::v3lockpb::lock_methods as lock;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use crate::support::random::Random;
+use crate::random::Random;
 
 /// Who asks; the first says nothing of himself.
-pub const CALLERS: [&str; 4] = ["", "root", "ann", "bob"];
+pub(super) const CALLERS: [&str; 4] = ["", "root", "ann", "bob"];
 const ROOT: usize = 1;
 /// The leases with which locks are taken; they outlast the test.
-pub const LEASES: [&str; 2] = ["11", "12"];
+pub(super) const LEASES: [&str; 2] = ["11", "12"];
 
 /// One of them comes often, so that authorization can be switched on.
 const USERS: [&str; 7] = ["root", "root", "ann", "ann", "bob", "zoe", ""];
@@ -42,14 +42,14 @@ const INTERVALS: [(&str, &str); 7] = [
 const UNAUTHENTICATED: i32 = 16;
 
 /// A request and who makes it.
-pub struct Ask {
+pub(super) struct Ask {
     pub path: &'static str,
     pub request: Value,
     pub caller: usize,
 }
 
 /// The source of requests; it knows from the answers what there is.
-pub struct Requests {
+pub(super) struct Requests {
     random: Random,
     /// How many members there are in the beginning.
     members: usize,
@@ -70,7 +70,7 @@ fn base64(text: &str) -> String {
 }
 
 impl Requests {
-    pub fn new(seed: u64, members: usize) -> Requests {
+    pub(super) fn new(seed: u64, members: usize) -> Requests {
         Requests {
             random: Random::new(seed),
             members,
@@ -85,7 +85,7 @@ impl Requests {
     }
 
     /// The next request.
-    pub fn next(&mut self) -> Ask {
+    pub(super) fn next(&mut self) -> Ask {
         // An alarm stops most of the rest.
         if !self.alarms.is_empty() && self.random.chance(15) {
             let mut request = self.random.pick(&self.alarms).clone();
@@ -190,7 +190,7 @@ impl Requests {
     }
 
     /// Everybody logs in who can.
-    pub fn log_ins(&self) -> Vec<Ask> {
+    pub(super) fn log_ins(&self) -> Vec<Ask> {
         let callers = CALLERS.iter().filter_map(|name| {
             let password = self.passwords.get(*name)?;
             Some(Ask {
@@ -323,7 +323,7 @@ impl Requests {
     }
 
     /// Takes from an answer what later requests should know.
-    pub fn learn(&mut self, ask: &Ask, said: &Result<Value, Refusal>) {
+    pub(super) fn learn(&mut self, ask: &Ask, said: &Result<Value, Refusal>) {
         if ask.caller == ROOT {
             self.root_is_out = matches!(said, Err((UNAUTHENTICATED, _)));
         }
@@ -372,7 +372,7 @@ impl Requests {
     }
 
     /// The last requests of a test: the cluster's version may change with them.
-    pub fn downgrade(&self) -> Vec<Ask> {
+    pub(super) fn downgrade(&self) -> Vec<Ask> {
         let ask = |path, request| Ask {
             path,
             request,

@@ -1,0 +1,46 @@
+//! Random requests from one seed, sent to etcd and to the server under test in lockstep: every answer and every error with its
+//! text must be the same. A part goes over the JSON gateway.
+//!
+//! `REEVE_DIFFERENTIAL_REQUESTS` sets how many requests are sent, `REEVE_SEED` repeats a run. Each run prints what was asked how
+//! often, and which errors came. The tests of clusters send the same requests to three members of each side.
+
+pub mod administration;
+mod call;
+mod gateway;
+mod generate;
+pub mod keys;
+mod normalize;
+pub mod permissions;
+mod servers;
+mod tally;
+mod translate;
+mod watches;
+
+use std::path::PathBuf;
+
+use crate::server::Server;
+
+/// The JSON gateway's paths below `/v3/`, each with the gRPC method that it calls.
+pub type Routes = &'static [(&'static str, &'static str)];
+
+/// The parameters that differ between the single-server tests and the cluster tests.
+pub struct Setup {
+    /// Starts the members of one side, given the program and extra arguments.
+    pub start: fn(PathBuf, &[&str]) -> Box<dyn Members>,
+    /// Number of requests to send.
+    pub requests: u64,
+    /// Number of times that the key-value test restarts both sides.
+    pub restarts: u64,
+    pub routes: Routes,
+}
+
+/// The running members of one side: etcd or the server under test.
+pub trait Members {
+    fn servers(&mut self) -> &mut [Server];
+
+    /// Restarts the members after all have exited.
+    fn start_again(&mut self);
+
+    /// Waits until membership changes are accepted and all members know the cluster version.
+    fn settle(&mut self) {}
+}

@@ -1,0 +1,36 @@
+//! Locations in Cargo's target directory.
+//!
+//! Cargo sets `CARGO_BIN_EXE_*` and `CARGO_TARGET_TMPDIR` only when it compiles an integration test, not a library. This module
+//! derives the same paths from that of the running test, which is `target/PROFILE/deps/NAME-HASH`.
+
+use std::path::PathBuf;
+
+fn test_executable() -> PathBuf {
+    std::env::current_exe().expect("the path of the test executable")
+}
+
+/// `target/PROFILE`, which holds the programs built with this test.
+pub(crate) fn profile_dir() -> PathBuf {
+    let executable = test_executable();
+    let directory = executable.ancestors().nth(2);
+    directory.expect("a test in target/PROFILE/deps").to_owned()
+}
+
+/// The subdirectory `target/NAME`.
+pub(crate) fn subdirectory(name: &str) -> PathBuf {
+    profile_dir().with_file_name(name)
+}
+
+/// `target/tmp`, created if necessary. Unlike `/tmp`, it is rarely a tmpfs.
+pub(crate) fn tmp_dir() -> PathBuf {
+    let directory = subdirectory("tmp");
+    std::fs::create_dir_all(&directory).expect("target/tmp can be created");
+    directory
+}
+
+/// The name of the running test target, as passed to `cargo test --test`.
+pub(crate) fn test_name() -> String {
+    let executable = test_executable();
+    let file = executable.file_name().unwrap_or_default().to_string_lossy();
+    file.split('-').next().unwrap_or_default().to_owned()
+}

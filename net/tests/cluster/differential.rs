@@ -1,0 +1,107 @@
+//! Runs the comparisons of [`reeve_testing::differential`] with three members on each side. Requests go to random members, so
+//! followers must respond like etcd's, too.
+
+use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::members::{Cluster, Plan};
+use reeve_testing::differential::{self, Members, Setup};
+use reeve_testing::http1::Http;
+use reeve_testing::rounds;
+use reeve_testing::server::{Launch, Server};
+
+/// Members reject membership changes until they have been connected for 5 s. This adds a margin.
+const RECONFIGURATION_DELAY: Duration = Duration::from_millis(5500);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A cluster whose first member is the leader.
+struct ThreeMembers {
+    cluster: Cluster,
+    started: Instant,
+}
+
+fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
+    let plan = Plan::new(3).program(program).directly();
+    let cluster = plan.start_with(|_, launch| {
+        // A spurious election on a busy machine would change the responses.
+        let launch = launch.argument("--election-timeout=3000");
+        arguments.iter().copied().fold(launch, Launch::argument)
+    });
+    let mut members = ThreeMembers {
+        cluster,
+        started: Instant::now(),
+    };
+    members.lead();
+    Box::new(members)
+}
+
+impl ThreeMembers {
+    /// Makes the first member the leader.
+    fn lead(&mut self) {
+        // `Cluster::lead` starts a tokio runtime, and this thread may already be inside one.
+        thread::scope(|scope| {
+            let led = scope.spawn(|| self.cluster.lead(0));
+            led.join().expect("it leads");
+        });
+    }
+}
+
+impl Members for ThreeMembers {
+    fn servers(&mut self) -> &mut [Server] {
+        &mut self.cluster.members
+    }
+
+    fn start_again(&mut self) {
+        for member in 0..self.cluster.members.len() {
+            self.cluster.spawn_again(member);
+        }
+        for server in &self.cluster.members {
+            assert!(
+                server.becomes_ready(),
+                "{}",
+                server.stderr.so_far().concat()
+            );
+        }
+        self.lead();
+    }
+
+    fn settle(&mut self) {
+        thread::sleep(RECONFIGURATION_DELAY.saturating_sub(self.started.elapsed()));
+        for server in &self.cluster.members {
+            let mut http = Http::connect(&server.endpoint());
+            loop {
+                let versions = http.ask("GET", "/version", &[], "").body;
+                if versions.matches("\"3.7.0\"").count() == 2 {
+                    break;
+                }
+                assert!(self.started.elapsed() < VERSION_TIMEOUT, "{versions}");
+                thread::sleep(Duration::from_millis(50));
+            }
+        }
+    }
+}
+
+fn setup() -> Setup {
+    Setup {
+        start,
+        requests: rounds("REEVE_DIFFERENTIAL_REQUESTS", 150, 300),
+        restarts: 1,
+        routes: reeve_net::GATEWAY_ROUTES,
+    }
+}
+
+#[test]
+fn keys() {
+    differential::keys::test(&setup());
+}
+
+#[test]
+fn permissions() {
+    differential::permissions::test(&setup());
+}
+
+#[test]
+fn administration() {
+    differential::administration::test(&setup());
+}

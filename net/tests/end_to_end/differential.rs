@@ -1,0 +1,51 @@
+//! Runs the comparisons of [`reeve_testing::differential`] with one member on each side.
+
+use std::path::PathBuf;
+
+use reeve_testing::differential::{self, Members, Setup};
+use reeve_testing::rounds;
+use reeve_testing::server::{Launch, Server};
+
+struct SingleMember([Server; 1]);
+
+impl Members for SingleMember {
+    fn servers(&mut self) -> &mut [Server] {
+        &mut self.0
+    }
+
+    fn start_again(&mut self) {
+        self.0[0].start_again();
+    }
+}
+
+fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
+    let launch = arguments
+        .iter()
+        .copied()
+        .fold(Launch::program(program), Launch::argument);
+    Box::new(SingleMember([launch.start()]))
+}
+
+fn setup() -> Setup {
+    Setup {
+        start,
+        requests: rounds("REEVE_DIFFERENTIAL_REQUESTS", 1000, 8000),
+        restarts: 4,
+        routes: reeve_net::GATEWAY_ROUTES,
+    }
+}
+
+#[test]
+fn keys() {
+    differential::keys::test(&setup());
+}
+
+#[test]
+fn permissions() {
+    differential::permissions::test(&setup());
+}
+
+#[test]
+fn administration() {
+    differential::administration::test(&setup());
+}
