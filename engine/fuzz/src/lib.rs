@@ -1,23 +1,17 @@
-//! A small mutation fuzzer for parsers of foreign bytes, for stable Rust. Other crates include it:
+//! A small mutation fuzzer for parsers of untrusted input. It works on stable Rust.
 //!
-//! ```text
-//! #[path = "../../engine/tests/fuzz/mod.rs"]
-//! mod fuzz;
-//! ```
-//!
-//! It runs for `REEVE_FUZZ_SECONDS` (one second if unset), from a seed that is `REEVE_FUZZ_SEED`, `REEVE_SEED` or
-//! the time; when the target panics, the seed and the input are printed, and the input runs again with
-//! `REEVE_FUZZ_INPUT=<hexadecimal>`.
+//! It runs for `REEVE_FUZZ_SECONDS` (default: 1). The seed is `REEVE_FUZZ_SEED`, `REEVE_SEED` or the current time. If the target
+//! panics, the seed and the input are printed. Set `REEVE_FUZZ_INPUT=<hexadecimal>` to rerun that input.
 
 use std::env;
 use std::panic::{self, AssertUnwindSafe};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Inputs kept to be mutated further.
+/// The maximum number of inputs kept for further mutation.
 const CORPUS: usize = 512;
 
-/// Runs `target` on mutations of `seeds`. The target returns a number that says what kind of input it
-/// was (how far the parser came, which error it gave): inputs of a new kind become seeds themselves.
+/// Runs `target` on mutations of `seeds`. The target returns a number that classifies the input, such as how far the parser got or
+/// which error it returned. The first input of each class is added to the corpus.
 ///
 /// # Panics
 /// If the target panics.
@@ -73,13 +67,13 @@ pub fn run(name: &str, seeds: &[Vec<u8>], mut target: impl FnMut(&[u8]) -> u64) 
     );
 }
 
-/// Makes new inputs of old ones.
+/// Derives new inputs from the corpus.
 struct Mutator {
     state: u64,
 }
 
 impl Mutator {
-    /// A mutator whose choices follow from the seed.
+    /// Creates a deterministic mutator.
     fn new(seed: u64) -> Self {
         Self { state: seed }
     }
@@ -93,7 +87,7 @@ impl Mutator {
         ((z ^ (z >> 31)) % limit.max(1) as u64) as usize
     }
 
-    /// One of the corpus with one to eight changes.
+    /// Applies one to eight mutations to a random input from the corpus.
     fn mutate(&mut self, corpus: &[Vec<u8>]) -> Vec<u8> {
         let mut input = corpus[self.below(corpus.len())].clone();
         for _ in 0..=self.below(8) {

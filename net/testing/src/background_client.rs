@@ -1,4 +1,4 @@
-//! A client that behaves: it puts and gets all the time while something else goes on, and measures what it notices of that.
+//! A well-behaved client that puts and gets in the background, to measure how a test's load affects other clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,60 +8,60 @@ use std::time::{Duration, Instant};
 use super::grpc::Client;
 use super::run;
 
-/// How long one call may take before the server counts as not serving.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time limit for one put and get.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the client saw.
+/// The number of put-and-get rounds, and the latency of the slowest.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
+pub struct ClientStats {
     pub calls: u64,
     pub slowest: Duration,
 }
 
-/// The client at work.
-pub struct Honest {
+/// A handle to the client's thread.
+pub struct BackgroundClient {
     stop: Arc<AtomicBool>,
-    work: JoinHandle<Seen>,
+    work: JoinHandle<ClientStats>,
 }
 
-impl Honest {
-    /// Starts to put and get one key, over a connection of its own.
-    pub fn start(endpoint: String) -> Honest {
+impl BackgroundClient {
+    /// Starts putting and getting one key on a new connection.
+    pub fn start(endpoint: String) -> BackgroundClient {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let work = thread::spawn(move || run(work(&endpoint, &stopped)));
-        Honest { stop, work }
+        BackgroundClient { stop, work }
     }
 
-    /// Ends the work after one more call; a call that failed or took too long panics.
-    pub fn finish(self) -> Seen {
+    /// Stops after the current round. Panics if a request failed or timed out.
+    pub fn finish(self) -> ClientStats {
         self.stop.store(true, Ordering::Relaxed);
-        self.work.join().expect("the honest client is served")
+        self.work.join().expect("the background client is served")
     }
 }
 
-async fn work(endpoint: &str, stop: &AtomicBool) -> Seen {
+async fn work(endpoint: &str, stop: &AtomicBool) -> ClientStats {
     let mut client = Client::connect(endpoint).await;
-    let mut seen = Seen::default();
+    let mut stats = ClientStats::default();
     loop {
-        let value = seen.calls.to_string();
+        let value = stats.calls.to_string();
         let start = Instant::now();
         let round = async {
             let revision = client
                 .put(b"honest", value.as_bytes())
                 .await
                 .expect("a put");
-            let answer = client.get(b"honest").await.expect("a get");
-            assert_eq!(answer.kvs[0].value, value.as_bytes());
-            assert_eq!(answer.kvs[0].mod_revision, revision);
+            let response = client.get(b"honest").await.expect("a get");
+            assert_eq!(response.kvs[0].value, value.as_bytes());
+            assert_eq!(response.kvs[0].mod_revision, revision);
         };
-        tokio::time::timeout(PATIENCE, round)
+        tokio::time::timeout(REQUEST_TIMEOUT, round)
             .await
-            .unwrap_or_else(|_| panic!("timed out: no answer in {PATIENCE:?}"));
-        seen.slowest = seen.slowest.max(start.elapsed());
-        seen.calls += 1;
+            .unwrap_or_else(|_| panic!("timed out: no answer in {REQUEST_TIMEOUT:?}"));
+        stats.slowest = stats.slowest.max(start.elapsed());
+        stats.calls += 1;
         if stop.load(Ordering::Relaxed) {
-            return seen;
+            return stats;
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }

@@ -1,4 +1,4 @@
-//! Authorities and certificates for tests; also for those of the running server.
+//! Generates CAs, certificates and CRLs for tests.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
@@ -8,28 +8,28 @@ use rcgen::{
 use std::path::{Path, PathBuf};
 use time::{Duration, OffsetDateTime};
 
-/// Somebody who vouches for certificates.
+/// A certificate authority (CA).
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     key_pem: String,
-    /// Its own certificate.
+    /// The CA's own certificate.
     pub pem: String,
 }
 
-/// What a certificate says.
+/// The contents of a certificate to be issued.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The common name.
     pub name: &'a str,
-    /// Another common name that stands before it.
+    /// An additional common name that precedes `name`.
     pub earlier_name: Option<&'a str>,
-    /// The addresses and host names that it is valid for.
+    /// The subject alternative names: IP addresses and host names.
     pub hosts: &'a [&'a str],
-    /// Its number.
+    /// The serial number.
     pub serial: u64,
-    /// Days until it is not valid any more, from now; negative for one that has expired.
+    /// Days from now until the certificate expires. Negative for an expired one.
     pub days: i64,
-    /// Whether it is good for dialling, too, and not for a server alone.
+    /// Whether the certificate is valid for client authentication as well as server authentication.
     pub dials: bool,
 }
 
@@ -67,7 +67,7 @@ impl Authority {
         }
     }
 
-    /// The holder of a certificate with this name, who signs others with its key, whether he may or not.
+    /// Uses an existing certificate and key as an issuer, whether or not the certificate is a CA.
     pub fn of_holder(name: &str, files: &Files) -> Authority {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = common_name(name);
@@ -80,14 +80,14 @@ impl Authority {
         }
     }
 
-    /// Writes the authority's own certificate.
+    /// Writes the CA's certificate.
     pub fn write(&self, folder: &Path) -> PathBuf {
         let path = folder.join("ca.pem");
         std::fs::write(&path, &self.pem).unwrap();
         path
     }
 
-    /// Its own certificate, with its key, for somebody who has no other. It is valid for the loopback address.
+    /// Writes the CA's own certificate and key, for use as a leaf. The certificate is valid for the loopback address.
     pub fn itself(&self, folder: &Path) -> Files {
         let files = Files {
             certificate: self.write(folder),
@@ -97,7 +97,7 @@ impl Authority {
         files
     }
 
-    /// Vouches for a new certificate, in files with this name.
+    /// Issues a certificate and writes it and its key to files named after `file`.
     pub fn certify(&self, folder: &Path, file: &str, subject: Subject<'_>) -> Files {
         let hosts: Vec<String> = subject
             .hosts
@@ -108,7 +108,7 @@ impl Authority {
         parameters.distinguished_name = common_name(subject.name);
         if let Some(earlier) = subject.earlier_name {
             let mut both = common_name(earlier);
-            // Each type has one place; so the other takes its number.
+            // rcgen keeps one value per attribute type, so the second common name is added by its OID.
             let number = DnType::CustomDnType(vec![2, 5, 4, 3]);
             both.push(number, subject.name);
             parameters.distinguished_name = both;
@@ -133,7 +133,7 @@ impl Authority {
         files
     }
 
-    /// Takes back its word for certificates by their numbers.
+    /// Writes a CRL that revokes these serial numbers.
     pub fn revoke(&self, folder: &Path, serials: &[u64]) -> PathBuf {
         let now = OffsetDateTime::now_utc();
         let revoked = |serial: &u64| RevokedCertParams {

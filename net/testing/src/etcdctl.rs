@@ -6,12 +6,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long one command may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for one command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a command printed and how it ended.
+/// The output and exit code of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct CommandOutput {
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
     pub code: Option<i32>,
@@ -40,21 +40,21 @@ impl Etcdctl {
         command
     }
 
-    /// Runs a command to its end, with `input` on its standard input.
-    pub fn run(&self, arguments: &[String], input: &str) -> Answer {
+    /// Runs a command to completion, with `input` on its standard input.
+    pub fn run(&self, arguments: &[String], input: &str) -> CommandOutput {
         let mut child = self.command(arguments).spawn().expect("etcdctl starts");
         feed(&mut child, input);
         let stdout = reader(child.stdout.take());
         let stderr = reader(child.stderr.take());
-        let status = wait(&mut child, PATIENCE);
-        Answer {
+        let status = wait(&mut child, COMMAND_TIMEOUT);
+        CommandOutput {
             stdout: stdout.join().expect("stdout is read"),
             stderr: stderr.join().expect("stderr is read"),
             code: status.and_then(|status| status.code()),
         }
     }
 
-    /// Starts a command that goes on until it is stopped.
+    /// Starts a command in the background.
     pub fn start(&self, arguments: &[String]) -> Background {
         let mut child = self.command(arguments).spawn().expect("etcdctl starts");
         let stdout = super::server::Log::read(child.stdout.take().expect("a pipe"));
@@ -67,7 +67,7 @@ impl Etcdctl {
     }
 }
 
-/// A command that runs beside others.
+/// A command that runs in the background.
 pub struct Background {
     child: Child,
     stdout: super::server::Log,
@@ -82,27 +82,27 @@ impl Background {
         let _ = stdin.flush();
     }
 
-    /// Waits until `lines` lines were printed or `patience` is over; whether they were.
-    pub fn await_lines(&self, lines: usize, patience: Duration) -> bool {
-        self.stdout.wait(patience, |have| have.len() >= lines)
+    /// Waits until the command has printed `lines` lines. Returns `false` on timeout.
+    pub fn await_lines(&self, lines: usize, timeout: Duration) -> bool {
+        self.stdout.wait(timeout, |have| have.len() >= lines)
     }
 
-    /// Waits for the command to end by itself, else ends it; what it printed.
-    pub fn finish(mut self, patience: Duration) -> Answer {
+    /// Waits for the command to exit, kills it on timeout, and returns its output.
+    pub fn finish(mut self, timeout: Duration) -> CommandOutput {
         drop(self.child.stdin.take());
-        let status = wait(&mut self.child, patience);
-        self.answer(status)
+        let status = wait(&mut self.child, timeout);
+        self.output(status)
     }
 
-    /// Ends the command now; what it printed. The exit code is then not the command's own and is left out.
-    pub fn stop(mut self) -> Answer {
+    /// Kills the command and returns its output, without an exit code.
+    pub fn stop(mut self) -> CommandOutput {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        self.answer(None)
+        self.output(None)
     }
 
-    fn answer(self, status: Option<ExitStatus>) -> Answer {
-        Answer {
+    fn output(self, status: Option<ExitStatus>) -> CommandOutput {
+        CommandOutput {
             stdout: self.stdout.finished().into_bytes(),
             stderr: self.stderr.finished().into_bytes(),
             code: status.and_then(|status| status.code()),
@@ -112,7 +112,7 @@ impl Background {
 
 fn feed(child: &mut Child, input: &str) {
     let mut stdin = child.stdin.take().expect("a pipe");
-    // The command may end without reading.
+    // The command may exit without reading its input.
     let _ = stdin.write_all(input.as_bytes());
 }
 
@@ -125,9 +125,9 @@ fn reader(from: Option<impl std::io::Read + Send + 'static>) -> thread::JoinHand
     })
 }
 
-/// Waits for the end; after `patience` the process is killed and none is returned.
-pub fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + patience;
+/// Waits for the process to exit. On timeout, kills it and returns `None`.
+pub fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
+    let end = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait().expect("the process is a child") {
             return Some(status);

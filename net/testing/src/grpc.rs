@@ -1,4 +1,4 @@
-//! A gRPC client that sends and receives bytes as they are, so that nothing a server says is lost to a library.
+//! A gRPC client that exposes the raw message bytes, so that tests see fields that a generated client would drop.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use tonic::{Request, Status, Streaming};
 #[derive(Clone)]
 pub struct Client {
     grpc: tonic::client::Grpc<Channel>,
-    wants_leader: bool,
-    /// What goes with each call besides.
+    requires_leader: bool,
+    /// Extra metadata for every request.
     metadata: Vec<(&'static str, String)>,
 }
 
@@ -27,29 +27,29 @@ impl Client {
         connected.expect("the server accepts connections")
     }
 
-    /// Connects to `127.0.0.1:port`, if the server accepts that within `patience`.
+    /// Connects to `127.0.0.1:port`, with a timeout.
     pub async fn try_connect(
         endpoint: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Client, tonic::transport::Error> {
         let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
-            .connect_timeout(patience)
+            .connect_timeout(timeout)
             .connect()
             .await?;
         Ok(Client {
             grpc: tonic::client::Grpc::new(channel).max_decoding_message_size(i32::MAX as usize),
-            wants_leader: false,
+            requires_leader: false,
             metadata: Vec::new(),
         })
     }
 
-    /// The same connection; its calls ask to be told if there is no leader.
-    pub fn wanting_leader(mut self) -> Client {
-        self.wants_leader = true;
+    /// Sets `hasleader` on all requests, so that they fail if the member has no leader.
+    pub fn require_leader(mut self) -> Client {
+        self.requires_leader = true;
         self
     }
 
-    /// The same connection; its calls carry this header, too.
+    /// Adds a metadata entry to all requests.
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Client {
         self.metadata.push((name, value.into()));
         self
@@ -57,7 +57,7 @@ impl Client {
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        if self.wants_leader {
+        if self.requires_leader {
             let value = tonic::metadata::MetadataValue::from_static("true");
             request.metadata_mut().insert("hasleader", value);
         }
@@ -75,7 +75,7 @@ impl Client {
             .map_err(|error| Status::unavailable(format!("not connected: {error}")))
     }
 
-    /// A unary call with bytes.
+    /// Sends a unary request as raw bytes.
     pub async fn call_raw(&mut self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         self.ready().await?;
         let path = PathAndQuery::try_from(path).expect("a path");
@@ -84,18 +84,18 @@ impl Client {
         Ok(response.into_inner())
     }
 
-    /// A unary call with messages. An answer with a field that the messages do not know is a failure.
-    pub async fn call<Answer: Message + Default>(
+    /// Sends a unary request. Panics if the response has unknown fields.
+    pub async fn call<R: Message + Default>(
         &mut self,
         path: &str,
         request: &impl Message,
-    ) -> Result<Answer, Status> {
+    ) -> Result<R, Status> {
         let request = Bytes::from(request.encode_to_vec());
         let bytes = self.call_raw(path, request).await?;
         Ok(decode(path, bytes))
     }
 
-    /// Writes one pair; the revision of the write.
+    /// Puts a key and returns the revision of the write.
     pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<i64, Status> {
         let request = PutRequest {
             key: Bytes::copy_from_slice(key),
@@ -115,7 +115,7 @@ impl Client {
         self.call(kv_methods::RANGE, &request).await
     }
 
-    /// How many keys there are from `key` on and before `end`; among all of them with a zero byte for both.
+    /// Counts the keys in `key..end`. A zero byte for both bounds counts all keys.
     pub async fn count(&mut self, key: &[u8], end: &[u8]) -> Result<i64, Status> {
         let request = RangeRequest {
             key: Bytes::copy_from_slice(key),
@@ -127,7 +127,7 @@ impl Client {
         Ok(answer.count)
     }
 
-    /// A call with streams in both directions.
+    /// Opens a bidirectional stream.
     pub async fn stream_raw(
         &mut self,
         path: &str,
@@ -141,9 +141,9 @@ impl Client {
     }
 }
 
-/// Decodes an answer and checks that no field of it was unknown: a message that is encoded again has the same length.
-pub fn decode<Answer: Message + Default>(path: &str, bytes: Bytes) -> Answer {
-    let answer = Answer::decode(bytes.clone())
+/// Decodes a response. Detects unknown fields by checking that it encodes to the same length again.
+pub fn decode<R: Message + Default>(path: &str, bytes: Bytes) -> R {
+    let answer = R::decode(bytes.clone())
         .unwrap_or_else(|error| panic!("{path} answers what is no message: {error}: {bytes:?}"));
     assert_eq!(
         answer.encoded_len(),

@@ -1,19 +1,19 @@
-//! The simplest client of HTTP/1.1, so that tests see every byte.
+//! A minimal HTTP/1.1 client that lets tests see every byte.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// An answer.
+/// A parsed response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
-    /// The lines of the header behind the first.
+    /// The header lines, without the status line.
     pub headers: Vec<String>,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut pairs = self.headers.iter().filter_map(|line| line.split_once(": "));
@@ -25,28 +25,34 @@ impl Answer {
 /// One connection.
 pub struct Http {
     socket: TcpStream,
-    /// What has come and is not read.
+    /// Bytes that have been received but not consumed.
     buffer: Vec<u8>,
 }
 
 impl Http {
     pub fn connect(endpoint: &str) -> Http {
         let socket = TcpStream::connect(endpoint).expect("the server listens");
-        let patience = Some(Duration::from_secs(20));
-        socket.set_read_timeout(patience).expect("a timeout");
+        let timeout = Some(Duration::from_secs(20));
+        socket.set_read_timeout(timeout).expect("a timeout");
         Http {
             socket,
             buffer: Vec::new(),
         }
     }
 
-    /// Sends bytes as they are; whether the server still takes them.
+    /// Sends raw bytes. Returns `false` if the write fails.
     pub fn send(&mut self, bytes: &[u8]) -> bool {
         self.socket.write_all(bytes).is_ok()
     }
 
-    /// Sends a request with a whole body.
-    pub fn ask(&mut self, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
+    /// Sends a request and reads its response.
+    pub fn request(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &[&str],
+        body: &str,
+    ) -> HttpResponse {
         let mut head = format!(
             "{method} {path} HTTP/1.1\r\nContent-Length: {}\r\n",
             body.len()
@@ -58,11 +64,11 @@ impl Http {
             .iter()
             .for_each(|line| head += &format!("{line}\r\n"));
         self.send(format!("{head}\r\n{body}").as_bytes());
-        self.answer(method)
+        self.response(method)
     }
 
-    /// The next answer.
-    pub fn answer(&mut self, method: &str) -> Answer {
+    /// Reads the next response.
+    pub fn response(&mut self, method: &str) -> HttpResponse {
         let mut answer = self.head();
         let length = answer.header("content-length").map(str::to_owned);
         let bytes = if method == "HEAD" || matches!(answer.status, 101 | 204) {
@@ -80,12 +86,12 @@ impl Http {
         answer
     }
 
-    /// The header of the next answer.
-    pub fn head(&mut self) -> Answer {
+    /// Reads the status line and headers of the next response.
+    pub fn head(&mut self) -> HttpResponse {
         let first = self.line();
-        let status = first.split(' ').nth(1).and_then(|it| it.parse().ok());
+        let status = first.split(' ').nth(1).and_then(|code| code.parse().ok());
         let lines = std::iter::from_fn(|| Some(self.line()).filter(|line| !line.is_empty()));
-        Answer {
+        HttpResponse {
             status: status.unwrap_or_else(|| panic!("no status in {first:?}")),
             headers: lines.collect(),
             body: String::new(),
@@ -103,7 +109,7 @@ impl Http {
         (length > 0).then_some(chunk)
     }
 
-    /// The next line without its end.
+    /// Reads the next line, without its terminator.
     pub fn line(&mut self) -> String {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -118,7 +124,7 @@ impl Http {
         }
     }
 
-    /// So many bytes.
+    /// Reads exactly `length` bytes.
     pub fn take(&mut self, length: usize) -> Vec<u8> {
         while self.buffer.len() < length {
             assert!(self.more(), "the connection ended");
@@ -127,7 +133,7 @@ impl Http {
         std::mem::replace(&mut self.buffer, rest)
     }
 
-    /// Reads more; false at the end.
+    /// Reads more bytes into the buffer. Returns `false` at end of stream.
     pub fn more(&mut self) -> bool {
         let mut piece = [0; 65_536];
         let count = self.socket.read(&mut piece).expect("an answer in time");

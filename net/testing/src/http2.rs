@@ -1,10 +1,10 @@
-//! HTTP/2 frames by hand, right and wrong ones, over a plain connection.
+//! Hand-built HTTP/2 frames, valid and invalid, over a plaintext connection.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// What every connection starts with (RFC 9113, section 3.4).
+/// The connection preface (RFC 9113, section 3.4).
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Frame types and flags (RFC 9113, section 6).
@@ -20,7 +20,7 @@ pub const END_STREAM: u8 = 1;
 pub const END_HEADERS: u8 = 4;
 pub const PADDED: u8 = 8;
 
-/// One frame.
+/// Encodes a frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
     let mut out = Vec::with_capacity(payload.len() + 9);
@@ -31,7 +31,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A header block with literal fields that enter no table (RFC 7541, section 6.2.2).
+/// Encodes a header block of literal fields without indexing (RFC 7541, section 6.2.2).
 pub fn header_block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in fields {
@@ -71,7 +71,7 @@ pub fn call_headers(path: &str) -> Vec<u8> {
     ])
 }
 
-/// A gRPC message with its prefix.
+/// A gRPC message with its length prefix.
 pub fn message(bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![0];
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
@@ -79,12 +79,12 @@ pub fn message(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A connection without a library.
+/// A raw TCP connection to the client port.
 pub struct Connection {
     stream: TcpStream,
 }
 
-/// How a connection was left.
+/// The state of a connection after [`Connection::drain`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// The server has closed it.
@@ -98,12 +98,12 @@ impl Connection {
     pub fn bare(endpoint: &str) -> Connection {
         let stream = TcpStream::connect(endpoint).expect("the server accepts connections");
         stream.set_nodelay(true).expect("a socket option");
-        let patience = Some(Duration::from_secs(10));
-        stream.set_write_timeout(patience).expect("a socket option");
+        let timeout = Some(Duration::from_secs(10));
+        stream.set_write_timeout(timeout).expect("a socket option");
         Connection { stream }
     }
 
-    /// Connects and greets as a client should.
+    /// Connects and sends the preface and an empty SETTINGS frame.
     pub fn open(endpoint: &str) -> Connection {
         let mut connection = Connection::bare(endpoint);
         connection.send(PREFACE);
@@ -111,16 +111,16 @@ impl Connection {
         connection
     }
 
-    /// Sends bytes; whether the server still takes them.
+    /// Sends raw bytes. Returns `false` if the write fails.
     pub fn send(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).is_ok()
     }
 
-    /// The kind and the payload of the next frame, which must come within `patience`.
-    pub fn frame(&mut self, patience: Duration) -> (u8, Vec<u8>) {
-        let patience = Some(patience);
+    /// Reads the next frame and returns its type and payload. Panics on timeout.
+    pub fn frame(&mut self, timeout: Duration) -> (u8, Vec<u8>) {
+        let timeout = Some(timeout);
         self.stream
-            .set_read_timeout(patience)
+            .set_read_timeout(timeout)
             .expect("a socket option");
         let mut head = [0; 9];
         self.stream.read_exact(&mut head).expect("a frame");
@@ -130,9 +130,9 @@ impl Connection {
         (head[3], payload)
     }
 
-    /// Reads and drops what the server sends for at most `patience`, until it closes the connection.
-    pub fn drain(&mut self, patience: Duration) -> End {
-        let end = Instant::now() + patience;
+    /// Discards incoming bytes until the server closes the connection or the timeout expires.
+    pub fn drain(&mut self, timeout: Duration) -> End {
+        let end = Instant::now() + timeout;
         let mut buffer = vec![0; 65536];
         loop {
             let left = end.saturating_duration_since(Instant::now());

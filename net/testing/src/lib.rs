@@ -1,4 +1,6 @@
-//! What the tests of the running server share: programs, processes, clients and random numbers.
+//! Support for tests that run servers: processes, clients, certificates, and comparisons with etcd.
+//!
+//! The test targets in `net/tests` share this crate. It does not depend on `reeve-net`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -28,12 +30,12 @@ pub mod watch;
 
 use std::io::Write as _;
 
-/// Writes a line that the test runner does not swallow when the test passes: what was skipped, and which seed ran.
+/// Prints a line that bypasses libtest's output capture, such as a skipped test or a seed.
 pub fn notice(text: &str) {
     let _ = std::io::stderr().write_all(format!("note: {text}\n").as_bytes());
 }
 
-/// A number that an environment variable may set, for example the rounds of a test.
+/// Reads a number from an environment variable, with a default.
 pub fn setting(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text
@@ -43,14 +45,14 @@ pub fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
-/// How often something is done that rarely finds anything: `few` times while somebody waits for the tests, `many` times where
-/// `REEVE_THOROUGH` is set, as in CI, or as often as the variable `name` says.
+/// The iteration count of a randomized test: the variable `name` if it is set, `many` if `REEVE_THOROUGH` is set (as in CI), and
+/// otherwise `few`.
 pub fn rounds(name: &str, few: u64, many: u64) -> u64 {
     let thorough = std::env::var_os("REEVE_THOROUGH").is_some();
     setting(name, if thorough { many } else { few })
 }
 
-/// Runs clients on this thread.
+/// Runs a future on a single-threaded tokio runtime.
 pub fn run<T>(clients: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

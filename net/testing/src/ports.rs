@@ -3,15 +3,15 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Below the ports that the kernel gives to outgoing connections, so that no client takes one in between.
+/// The range is below the ephemeral ports, so no outgoing connection can take a port before the server binds it.
 const FIRST: u32 = 12_000;
 const COUNT: u32 = 18_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A port on 127.0.0.1 that nothing listens on and that this process has not given out lately.
+/// Returns a free port on 127.0.0.1 that this process has not handed out recently.
 pub fn free() -> u16 {
-    // Test processes that run at once start at different places.
+    // Concurrent test processes start at different offsets.
     let start = std::process::id().wrapping_mul(97);
     for _ in 0..COUNT {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);

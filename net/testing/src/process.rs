@@ -1,4 +1,4 @@
-//! What the kernel says about a process and a disk.
+//! Process and disk statistics from the kernel, signals and resource limits.
 
 use std::collections::HashSet;
 use std::fs;
@@ -6,12 +6,12 @@ use std::path::Path;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Resident memory in bytes now, without that of mapped files, which the kernel takes back when it needs it.
+/// Current anonymous resident memory in bytes. Mapped files are excluded because the kernel can reclaim them.
 pub fn resident_bytes(pid: u32) -> u64 {
     status_kilobytes(pid, "RssAnon:") * 1024
 }
 
-/// The highest resident memory in bytes since the start, mapped files included.
+/// Peak resident memory in bytes, including mapped files.
 pub fn peak_resident_bytes(pid: u32) -> u64 {
     status_kilobytes(pid, "VmHWM:") * 1024
 }
@@ -26,13 +26,13 @@ fn status_kilobytes(pid: u32, field: &str) -> u64 {
     number.parse().expect("a number")
 }
 
-/// Sends a signal; the process may have ended already.
+/// Sends a signal. The process may already have exited.
 pub fn signal(pid: u32, signal: Signal) {
     let pid = Pid::from_raw(pid as i32).expect("a process id");
     let _ = kill_process(pid, signal);
 }
 
-/// Completed flush requests of the block device that holds `path`, or none if it lies on no block device.
+/// The number of flush requests completed by the block device that holds `path`, or `None` if there is no such device.
 pub fn completed_flushes(path: &Path) -> Option<u64> {
     let device = rustix::fs::stat(path).expect("the path exists").st_dev;
     let numbers = format!(
@@ -50,7 +50,7 @@ pub fn completed_flushes(path: &Path) -> Option<u64> {
     statistics.split_whitespace().nth(15)?.parse().ok()
 }
 
-/// Raises this process's limit of open files to what the system allows; the limit that holds then.
+/// Raises this process's open file limit to the hard limit, and returns the new limit.
 pub fn allow_many_files() -> u64 {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -59,7 +59,7 @@ pub fn allow_many_files() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Lets another process open so many more files.
+/// Lowers the open file limit of process `pid`, so that it can open only `more` additional files.
 pub fn limit_files(pid: u32, more: u64) {
     use rustix::process::{Resource, Rlimit, prlimit};
     let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("its open files");
@@ -67,7 +67,7 @@ pub fn limit_files(pid: u32, more: u64) {
     let open: HashSet<u64> = numbers
         .filter_map(|name| name.to_str()?.parse().ok())
         .collect();
-    // The process may have inherited a file with a high number, with free ones below.
+    // The limit applies to descriptor numbers. The process may have inherited a high one, with free numbers below it.
     let free = |number: &u64| !open.contains(number);
     let limit = (0..).filter(free).nth(more as usize);
     let limit = Rlimit {

@@ -1,4 +1,4 @@
-//! Where the programs are: the server under test and the oracle.
+//! Locates the server under test and the oracle, which is the etcd build that tests compare with.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 
 use super::{notice, target};
 
-/// The server under test: `REEVE_BIN`, or the `reeve` that cargo built for this test. Pointing `REEVE_BIN` at etcd
-/// itself tests the tests.
+/// The server under test: `REEVE_BIN`, or the `reeve` that Cargo built with this test. Setting `REEVE_BIN` to etcd validates the
+/// tests themselves.
 pub fn under_test() -> PathBuf {
     if let Ok(path) = std::env::var("REEVE_BIN") {
         return PathBuf::from(path);
@@ -15,12 +15,12 @@ pub fn under_test() -> PathBuf {
     target::profile_dir().join("reeve")
 }
 
-/// How servers under test wait for sockets and disk, the value of `--io`, if `REEVE_IO` says it.
-pub fn way() -> Option<String> {
+/// The value of `--io` for servers under test, if `REEVE_IO` sets one.
+pub fn io_backend() -> Option<String> {
     std::env::var("REEVE_IO").ok()
 }
 
-/// Whether the server under test is Reeve and not etcd, by its own word: etcd has no line about Reeve in `--version`.
+/// Whether the server under test is Reeve rather than etcd, according to its `--version` output.
 pub fn under_test_is_reeve() -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
     *ANSWER.get_or_init(|| {
@@ -34,7 +34,7 @@ pub fn under_test_is_reeve() -> bool {
     })
 }
 
-/// For tests of what only Reeve promises: says that it is skipped when something else is under test.
+/// Guards tests of Reeve-specific behavior. Prints a skip notice and returns `false` for any other server.
 pub fn only_for_reeve(test: &str) -> bool {
     let reeve = under_test_is_reeve();
     if !reeve {
@@ -45,8 +45,9 @@ pub fn only_for_reeve(test: &str) -> bool {
     reeve
 }
 
-/// A program of this repository that was built with these tests, if it was. Where nothing may be skipped it has to be there.
-pub fn beside_the_tests(name: &str) -> Option<PathBuf> {
+/// Finds a program of this workspace in `target/debug`. A missing program skips the test, or fails it if `REEVE_REQUIRE_ORACLE` is
+/// set.
+pub fn built_program(name: &str) -> Option<PathBuf> {
     let program = target::subdirectory("debug").join(name);
     if program.is_file() {
         return Some(program);
@@ -57,14 +58,13 @@ pub fn beside_the_tests(name: &str) -> Option<PathBuf> {
     None
 }
 
-/// The folder with etcd, etcdctl and the other programs that `perf/etcd/build` makes.
+/// The directory with etcd, etcdctl and the other programs that `perf/etcd/build` builds.
 pub struct Oracle {
     folder: PathBuf,
 }
 
 impl Oracle {
-    /// Finds the oracle; without it the test is skipped, which is printed. With `REEVE_REQUIRE_ORACLE=1` that is a
-    /// failure instead.
+    /// Finds the oracle. If it is missing, prints a skip notice, or panics if `REEVE_REQUIRE_ORACLE` is set.
     pub fn find(test: &str) -> Option<Oracle> {
         let folder = match std::env::var("REEVE_ORACLE") {
             Ok(path) => PathBuf::from(path),
@@ -88,12 +88,12 @@ impl Oracle {
         self.folder.join("etcdctl")
     }
 
-    /// The tool for the files of etcd.
+    /// The path of etcdutl.
     pub fn etcdutl(&self) -> PathBuf {
         self.folder.join("etcdutl")
     }
 
-    /// The program that checks servers by the rules of HTTP/2, if this oracle was built with it.
+    /// The path of h2spec, the HTTP/2 conformance tester, if it was built.
     pub fn h2spec(&self) -> Option<PathBuf> {
         let program = self.folder.join("h2spec");
         if program.is_file() {

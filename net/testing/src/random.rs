@@ -1,9 +1,9 @@
-//! Random numbers from one seed, the same on every machine and in every version.
+//! Seeded random numbers that are the same on every machine and in every version.
 
 use super::{notice, target};
 use reeve_random::SplitMix64;
 
-/// A generator; two with one seed give the same numbers.
+/// A deterministic random number generator.
 pub struct Random(SplitMix64);
 
 impl Random {
@@ -11,7 +11,7 @@ impl Random {
         Random(SplitMix64::new(seed))
     }
 
-    /// Takes the seed from `REEVE_SEED`, or from the clock, and prints the line that repeats the run.
+    /// Takes the seed from `REEVE_SEED` or the clock, and prints the command that reproduces the run.
     pub fn announced(test: &str) -> Random {
         let seed = match std::env::var("REEVE_SEED") {
             Ok(text) => text.parse().expect("REEVE_SEED is a number"),
@@ -37,12 +37,12 @@ impl Random {
         self.next() % end
     }
 
-    /// A number from `low` to `high`, both included.
+    /// A number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         low + self.below((high - low + 1) as u64) as i64
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns `true` with a probability of `percent` percent.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -61,7 +61,7 @@ impl Random {
     }
 }
 
-/// A value that takes its full length in the server's files, the same for the same length.
+/// A value that does not compress. The same length always gives the same value.
 pub fn incompressible(length: usize) -> Vec<u8> {
     Random::new(length as u64).bytes(length)
 }

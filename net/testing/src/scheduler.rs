@@ -1,6 +1,8 @@
-//! Which tests may run beside each other. Most of them wait most of the time, so there are more threads for tests than processors
-//! (`.cargo/config.toml`); another one begins as soon as the processors have time for it, and not before: servers that get none
-//! would lose their leaders. Tests that measure time, memory or the disk run alone.
+//! Limits how many tests run concurrently.
+//!
+//! Most tests spend their time waiting, so there are more test threads than CPUs (`.cargo/config.toml`). A test starts only when
+//! the CPUs have idle time, because starved servers would lose their leaders. Tests that measure time, memory or disk I/O run
+//! alone.
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,28 +12,30 @@ use std::time::Duration;
 
 use rustix::process::getpriority_process;
 
-/// So many run beside each other in any case.
-const FEW: usize = 2;
-/// With this part of their time to spare, in percent, the processors take one more.
-const SPARE: u64 = 20;
-/// How long they are looked at: long enough for the servers of the test before to have begun their work.
-const LOOK: Duration = Duration::from_millis(200);
+/// This many tests may always run concurrently.
+const MIN_CONCURRENCY: usize = 2;
+/// Another test may start if the CPUs are at least this idle.
+const MIN_IDLE_PERCENT: u64 = 20;
+/// Long enough for the previous test's servers to have started working.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
-static TURN: RwLock<()> = RwLock::new(());
+static EXCLUSIVE: RwLock<()> = RwLock::new(());
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
-/// Held by the one that waits to be the next.
+/// Held by the test that is next in line.
 static NEXT: Mutex<()> = Mutex::new(());
 
-/// Held by a test that does not mind others beside it.
-pub struct Shared(RwLockReadGuard<'static, ()>);
+/// A permit to run concurrently with other tests.
+pub struct Shared {
+    _guard: RwLockReadGuard<'static, ()>,
+}
 
-/// Waits until there is room for one more test.
+/// Waits until there is capacity for another test.
 pub fn shared() -> Shared {
-    let turn = TURN.read().unwrap_or_else(PoisonError::into_inner);
+    let guard = EXCLUSIVE.read().unwrap_or_else(PoisonError::into_inner);
     let _next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
-    while RUNNING.load(Ordering::Relaxed) >= FEW && !processors_have_time() {}
+    while RUNNING.load(Ordering::Relaxed) >= MIN_CONCURRENCY && !has_idle_cpu() {}
     RUNNING.fetch_add(1, Ordering::Relaxed);
-    Shared(turn)
+    Shared { _guard: guard }
 }
 
 impl Drop for Shared {
@@ -40,31 +44,31 @@ impl Drop for Shared {
     }
 }
 
-/// Held by a test that needs the machine for itself.
+/// Waits for exclusive use of the machine.
 pub fn alone() -> RwLockWriteGuard<'static, ()> {
-    TURN.write().unwrap_or_else(PoisonError::into_inner)
+    EXCLUSIVE.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Looks at them for a moment. Where nothing is told of them they have.
-fn processors_have_time() -> bool {
+/// Samples CPU usage. Returns `true` if no statistics are available.
+fn has_idle_cpu() -> bool {
     let before = ticks();
-    thread::sleep(LOOK);
+    thread::sleep(SAMPLE_INTERVAL);
     let after = ticks();
     let [all, spare] = [0, 1].map(|at| after[at].saturating_sub(before[at]));
-    spare * 100 >= all * SPARE
+    spare * 100 >= all * MIN_IDLE_PERCENT
 }
 
-/// The time of all processors so far, and how much of it was to spare (proc_stat(5)).
+/// The total and the available CPU time since boot, in ticks (proc_stat(5)).
 fn ticks() -> [u64; 2] {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();
     let numbers = line.split_whitespace().skip(1).take(8);
-    let ticks: Vec<u64> = numbers.filter_map(|it| it.parse().ok()).collect();
-    let [_, patient, _, idle, waiting, ..] = ticks[..] else {
+    let ticks: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
+    let [_, nice, _, idle, waiting, ..] = ticks[..] else {
         return [0, 0];
     };
-    // Who has been told to be nice gives way to these tests, unless they have been told so, too.
-    let gives_way = getpriority_process(None).is_ok_and(|own| own <= 0);
-    let yielded = if gives_way { patient } else { 0 };
+    // Niced processes yield to these tests, so their time counts as available, unless the tests are niced too.
+    let has_priority = getpriority_process(None).is_ok_and(|own| own <= 0);
+    let yielded = if has_priority { nice } else { 0 };
     [ticks.iter().sum(), idle + waiting + yielded]
 }

@@ -1,4 +1,4 @@
-//! Starts, watches and ends servers.
+//! Starts, monitors and stops server processes.
 
 use std::io::{BufRead as _, BufReader, Read};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -14,12 +14,12 @@ use tempfile::TempDir;
 use super::etcdctl::wait;
 use super::{ports, process, programs, target};
 
-/// How long a start may take before it counts as failed.
-const START_PATIENCE: Duration = Duration::from_secs(60);
-/// How long a stop may take.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for a server to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a server to exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The lines that a process has printed so far on one of its outputs.
+/// The captured lines of a process's stdout or stderr.
 #[derive(Clone)]
 pub struct Log(Arc<(Mutex<Lines>, Condvar)>);
 
@@ -30,7 +30,7 @@ struct Lines {
 }
 
 impl Log {
-    /// Reads lines in a thread of its own until the output ends.
+    /// Reads lines on a background thread until end of file.
     pub fn read(from: impl Read + Send + 'static) -> Log {
         let log = Log(Arc::default());
         let writer = log.clone();
@@ -53,10 +53,10 @@ impl Log {
         changed.notify_all();
     }
 
-    /// Waits until `done` holds for the lines, the output has ended, or `patience` is over; whether `done` holds.
-    pub fn wait(&self, patience: Duration, done: impl Fn(&[String]) -> bool) -> bool {
+    /// Waits until `done` returns `true` for the lines. Returns `false` on timeout or at end of file.
+    pub fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
         let (lines, changed) = &*self.0;
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         let mut lines = lines.lock().expect("no reader panics");
         loop {
             if done(&lines.text) {
@@ -73,7 +73,7 @@ impl Log {
         }
     }
 
-    /// Everything up to the end of the output, which must be near.
+    /// Waits for end of file, without a timeout, and returns all output.
     pub fn finished(&self) -> String {
         let (lines, changed) = &*self.0;
         let mut lines = lines.lock().expect("no reader panics");
@@ -89,12 +89,12 @@ impl Log {
     }
 }
 
-/// How a server is started.
+/// A builder for a server's command line and environment.
 #[derive(Clone)]
 pub struct Launch {
     program: PathBuf,
     data_dir: PathBuf,
-    /// Removed when the last server in it is gone.
+    /// Removed when the last launch or server that uses it is dropped.
     _temporary: Arc<TempDir>,
     client_port: u16,
     peer_port: u16,
@@ -105,22 +105,22 @@ pub struct Launch {
     memory_megabytes: Option<u64>,
     cgroup: Option<PathBuf>,
     subcommand: Option<&'static str>,
-    /// The value of `--io`; without one, whatever the server chooses.
+    /// The value of `--io`. `None` leaves the choice to the server.
     io: Option<String>,
 }
 
-/// What a server is told of its cluster.
+/// The flags that describe a server's initial cluster.
 #[derive(Clone)]
 pub struct Membership {
     pub name: String,
-    /// The URL under which the others reach this member.
+    /// The advertised peer URL.
     pub peer_url: String,
-    /// The names and peer URLs of all members, as `--initial-cluster` takes them; empty if they are to be found otherwise.
+    /// The value of `--initial-cluster`. Empty if the members use discovery.
     pub initial_cluster: String,
 }
 
 impl Launch {
-    /// The program, with a new data directory and free ports.
+    /// Launches `program` with a new data directory and free ports.
     pub fn program(program: PathBuf) -> Launch {
         let temporary = tempfile::Builder::new()
             .prefix("server-")
@@ -150,57 +150,58 @@ impl Launch {
         }
     }
 
-    /// The server under test.
+    /// Launches the server under test.
     pub fn under_test() -> Launch {
         Launch::program(programs::under_test())
     }
 
-    /// With this value of `--io`. Without effect on another server.
-    pub fn io(mut self, way: &str) -> Launch {
-        self.io = Some(way.to_string());
+    /// Sets `--io`. Ignored for servers other than Reeve.
+    pub fn io(mut self, io_backend: &str) -> Launch {
+        self.io = Some(io_backend.to_string());
         self
     }
 
-    /// Members of a cluster differ: every second one has threads for its disk, unless `REEVE_IO` decides for all.
+    /// Gives every second member of a cluster the thread pool for disk I/O, unless `REEVE_IO` is set.
     pub fn io_of_member(self, member: usize) -> Launch {
-        match programs::way() {
+        match programs::io_backend() {
             None if member % 2 == 1 => self.io("epoll"),
             _ => self,
         }
     }
 
-    /// The value of `--io`, for a server that knows the flag: that of this launch, or `REEVE_IO` for all.
-    fn way(&self) -> Option<String> {
-        let way = self.io.clone().or_else(programs::way);
-        way.filter(|_| self.program == programs::under_test() && programs::under_test_is_reeve())
+    /// The effective value of `--io`: this launch's, or else `REEVE_IO`. `None` for servers that lack the flag.
+    fn io_backend(&self) -> Option<String> {
+        let io_backend = self.io.clone().or_else(programs::io_backend);
+        io_backend
+            .filter(|_| self.program == programs::under_test() && programs::under_test_is_reeve())
     }
 
-    /// Whether its disk is reached through threads, and not through io_uring, because it is told to.
+    /// Whether the server is configured to use the thread pool instead of io_uring.
     pub fn has_disk_threads(&self) -> bool {
-        self.way().as_deref() == Some("epoll")
+        self.io_backend().as_deref() == Some("epoll")
     }
 
-    /// The same with another program.
+    /// Replaces the program.
     pub fn run_by(mut self, program: &Path) -> Launch {
         self.program = program.to_path_buf();
         self
     }
 
-    /// With one more argument.
+    /// Appends an argument.
     pub fn argument(mut self, argument: impl Into<String>) -> Launch {
         self.arguments.push(argument.into());
         self
     }
 
-    /// With an environment variable, in place of an earlier value.
+    /// Sets an environment variable, replacing any earlier value.
     pub fn environment(mut self, name: &str, value: &str) -> Launch {
         self.environment.retain(|(known, _)| known != name);
         self.environment.push((name.to_string(), value.to_string()));
         self
     }
 
-    /// Reeve writes its changed pages out after 1 MiB of them: checkpoints are under way most of the time, and hardly any
-    /// memory is theirs. Without effect on another server.
+    /// Makes Reeve start a checkpoint after 1 MiB of dirty pages, so one is running most of the time and dirty pages use little
+    /// memory. Ignored for other servers.
     pub fn small_checkpoints(self) -> Launch {
         if programs::under_test_is_reeve() {
             self.argument("--checkpoint-bytes=1048576")
@@ -209,49 +210,49 @@ impl Launch {
         }
     }
 
-    /// In this data directory, which is left alone at the end.
+    /// Uses this data directory, which is not removed afterwards.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Launch {
         self.data_dir = path.into();
         self
     }
 
-    /// Listening for clients on this port.
+    /// Sets the client port.
     pub fn client_port(mut self, port: u16) -> Launch {
         self.client_port = port;
         self
     }
 
-    /// Listening for other members on this port.
+    /// Sets the peer port.
     pub fn peer_port(mut self, port: u16) -> Launch {
         self.peer_port = port;
         self
     }
 
-    /// As a member of this cluster instead of one for itself.
+    /// Makes the server a member of this cluster instead of a single-member cluster.
     pub fn membership(mut self, membership: Membership) -> Launch {
         self.membership = membership;
         self
     }
 
-    /// As this user; needs root.
+    /// Runs the server as this user. Requires root.
     pub fn user(mut self, id: u32) -> Launch {
         self.user = Some(id);
         self
     }
 
-    /// With so much memory, as far as Reeve knows: its caches follow from that.
+    /// Sets the memory limit from which Reeve derives its cache sizes. The kernel does not enforce it.
     pub fn memory(mut self, megabytes: u64) -> Launch {
         self.memory_megabytes = Some(megabytes);
         self
     }
 
-    /// In this cgroup instead of under the limit of [`Launch::memory`].
+    /// Runs the server in this cgroup, which overrides [`Launch::memory`].
     pub fn cgroup(mut self, directory: &Path) -> Launch {
         self.cgroup = Some(directory.to_owned());
         self
     }
 
-    /// Another thing than to serve.
+    /// Runs a subcommand instead of the server.
     pub fn subcommand(mut self, name: &'static str) -> Launch {
         self.subcommand = Some(name);
         self
@@ -291,7 +292,10 @@ impl Launch {
             .arg(format!("--listen-peer-urls={peer}"))
             .arg(format!("--name={name}"))
             .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .args(self.way().map(|way| format!("--io={way}")))
+            .args(
+                self.io_backend()
+                    .map(|io_backend| format!("--io={io_backend}")),
+            )
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -308,7 +312,7 @@ impl Launch {
         command
     }
 
-    /// Starts the process and does not wait for it to serve.
+    /// Starts the process without waiting for it to become ready.
     pub fn spawn(self) -> Server {
         let mut child = self
             .command()
@@ -324,7 +328,7 @@ impl Launch {
         }
     }
 
-    /// Starts the server and waits until it says that it serves.
+    /// Starts the server and waits until it logs that it is ready.
     pub fn start(self) -> Server {
         let server = self.spawn();
         let ready = server.becomes_ready();
@@ -337,18 +341,18 @@ impl Launch {
         server
     }
 
-    /// Starts the server, which must refuse and end by itself; how it ended and what it printed.
+    /// Starts a server that is expected to fail at startup, and waits for it to exit.
     pub fn refused(self) -> Refusal {
         self.spawn().refusal()
     }
 
-    /// What it is told of its cluster.
-    pub fn told(&self) -> Membership {
+    /// The initial cluster configuration.
+    pub fn cluster_config(&self) -> Membership {
         self.membership.clone()
     }
 
-    /// The port on which it listens for other members.
-    pub fn listens_for_peers_on(&self) -> u16 {
+    /// The peer port.
+    pub fn peer_listen_port(&self) -> u16 {
         self.peer_port
     }
 
@@ -358,10 +362,10 @@ impl Launch {
     }
 }
 
-/// The exit code of a server whose data has to be looked after before it can start again.
-pub const DATA_DAMAGED: Option<i32> = Some(65);
+/// The exit code of a server whose data needs repair before it can start again.
+pub const EXIT_CORRUPT: Option<i32> = Some(65);
 
-/// How a server that refused to start has ended.
+/// The exit code and stderr of a server that exited by itself.
 #[derive(Debug)]
 pub struct Refusal {
     pub code: Option<i32>,
@@ -377,25 +381,29 @@ pub struct Server {
 }
 
 impl Server {
-    /// Waits until the server says that it serves, or ends; whether it serves.
+    /// Waits until the server logs that it is ready. Returns `false` if it exits or times out.
     pub fn becomes_ready(&self) -> bool {
         let ready = |line: &String| line.contains("ready to serve client requests");
         self.stderr
-            .wait(START_PATIENCE, |lines| lines.iter().any(ready))
+            .wait(START_TIMEOUT, |lines| lines.iter().any(ready))
     }
 
-    /// How a server ended that must end by itself.
+    /// Waits for the server to exit by itself. Panics if it keeps running.
     pub fn refusal(&mut self) -> Refusal {
-        let status = wait(&mut self.child, STOP_PATIENCE);
+        let status = wait(&mut self.child, STOP_TIMEOUT);
         let refusal = Refusal {
             code: status.and_then(|status| status.code()),
             stderr: self.stderr.finished(),
         };
-        assert!(status.is_some(), "the server goes on:\n{}", refusal.stderr);
+        assert!(
+            status.is_some(),
+            "the server is still running:\n{}",
+            refusal.stderr
+        );
         refusal
     }
 
-    /// What it has printed so far, for messages: all but the log lines of normal work, and how it ended if it has.
+    /// The output so far without info lines, plus the exit status if there is one. For assertion messages.
     pub fn printed(&mut self) -> String {
         let lines = self.stdout.so_far().into_iter().chain(self.stderr.so_far());
         let mut text: String = lines
@@ -428,47 +436,53 @@ impl Server {
         &self.launch.data_dir
     }
 
-    /// `127.0.0.1:port`
+    /// The client endpoint, as `127.0.0.1:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.launch.client_port)
     }
 
     /// Whether the process still runs.
-    pub fn lives(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Ends it as an operator does (SIGTERM).
+    /// Shuts the server down gracefully (SIGTERM).
     pub fn terminate(&mut self) {
         self.end_with(Signal::TERM);
     }
 
-    /// Sends a signal that must end it, and returns how it ended.
+    /// Sends a signal that must stop the server, and returns the exit status.
     pub fn end_with(&mut self, signal: Signal) -> ExitStatus {
         process::signal(self.pid(), signal);
-        wait(&mut self.child, STOP_PATIENCE)
-            .unwrap_or_else(|| panic!("timed out: {signal:?} does not end it:\n{}", self.printed()))
+        wait(&mut self.child, STOP_TIMEOUT).unwrap_or_else(|| {
+            panic!(
+                "timed out: {signal:?} did not stop the server:\n{}",
+                self.printed()
+            )
+        })
     }
 
-    /// Ends it as a power switch would end the process (SIGKILL).
+    /// Kills the server (SIGKILL).
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// After an end: the same server again, on the same ports and data.
+    /// Restarts a stopped server with the same ports and data.
     pub fn start_again(&mut self) {
-        assert!(!self.lives(), "only a server that has ended starts again");
+        assert!(
+            !self.is_running(),
+            "only a server that has ended starts again"
+        );
         *self = self.launch.clone().start();
     }
 
-    /// How this server was started, to start one like it.
+    /// A copy of this server's launch configuration.
     pub fn launch(&self) -> Launch {
         self.launch.clone()
     }
 
-    /// Checks the log's form (etcd-compat section 5) and that nothing went wrong inside: each line is JSON with etcd's
-    /// keys, none of level error or above.
+    /// Asserts that every log line is JSON with etcd's keys, and that none has level error or higher.
     pub fn assert_log_is_clean(&self) {
         for line in self.stderr.so_far() {
             let value: serde_json::Value = serde_json::from_str(&line)
@@ -477,7 +491,7 @@ impl Server {
                 assert!(value.get(key).is_some(), "no {key} in {line}");
             }
             let level = value["level"].as_str().unwrap_or("");
-            // The one error that etcd logs in a normal run, at its end.
+            // etcd logs this error during a normal shutdown.
             let normal = value["msg"] == "setting up serving from embedded etcd failed.";
             assert!(
                 matches!(level, "debug" | "info" | "warn") || normal,
@@ -489,7 +503,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // CI reruns a test that timed out, unless this line shows that it waited for a server that had failed.
+        // CI reruns a test that timed out, unless this output shows that it was waiting for a crashed server.
         if thread::panicking() {
             let status = self.child.try_wait().ok().flatten();
             let was_stopped = |status: &ExitStatus| {

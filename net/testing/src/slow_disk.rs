@@ -1,4 +1,4 @@
-//! Makes the disk slow for one process: a control group that lets only so many writes a second through to the device.
+//! Slows down the disk for one process with a cgroup that limits write IOPS.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::notice;
 
-/// A control group for one process, removed at the end. The process goes with it, or back to the group it came from.
+/// A cgroup for one process. On drop, the process moves to the root cgroup and this one is removed.
 pub struct SlowDisk {
     group: PathBuf,
-    /// The file of the group that holds the limit.
+    /// The cgroup file that holds the limit.
     limit: PathBuf,
     /// The device, as `major:minor`.
     device: String,
@@ -21,8 +21,8 @@ const UNIFIED: &str = "/sys/fs/cgroup";
 const LEGACY: &str = "/sys/fs/cgroup/blkio";
 
 impl SlowDisk {
-    /// A group for the process `pid`, which writes to the disk that holds `path`; not slow yet. None, with a printed
-    /// reason, where that is not permitted.
+    /// Creates a cgroup for process `pid` and the disk that holds `path`, initially without a limit. Prints a skip notice and
+    /// returns `None` if that is not permitted.
     pub fn of(test: &str, pid: u32, path: &Path) -> Option<SlowDisk> {
         let made = SlowDisk::try_of(pid, path);
         if let Err(reason) = &made {
@@ -42,7 +42,7 @@ impl SlowDisk {
         );
         let is_unified = Path::new(UNIFIED).join("cgroup.controllers").exists();
         if is_unified {
-            // The controller may be on already; then this changes nothing.
+            // This has no effect if the controller is already enabled.
             let _ = fs::write(format!("{UNIFIED}/cgroup.subtree_control"), "+io");
         }
         let root = if is_unified { UNIFIED } else { LEGACY };
@@ -52,9 +52,10 @@ impl SlowDisk {
         let device = rustix::fs::stat(path)
             .map_err(|error| error.to_string())?
             .st_dev;
-        let file = match is_unified {
-            true => "io.max",
-            false => "blkio.throttle.write_iops_device",
+        let file = if is_unified {
+            "io.max"
+        } else {
+            "blkio.throttle.write_iops_device"
         };
         let slow = SlowDisk {
             limit: group.join(file),
@@ -68,7 +69,7 @@ impl SlowDisk {
             pid,
         };
         fs::write(slow.group.join("cgroup.procs"), pid.to_string()).map_err(text)?;
-        // Whether the device can be limited at all shows now.
+        // Check early that the device supports throttling.
         slow.try_limit(Some(1_000_000)).map_err(text)?;
         slow.try_limit(None).map_err(text)?;
         Ok(slow)
@@ -84,13 +85,13 @@ impl SlowDisk {
         fs::write(&self.limit, line)
     }
 
-    /// From now on so many writes a second reach the device.
+    /// Limits the process's write IOPS.
     pub fn limit(&self, writes_per_second: u64) {
         let limited = self.try_limit(Some(writes_per_second));
         limited.expect("a limit that was accepted before");
     }
 
-    /// From now on the disk is as fast as it is.
+    /// Removes the limit.
     pub fn release(&self) {
         self.try_limit(None)
             .expect("a limit that was accepted before");
@@ -102,7 +103,7 @@ impl Drop for SlowDisk {
         let _ = self.try_limit(None);
         let root = self.group.parent().map(|root| root.join("cgroup.procs"));
         if let Some(root) = root {
-            // It may have ended.
+            // The process may have exited.
             let _ = fs::write(root, self.pid.to_string());
         }
         let _ = fs::remove_dir(&self.group);

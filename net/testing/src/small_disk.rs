@@ -1,4 +1,4 @@
-//! A small file system in memory, to run full.
+//! A small tmpfs for disk-full tests.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,14 +9,14 @@ use tempfile::TempDir;
 
 use super::notice;
 
-/// Removed at the end.
+/// A mounted tmpfs, which is unmounted on drop.
 pub struct SmallDisk {
     folder: TempDir,
     megabytes: u64,
 }
 
 impl SmallDisk {
-    /// None, with a printed reason, where mounting is not permitted.
+    /// Mounts a tmpfs. Prints a skip notice and returns `None` if mounting is not permitted.
     pub fn mount(test: &str, megabytes: u64) -> Option<SmallDisk> {
         let folder = tempfile::tempdir().expect("a folder");
         let options = format!("size={megabytes}m");
@@ -29,22 +29,24 @@ impl SmallDisk {
         mounted.then_some(SmallDisk { folder, megabytes })
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Takes all of it but so many megabytes: what is left is soon full.
+    /// Fills the file system until only `megabytes` are free.
     pub fn leave(&self, megabytes: u64) {
         let found = rustix::fs::statvfs(self.path()).expect("a file system");
         let free = found.f_bavail * found.f_frsize;
-        let taken = free.checked_sub(megabytes << 20).expect("so much is free");
+        let taken = free
+            .checked_sub(megabytes << 20)
+            .expect("enough free space");
         let file = File::create(self.path().join("taken")).expect("a file");
         let flags = FallocateFlags::empty();
-        rustix::fs::fallocate(&file, flags, 0, taken).expect("there is room");
+        rustix::fs::fallocate(&file, flags, 0, taken).expect("there is free space");
     }
 
-    /// Makes it four times as large as it was at first.
+    /// Grows the file system to four times its original size.
     pub fn grow(&self) {
         let options = format!("remount,size={}m", self.megabytes * 4);
         assert!(mount(&["-o", &options], self.folder.path()));

@@ -1,4 +1,4 @@
-//! One watch on a connection.
+//! A gRPC stream with a single watch.
 
 use std::time::Duration;
 
@@ -12,50 +12,51 @@ use tonic::Streaming;
 
 use super::grpc::{Client, decode};
 
-/// Between two messages. A failure, not a measure.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for each message. It detects hangs and is not a performance target.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// It ends when this is dropped.
-pub struct Watching {
+/// An open watch, which is canceled on drop.
+pub struct WatchStream {
     _requests: Sender<Bytes>,
-    answers: Streaming<Bytes>,
+    responses: Streaming<Bytes>,
 }
 
-/// One message of a watch.
-pub struct Told {
-    /// Bytes of the message.
+/// One watch response.
+pub struct WatchMessage {
+    /// The encoded size in bytes.
     pub length: usize,
     pub response: WatchResponse,
 }
 
-impl Watching {
-    /// Begins to watch, and waits until the server says so.
-    pub async fn begin(client: &mut Client, create: WatchCreateRequest) -> Watching {
+impl WatchStream {
+    /// Creates the watch and waits for the server's confirmation.
+    pub async fn begin(client: &mut Client, create: WatchCreateRequest) -> WatchStream {
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
         let (requests, receiver) = channel(1);
         let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
         sent.expect("the stream is open");
-        let answers = client
+        let responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
             .expect("a watch opens");
-        let mut watching = Watching {
+        let mut stream = WatchStream {
             _requests: requests,
-            answers,
+            responses,
         };
-        let begun = watching.next().await;
+        let begun = stream.next().await;
         assert!(begun.response.created, "{:?}", begun.response);
-        watching
+        stream
     }
 
     /// The next message.
-    pub async fn next(&mut self) -> Told {
-        let message = tokio::time::timeout(PATIENCE, self.answers.message()).await;
-        let message = message.unwrap_or_else(|_| panic!("timed out: no message in {PATIENCE:?}"));
-        let message = message.expect("the watch goes on").expect("a message");
-        Told {
+    pub async fn next(&mut self) -> WatchMessage {
+        let message = tokio::time::timeout(MESSAGE_TIMEOUT, self.responses.message()).await;
+        let message =
+            message.unwrap_or_else(|_| panic!("timed out: no message in {MESSAGE_TIMEOUT:?}"));
+        let message = message.expect("the watch stays open").expect("a message");
+        WatchMessage {
             length: message.len(),
             response: decode("Watch", message),
         }

@@ -71,7 +71,7 @@ impl Members for ThreeMembers {
         for server in &self.cluster.members {
             let mut http = Http::connect(&server.endpoint());
             loop {
-                let versions = http.ask("GET", "/version", &[], "").body;
+                let versions = http.request("GET", "/version", &[], "").body;
                 if versions.matches("\"3.7.0\"").count() == 2 {
                     break;
                 }

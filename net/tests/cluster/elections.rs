@@ -1,4 +1,4 @@
-//! When members stand for election, as `--initial-election-tick-advance`, `--election-timeout` and `--pre-vote` say.
+//! Election timing with `--initial-election-tick-advance`, `--election-timeout` and `--pre-vote`.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use crate::members::{Cluster, Plan, forms_clusters, statuses};
 use reeve_testing::{run, scheduler};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT: Duration = Duration::from_millis(100);
-/// A member that hears from no leader stands after this time, or up to twice as much.
+/// Without a leader, a member starts an election after one to two times this timeout.
 const ELECTION: Duration = Duration::from_millis(1500);
 
-/// The term that a member is in.
+/// The member's current Raft term.
 fn term(cluster: &Cluster, member: usize) -> u64 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let endpoint = cluster.members[member].endpoint();
         if let [Some(status)] = &run(statuses(&[endpoint]))[..] {
@@ -24,9 +24,9 @@ fn term(cluster: &Cluster, member: usize) -> u64 {
 }
 
 #[test]
-fn members_stand_for_election_as_they_are_told() {
+fn elections_follow_the_election_flags() {
     let _permit = scheduler::shared();
-    if !forms_clusters("members_stand_for_election_as_they_are_told") {
+    if !forms_clusters("elections_follow_the_election_flags") {
         return;
     }
     let begin = Instant::now();
@@ -40,10 +40,10 @@ fn members_stand_for_election_as_they_are_told() {
     let waited = begin.elapsed();
     assert!(waited >= ELECTION - HEARTBEAT, "a leader after {waited:?}");
 
-    // Alone, the one takes a new term whenever it stands; the other asks first, in vain.
+    // When isolated, a member without pre-vote increments its term at every election. One with pre-vote does not.
     cluster.kill(1);
     let before = term(&cluster, 0);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while term(&cluster, 0) == before {
         assert!(Instant::now() < end, "it does not stand for election");
         sleep(HEARTBEAT);

@@ -1,5 +1,5 @@
-//! What a member answers that has lost the majority, to clients that ask to be told so (`hasleader`) and to others: the same
-//! code and text as etcd's.
+//! A member without a quorum must return the same error codes and messages as etcd, both to clients that require a leader
+//! (`hasleader`) and to others.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -24,8 +24,8 @@ use reeve_testing::http1::Http;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::{ports, run, scheduler};
 
-/// How long a member may take to say that there is no leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time limit for a member to report that there is no leader.
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 const UNARY: [&str; 20] = [
     kv_methods::RANGE,
@@ -50,11 +50,11 @@ const UNARY: [&str; 20] = [
     health_methods::LIST,
 ];
 
-/// A stream and what keeps its other side open.
+/// A response stream, and the sender that keeps the request stream open.
 struct Open {
     name: &'static str,
     requests: Sender<Bytes>,
-    answers: Result<Streaming<Bytes>, Status>,
+    responses: Result<Streaming<Bytes>, Status>,
 }
 
 impl Open {
@@ -62,36 +62,36 @@ impl Open {
         let (requests, receiver) = channel(8);
         let queued = requests.send(Bytes::from(first)).await;
         queued.expect("a request");
-        let answers = client.stream_raw(path, ReceiverStream::new(receiver)).await;
+        let responses = client.stream_raw(path, ReceiverStream::new(receiver)).await;
         Open {
             name,
             requests,
-            answers,
+            responses,
         }
     }
 
-    /// How it ends, whatever it says before that.
+    /// Skips all messages and returns the stream's final status.
     async fn end(self) -> String {
-        let mut answers = match self.answers {
-            Ok(answers) => answers,
-            Err(status) => return shown(self.name, Err(&status)),
+        let mut responses = match self.responses {
+            Ok(responses) => responses,
+            Err(status) => return describe(self.name, Err(&status)),
         };
         let end = async {
             loop {
-                match answers.message().await {
+                match responses.message().await {
                     Ok(Some(_)) => {}
-                    Ok(None) => return shown(self.name, Ok(())),
-                    Err(status) => return shown(self.name, Err(&status)),
+                    Ok(None) => return describe(self.name, Ok(())),
+                    Err(status) => return describe(self.name, Err(&status)),
                 }
             }
         };
-        let ended = timeout(PATIENCE, end).await;
+        let ended = timeout(NO_LEADER_TIMEOUT, end).await;
         drop(self.requests);
         ended.unwrap_or_else(|_| format!("{} goes on", self.name))
     }
 }
 
-fn shown(name: &str, outcome: Result<(), &Status>) -> String {
+fn describe(name: &str, outcome: Result<(), &Status>) -> String {
     match outcome {
         Ok(()) => format!("{name}: well"),
         Err(status) => format!("{name}: {:?} {}", status.code(), status.message()),
@@ -116,10 +116,10 @@ async fn streams(client: &mut Client, names: [&'static str; 2], lease: i64) -> [
     ]
 }
 
-/// Waits until the member says that nobody leads.
+/// Waits until the member reports that there is no leader.
 async fn lose_leader(client: &mut Client) {
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < NO_LEADER_TIMEOUT {
         let request = StatusRequest::default();
         let status = client.call(maintenance_methods::STATUS, &request).await;
         if matches!(status, Ok(StatusResponse { leader: 0, .. })) {
@@ -130,8 +130,8 @@ async fn lose_leader(client: &mut Client) {
     panic!("timed out: the member still knows a leader");
 }
 
-/// What those ask who want no leader: only what needs none.
-async fn undemanding(client: &mut Client) -> Vec<String> {
+/// Sends requests without `hasleader`, limited to those that need no leader.
+async fn without_require_leader(client: &mut Client) -> Vec<String> {
     let serializable = RangeRequest {
         key: Bytes::from_static(b"key"),
         serializable: true,
@@ -152,18 +152,18 @@ async fn undemanding(client: &mut Client) -> Vec<String> {
     ];
     let mut outcomes = Vec::new();
     for (path, request) in requests {
-        let answer = client.call_raw(path, Bytes::from(request)).await;
-        outcomes.push(shown(path, answer.as_ref().map(drop)));
+        let response = client.call_raw(path, Bytes::from(request)).await;
+        outcomes.push(describe(path, response.as_ref().map(drop)));
     }
     outcomes
 }
 
-/// What a path for operators answers.
-fn ask(endpoint: &str, path: &str) -> String {
-    Http::connect(endpoint).ask("GET", path, &[], "").body
+/// The response of an operational HTTP endpoint.
+fn fetch(endpoint: &str, path: &str) -> String {
+    Http::connect(endpoint).request("GET", path, &[], "").body
 }
 
-/// What the last of three members says, of which two are killed.
+/// Kills two of three members and collects the responses of the third.
 fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
     let mut cluster = Plan::new(3).program(program).on_ports(ports).start();
     cluster.lead(0);
@@ -174,7 +174,7 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
         let grant = LeaseGrantRequest { ttl: 600, id: 7 };
         let granted = plain.call(lease_methods::LEASE_GRANT, &grant).await;
         let lease: LeaseGrantResponse = granted.expect("a lease");
-        let mut demanding = plain.clone().wanting_leader();
+        let mut demanding = plain.clone().require_leader();
         let before = ["a watch from before", "a keepalive from before"];
         let open = streams(&mut demanding, before, lease.id).await;
         for path in [kv_methods::RANGE, kv_methods::PUT] {
@@ -182,13 +182,13 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
                 key: Bytes::from_static(b"key"),
                 ..PutRequest::default()
             };
-            let answer = demanding.call_raw(path, Bytes::from(put.encode_to_vec()));
-            answer.await.expect("there is a leader");
+            let response = demanding.call_raw(path, Bytes::from(put.encode_to_vec()));
+            response.await.expect("there is a leader");
         }
         cluster.kill(1);
-        // Alerts take failed heartbeats for a slow disk of the leader, not for a member that is away.
+        // etcd's alerts interpret heartbeat send failures as a slow leader disk, so a member that is down must not count as one.
         sleep(Duration::from_secs(1)).await;
-        let metrics = ask(&cluster.members[0].endpoint(), "/metrics");
+        let metrics = fetch(&cluster.members[0].endpoint(), "/metrics");
         let failed = "\netcd_server_heartbeat_send_failures_total 0\n";
         assert!(metrics.contains(failed), "{metrics}");
         cluster.kill(0);
@@ -196,23 +196,23 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
 
         let mut outcomes = Vec::new();
         for path in UNARY {
-            let answer = demanding.call_raw(path, Bytes::new()).await;
-            outcomes.push(shown(path, answer.as_ref().map(drop)));
+            let response = demanding.call_raw(path, Bytes::new()).await;
+            outcomes.push(describe(path, response.as_ref().map(drop)));
         }
         let now = ["a new watch", "a new keepalive"];
         let new = streams(&mut demanding, now, lease.id).await;
         for stream in new.into_iter().chain(open) {
             outcomes.push(stream.end().await);
         }
-        outcomes.extend(undemanding(&mut plain).await);
-        outcomes.push(ask(&endpoint, "/readyz/linearizable_read"));
+        outcomes.extend(without_require_leader(&mut plain).await);
+        outcomes.push(fetch(&endpoint, "/readyz/linearizable_read"));
         outcomes
     })
 }
 
 #[test]
-fn who_asks_for_a_leader_is_told_that_there_is_none() {
-    let test = "who_asks_for_a_leader_is_told_that_there_is_none";
+fn require_leader_requests_fail_without_a_leader() {
+    let test = "require_leader_requests_fail_without_a_leader";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;

@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(10);
 const GRANTS_AT_ONCE: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A way to renew leases.
+/// How renewals are sent.
 enum Renewer {
     Grpc(UnboundedSender<Bytes>, Box<Streaming<Bytes>>),
     /// One request of the JSON gateway per round, with a stream of renewals as its body.
@@ -66,7 +66,7 @@ impl Renewer {
             Renewer::Gateway(endpoint) => {
                 let requests = ids.iter().map(|id| format!(r#"{{"ID":"{id}"}}"#));
                 let (body, mut http) = (requests.collect::<String>(), Http::connect(endpoint));
-                let post = move || http.ask("POST", "/v3/lease/keepalive", &[], &body);
+                let post = move || http.request("POST", "/v3/lease/keepalive", &[], &body);
                 let response = spawn_blocking(post).await.expect("a response");
                 assert_eq!(response.body.lines().count(), ids.len());
                 for (line, id) in response.body.lines().zip(ids) {
@@ -132,11 +132,11 @@ async fn leased_keys(client: &mut Client) -> i64 {
     client.count(b"leased/", b"leased0").await.expect("a count")
 }
 
-/// A `grpc-proxy` process that ends when this is dropped.
+/// A `grpc-proxy` process that is killed on drop.
 struct Proxy(Child);
 
 impl Proxy {
-    /// Returns it with its endpoint.
+    /// Starts the proxy and returns it with its endpoint.
     fn start(member: &str) -> (Proxy, String) {
         let endpoint = format!("127.0.0.1:{}", ports::free());
         let mut command = Command::new(programs::under_test());

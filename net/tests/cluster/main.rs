@@ -1,11 +1,12 @@
-//! Tests of several servers that form one cluster: real processes with real disks and sockets, the traffic between them
-//! through a proxy that can hold, slow down or cut it, and a history of what clients were answered, which is checked by a
-//! program that others have made for that (github.com/anishathalye/porcupine, built by `checker/build`).
+//! Tests of multi-member clusters, with real processes, disks and sockets.
 //!
-//! `REEVE_BIN` names another server to test; with etcd itself the tests test themselves. `REEVE_LATENCY_MS` sets a one-way
-//! delay between members for every test that runs through the proxy and sets none itself.
+//! Peer traffic passes through a proxy that can hold, delay or cut it. Client histories are checked for linearizability with
+//! Porcupine (github.com/anishathalye/porcupine, built by `checker/build`).
+//!
+//! `REEVE_BIN` selects another server; setting it to etcd validates the tests themselves. `REEVE_LATENCY_MS` sets a one-way delay
+//! between members for every test that uses the proxy and does not set its own.
 
-// A test program has no users whom `pub` could reach.
+// Nothing in a test binary is reachable from outside.
 #![allow(unreachable_pub)]
 
 #[cfg(test)]
@@ -39,13 +40,13 @@ mod network;
 #[cfg(test)]
 mod peer_http;
 #[cfg(test)]
+mod peer_tls;
+#[cfg(test)]
 mod rebuild;
 #[cfg(test)]
 mod released;
 #[cfg(test)]
 mod replaced;
-#[cfg(test)]
-mod secured;
 #[cfg(test)]
 mod session;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A cluster of servers on this machine, and what can be done to its members.
+//! Starts a cluster on this machine and controls its members.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -14,49 +14,49 @@ use reeve_testing::grpc::Client;
 use reeve_testing::server::{Launch, Membership, Server};
 use reeve_testing::{notice, ports, process, programs, run, setting};
 
-/// How long a cluster may be without a leader before that counts as a failure.
-const LEADER_PATIENCE: Duration = Duration::from_secs(60);
-/// How long one status call may take.
-const STATUS_PATIENCE: Duration = Duration::from_millis(500);
+/// Time limit for electing a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for one Status request.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Whether the server under test forms clusters. One that refuses is not tested further, which is printed.
+/// Whether the server under test supports multi-member clusters. Prints a skip notice if not.
 pub fn forms_clusters(test: &str) -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
-    let answer = *ANSWER.get_or_init(|| {
+    let response = *ANSWER.get_or_init(|| {
         let mut server = Launch::under_test()
             .argument("--initial-advertise-peer-urls=http://127.0.0.1:1")
             .argument("--initial-cluster=default=http://127.0.0.1:1,other=http://127.0.0.1:2")
             .spawn();
-        // The line comes when nothing is wrong with the flags. Who refuses ends without it.
+        // The server logs this line once it has accepted its flags. Otherwise it exits without it.
         let begins = |line: &String| line.contains("starting an etcd server");
         let begins = |lines: &[String]| lines.iter().any(begins);
         let goes_on = server.stderr.wait(Duration::from_secs(20), begins);
         server.kill();
         goes_on
     });
-    if !answer {
+    if !response {
         notice(&format!(
             "skipped {test}: the server under test refuses to be one member of several"
         ));
     }
-    answer
+    response
 }
 
-/// A cluster to be started.
+/// The configuration of a cluster to start.
 pub struct Plan {
     pub program: PathBuf,
     pub members: usize,
-    /// Whether what the members say to each other goes through a [`Network`].
+    /// Whether peer traffic passes through a [`Network`].
     pub through_network: bool,
     /// One-way delay between members in that network.
     pub latency: Duration,
-    /// Ports for clients and for members, instead of any that are free.
+    /// Fixed client and peer ports. If empty, free ports are used.
     pub ports: Vec<(u16, u16)>,
 }
 
 impl Plan {
-    /// So many of the server under test.
+    /// A cluster of this many servers under test.
     pub fn new(members: usize) -> Plan {
         Plan {
             program: programs::under_test(),
@@ -69,25 +69,25 @@ impl Plan {
         }
     }
 
-    /// Another program.
+    /// Uses another server program.
     pub fn program(mut self, program: PathBuf) -> Plan {
         self.program = program;
         self
     }
 
-    /// With this one-way delay between members.
+    /// Sets the one-way delay between members.
     pub fn latency_ms(mut self, milliseconds: u64) -> Plan {
         self.latency = Duration::from_millis(milliseconds);
         self
     }
 
-    /// With nothing between the members.
+    /// Connects the members directly, without the proxy.
     pub fn directly(mut self) -> Plan {
         self.through_network = false;
         self
     }
 
-    /// With these ports for clients and for members, and nothing between the members.
+    /// Uses these client and peer ports, and connects the members directly.
     pub fn on_ports(mut self, ports: &[(u16, u16)]) -> Plan {
         self.ports = ports.to_vec();
         self.directly()
@@ -98,7 +98,7 @@ impl Plan {
         self.start_with(|_, launch| launch)
     }
 
-    /// Starts all members after `change` has seen to how each is started.
+    /// Starts all members, after `change` has adjusted each launch.
     pub fn start_with(self, change: impl Fn(usize, Launch) -> Launch) -> Cluster {
         let listening: Vec<u16> = self.ports.iter().map(|(_, peer)| *peer).collect();
         let network = self.through_network.then(|| Network::new(&listening));
@@ -129,12 +129,12 @@ impl Plan {
     }
 }
 
-/// The name of a member, from 1 on.
+/// The name of the member at this index. Names count from 1.
 pub fn name(member: usize) -> String {
     format!("m{}", member + 1)
 }
 
-/// The URL under which members reach one that listens on this port.
+/// The peer URL for this port.
 pub fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
@@ -147,7 +147,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts members, and waits until each says that it serves.
+    /// Starts the members and waits until all are ready.
     pub fn start(program: PathBuf, launches: Vec<Launch>, network: Option<Network>) -> Cluster {
         let members: Vec<Server> = launches.into_iter().map(Launch::spawn).collect();
         let mut cluster = Cluster {
@@ -156,7 +156,7 @@ impl Cluster {
             network,
         };
         for member in 0..cluster.members.len() {
-            cluster.tell_process(member);
+            cluster.register_process(member);
         }
         for member in 0..cluster.members.len() {
             cluster.assert_ready(member);
@@ -164,7 +164,7 @@ impl Cluster {
         cluster
     }
 
-    fn tell_process(&self, member: usize) {
+    fn register_process(&self, member: usize) {
         if let Some(network) = &self.network {
             network.set_process(member, self.members[member].pid());
         }
@@ -180,7 +180,7 @@ impl Cluster {
         );
     }
 
-    /// What the members have printed, for messages.
+    /// The output of all members, for assertion messages.
     pub fn printed(&mut self) -> String {
         let mut text = String::new();
         for (member, server) in self.members.iter_mut().enumerate() {
@@ -196,12 +196,12 @@ impl Cluster {
             .expect("this cluster is started through a network")
     }
 
-    /// Where clients reach each member.
+    /// The client endpoint of each member.
     pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(Server::endpoint).collect()
     }
 
-    /// Starts one more member, and waits until it serves; its place.
+    /// Starts an additional member, waits until it is ready, and returns its index.
     pub fn adopt(&mut self, launch: Launch) -> usize {
         self.members.push(launch.spawn());
         let place = self.members.len() - 1;
@@ -214,45 +214,45 @@ impl Cluster {
         self.members[member].kill();
     }
 
-    /// Starts a member again that has ended, and waits until it serves.
+    /// Restarts a stopped member and waits until it is ready.
     pub fn start_again(&mut self, member: usize) {
         self.spawn_again(member);
         self.assert_ready(member);
     }
 
-    /// Starts a member again that has ended, and does not wait for it.
+    /// Restarts a stopped member without waiting for it.
     pub fn spawn_again(&mut self, member: usize) {
-        assert!(!self.members[member].lives(), "{} runs", name(member));
+        assert!(!self.members[member].is_running(), "{} runs", name(member));
         self.members[member] = self.members[member].launch().spawn();
-        self.tell_process(member);
+        self.register_process(member);
     }
 
-    /// Stops a member in its tracks (SIGSTOP).
+    /// Pauses a member (SIGSTOP).
     pub fn pause(&self, member: usize) {
         process::signal(self.members[member].pid(), Signal::STOP);
     }
 
-    /// Lets a paused member go on.
+    /// Resumes a paused member.
     pub fn resume(&self, member: usize) {
         process::signal(self.members[member].pid(), Signal::CONT);
     }
 
-    /// Fails if a member has ended.
-    pub fn assert_all_live(&mut self) {
-        let ended = (0..self.members.len()).find(|member| !self.members[*member].lives());
+    /// Panics if a member has exited.
+    pub fn assert_all_running(&mut self) {
+        let ended = (0..self.members.len()).find(|member| !self.members[*member].is_running());
         if let Some(member) = ended {
             panic!("{} has ended:\n{}", name(member), self.printed());
         }
     }
 
-    /// Waits until a majority agrees on a leader; its index.
+    /// Waits until a majority agrees on a leader, and returns its index.
     pub fn leader(&mut self) -> usize {
         self.leader_other_than(None)
     }
 
-    /// Waits until a majority agrees on a leader that is not `old`; its index.
+    /// Waits until a majority agrees on a leader other than `old`, and returns its index.
     pub fn leader_other_than(&mut self, old: Option<usize>) -> usize {
-        let end = Instant::now() + LEADER_PATIENCE;
+        let end = Instant::now() + LEADER_TIMEOUT;
         loop {
             let endpoints = self.endpoints();
             let statuses = run(statuses(&endpoints));
@@ -262,7 +262,7 @@ impl Cluster {
             }
             assert!(
                 Instant::now() < end,
-                "no leader in {LEADER_PATIENCE:?}: {statuses:?}\n{}",
+                "no leader in {LEADER_TIMEOUT:?}: {statuses:?}\n{}",
                 self.printed()
             );
             std::thread::sleep(PAUSE);
@@ -271,7 +271,7 @@ impl Cluster {
 
     /// Makes a member the leader.
     pub fn lead(&mut self, member: usize) {
-        let end = Instant::now() + LEADER_PATIENCE;
+        let end = Instant::now() + LEADER_TIMEOUT;
         loop {
             let leader = self.leader();
             if leader == member {
@@ -287,14 +287,14 @@ impl Cluster {
         }
     }
 
-    /// A member that does not lead.
+    /// The index of a follower.
     pub fn follower(&mut self) -> usize {
         (self.leader() + 1) % self.members.len()
     }
 }
 
-/// How a member is started that joins a cluster, to which it has been added.
-pub fn newcomer(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16) -> Launch {
+/// The launch of a member that has been added to the cluster and is about to join.
+pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16) -> Launch {
     let present = cluster.members.iter();
     let present = present.map(|server| format!("{}={}", server.name(), url(server.peer_port())));
     let itself = format!("{name}={}", url(peer_port));
@@ -310,16 +310,16 @@ pub fn newcomer(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16)
         .argument("--initial-cluster-state=existing")
 }
 
-/// What each member says of itself, if it answers soon.
+/// The status of each member, or `None` if it does not respond quickly.
 pub async fn statuses(endpoints: &[String]) -> Vec<Option<StatusResponse>> {
     let asked = endpoints
         .iter()
-        .map(|endpoint| tokio::time::timeout(STATUS_PATIENCE, status(endpoint)));
-    let mut answers = Vec::new();
+        .map(|endpoint| tokio::time::timeout(STATUS_TIMEOUT, status(endpoint)));
+    let mut responses = Vec::new();
     for asked in asked {
-        answers.push(asked.await.ok().flatten());
+        responses.push(asked.await.ok().flatten());
     }
-    answers
+    responses
 }
 
 async fn move_leader(endpoints: &[String], from: usize, to: usize) {
@@ -332,14 +332,14 @@ async fn move_leader(endpoints: &[String], from: usize, to: usize) {
     };
     let mut client = Client::connect(&endpoints[from]).await;
     let request = MoveLeaderRequest { target_id: target };
-    // It may fail when the leader has just changed; the caller looks and tries again.
+    // This can fail if the leader has just changed. The caller checks and retries.
     let _moved: Result<MoveLeaderResponse, _> = client
         .call(maintenance_methods::MOVE_LEADER, &request)
         .await;
 }
 
 async fn status(endpoint: &str) -> Option<StatusResponse> {
-    let mut client = Client::try_connect(endpoint, STATUS_PATIENCE).await.ok()?;
+    let mut client = Client::try_connect(endpoint, STATUS_TIMEOUT).await.ok()?;
     let request = StatusRequest::default();
     client
         .call(maintenance_methods::STATUS, &request)
@@ -347,7 +347,7 @@ async fn status(endpoint: &str) -> Option<StatusResponse> {
         .ok()
 }
 
-/// The member that more than half of all members, itself among them, follow in one term.
+/// The member that a majority, including itself, reports as the leader of one term.
 fn agreed_leader(statuses: &[Option<StatusResponse>]) -> Option<usize> {
     let position = |leader: u64| {
         statuses.iter().position(|status| {

@@ -1,5 +1,4 @@
-//! The paths that etcd's tools ask of the peer port, asked of running members of etcd and of the server under test: status,
-//! type and body of each answer, word for word.
+//! Compares the HTTP endpoints that etcd's tools use on the peer port. Status, content type and body must match etcd's exactly.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,9 +9,9 @@ use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::{ports, scheduler};
 
-/// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// What is compared of a header; the rest (dates, lengths) follows from it or differs from one moment to the next.
+/// Time limit for one response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The headers that are compared. The others, such as dates and lengths, vary or are derived.
 const FIELDS: [&str; 4] = [
     "content-type",
     "x-etcd-cluster-id",
@@ -45,20 +44,20 @@ const REQUESTS: [(&str, &str, &str); 21] = [
     ("GET", "/nothing", ""),
 ];
 
-/// Status line, the fields that are compared, and the body.
-fn ask(port: u16, (method, path, body): (&str, &str, &str)) -> String {
+/// Sends a request. Returns the status line, the compared headers and the body.
+fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the peer port");
-    let patience = Some(PATIENCE);
-    stream.set_read_timeout(patience).expect("a timeout");
+    let timeout = Some(RESPONSE_TIMEOUT);
+    stream.set_read_timeout(timeout).expect("a timeout");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).expect("a request");
-    let mut answer = String::new();
-    let read = stream.read_to_string(&mut answer);
+    let mut response = String::new();
+    let read = stream.read_to_string(&mut response);
     read.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let mut lines = head.lines();
     let mut shown = vec![lines.next().unwrap_or_default().to_owned()];
     let is_compared = |line: &&str| {
@@ -72,8 +71,8 @@ fn ask(port: u16, (method, path, body): (&str, &str, &str)) -> String {
     shown.join("\n")
 }
 
-/// What the members of one program answer: the first leads, the second does not.
-fn answers(
+/// The responses from a cluster of one program, in which the first member is the leader and the second a follower.
+fn responses(
     program: std::path::PathBuf,
     ports: &[(u16, u16)],
     oracle: &Oracle,
@@ -91,7 +90,7 @@ fn answers(
         let words = ["put", "key", value].map(String::from);
         assert_eq!(etcdctl.run(&words, "").code, Some(0));
     }
-    // Until the second has applied the last write too.
+    // Wait until the second member has applied the last write too.
     let words = ["get", "key"].map(String::from);
     let second_alone = Etcdctl {
         program: oracle.etcdctl(),
@@ -104,7 +103,7 @@ fn answers(
     let second = line.and_then(|line| line.split(", ").next());
     let second = u64::from_str_radix(second.expect("the second member"), 16).expect("an id");
 
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (_, peer_port) in &ports[..2] {
         for (method, path, body) in REQUESTS {
             let path = path.replace("{SECOND}", &second.to_string());
@@ -114,16 +113,16 @@ fn answers(
                 "follower"
             };
             let question = format!("{place}: {method} {path} {body}");
-            answers.push((question, ask(*peer_port, (method, &path, body))));
+            responses.push((question, fetch(*peer_port, (method, &path, body))));
         }
     }
-    cluster.assert_all_live();
-    answers
+    cluster.assert_all_running();
+    responses
 }
 
 #[test]
-fn the_peer_port_answers_as_etcd_does() {
-    let test = "the_peer_port_answers_as_etcd_does";
+fn peer_http_responses_match_etcd() {
+    let test = "peer_http_responses_match_etcd";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
@@ -132,8 +131,8 @@ fn the_peer_port_answers_as_etcd_does() {
         return;
     };
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (ports::free(), ports::free())).collect();
-    let expected = answers(oracle.etcd(), &ports, &oracle);
-    let actual = answers(programs::under_test(), &ports, &oracle);
+    let expected = responses(oracle.etcd(), &ports, &oracle);
+    let actual = responses(programs::under_test(), &ports, &oracle);
     let pairs = expected.iter().zip(&actual);
     let differences: Vec<String> = pairs
         .filter(|(expected, actual)| expected != actual)

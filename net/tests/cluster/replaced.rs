@@ -1,5 +1,4 @@
-//! A member that was away while all others were replaced: it knows nobody who is still there, and must be found by those
-//! whom it does not know.
+//! A member that was down while all others were replaced. It knows none of the current members, so they have to contact it.
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +14,16 @@ use reeve_testing::random::incompressible;
 use reeve_testing::server::{Launch, Membership, Server};
 use reeve_testing::{ports, run, scheduler};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// How each member is started, besides.
+/// An adjustment to every member's launch.
 type Change = fn(Launch) -> Launch;
 
-/// Adds a member by way of a server, and starts it; `members` are the names and peer ports of those before it.
+/// Adds a member through the server `by`, and starts it. `members` holds the names and peer ports of the existing members.
 fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Change) -> Server {
     run(async {
         let mut client = Client::connect(&by.endpoint()).await;
@@ -68,9 +67,9 @@ fn remove(by: &Server, id: u64) {
     });
 }
 
-/// Puts a key by way of a server, which may take a while.
+/// Puts a key through the server `by`, retrying until it succeeds.
 fn put(by: &Server, value: &str) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let done = run(async {
             let mut client = Client::connect(&by.endpoint()).await;
@@ -95,14 +94,14 @@ fn a_member_that_was_away_while_all_others_were_replaced() {
     if !forms_clusters("a_member_that_was_away_while_all_others_were_replaced") {
         return;
     }
-    let mut back = comes_back(
+    let mut back = rejoin_after_replacement(
         |launch| launch.argument("--strict-reconfig-check=false"),
         |_| {},
     );
-    back.assert_counts();
+    back.assert_votes();
 }
 
-/// The same, while the others have written more than their logs keep: it needs a snapshot from those whom it does not know.
+/// The others also write more than their Raft logs retain, so the member needs a snapshot from peers that it does not know.
 #[test]
 fn a_member_far_behind_while_all_others_were_replaced() {
     let _permit = scheduler::shared();
@@ -116,7 +115,7 @@ fn a_member_far_behind_while_all_others_were_replaced() {
             .argument("--snapshot-catchup-entries=10")
             .argument("--strict-reconfig-check=false")
     };
-    let mut back = comes_back(short_log, |by| {
+    let mut back = rejoin_after_replacement(short_log, |by| {
         run(async {
             let mut client = Client::connect(&by.endpoint()).await;
             for number in 0..400 {
@@ -128,29 +127,28 @@ fn a_member_far_behind_while_all_others_were_replaced() {
     });
     let installed = |line: &String| line.contains("installed a snapshot of entry");
     let log = &back.cluster.members[2].stderr;
-    assert!(log.wait(PATIENCE, |lines| lines.iter().any(installed)));
-    back.assert_counts();
+    assert!(log.wait(WAIT_TIMEOUT, |lines| lines.iter().any(installed)));
+    back.assert_votes();
 }
 
-/// A member among others that it did not know.
-struct Back {
-    /// Its third member is the one; the others have ended.
+/// A member that has rejoined a cluster of replacements.
+struct Rejoined {
+    /// The original cluster. Only its third member is still running.
     cluster: Cluster,
-    newcomers: Vec<Server>,
+    new_members: Vec<Server>,
 }
 
-impl Back {
-    /// With it there is a majority when one of the others is killed.
-    fn assert_counts(&mut self) {
-        self.newcomers[0].kill();
+impl Rejoined {
+    /// Asserts that the member completes the quorum when one of the others is killed.
+    fn assert_votes(&mut self) {
+        self.new_members[0].kill();
         put(&self.cluster.members[2], "it counts");
-        put(&self.newcomers[1], "for all");
+        put(&self.new_members[1], "for all");
     }
 }
 
-/// Lets the third member be away while the others are replaced, and `meanwhile` is done by way of one of those that came
-/// in their place; and come back.
-fn comes_back(change: Change, meanwhile: impl Fn(&Server)) -> Back {
+/// Stops the third member, replaces the other two, runs `meanwhile` against a replacement, and restarts the third member.
+fn rejoin_after_replacement(change: Change, meanwhile: impl Fn(&Server)) -> Rejoined {
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut members: Vec<(String, u16)> = plan
@@ -162,21 +160,21 @@ fn comes_back(change: Change, meanwhile: impl Fn(&Server)) -> Back {
     let mut cluster = plan.start_with(|_, launch| change(launch));
     cluster.leader();
     let (_, ids) = identifiers(&cluster);
-    // Not a pause: what others have sent until then would wait for it in the kernel.
+    // Kill it rather than pause it, because the kernel would buffer the messages for a paused process.
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
-    let mut newcomers: Vec<Server> = Vec::new();
+    let mut new_members: Vec<Server> = Vec::new();
     for old in [0, 1] {
         let own = (name(3 + old), ports::free());
-        let newcomer = join(&cluster.members[1], &members, &own, change);
+        let new_member = join(&cluster.members[1], &members, &own, change);
         members.push(own);
-        remove(&newcomer, ids[old]);
+        remove(&new_member, ids[old]);
         members.retain(|(known, _)| *known != name(old));
-        newcomers.push(newcomer);
+        new_members.push(new_member);
         cluster.kill(old);
     }
-    put(&newcomers[0], "while it was away");
-    meanwhile(&newcomers[0]);
+    put(&new_members[0], "while it was away");
+    meanwhile(&new_members[0]);
     cluster.start_again(2);
     put(&cluster.members[2], "it is back");
     let found = run(async {
@@ -184,5 +182,8 @@ fn comes_back(change: Change, meanwhile: impl Fn(&Server)) -> Back {
         client.get(b"key").await.expect("a read")
     });
     assert_eq!(found.kvs[0].value, "it is back");
-    Back { cluster, newcomers }
+    Rejoined {
+        cluster,
+        new_members,
+    }
 }

@@ -1,5 +1,5 @@
-//! Clients that others wrote, in their own languages: etcd's own for Go, the Rust crate etcd-client and the Python packages etcd3
-//! and etcd3gw. The sessions lie in `net/tests/clients`; `net/tests/clients/build` installs what they need.
+//! Third-party clients: etcd's Go clientv3, the Rust crate etcd-client, and the Python packages etcd3 and etcd3gw. Their sessions
+//! are in `net/tests/clients`, and `net/tests/clients/build` installs their dependencies.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,8 +7,8 @@ use std::process::Command;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{notice, ports, scheduler};
 
-/// A file that the build of the clients makes; without it the test is skipped, which is printed. With
-/// `REEVE_REQUIRE_CLIENTS=1` that is a failure instead.
+/// Finds a file that `net/tests/clients/build` creates. If it is missing, prints a skip notice, or panics if
+/// `REEVE_REQUIRE_CLIENTS` is set.
 fn built(path: &str, test: &str) -> Option<PathBuf> {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
         .with_file_name("clients")
@@ -22,7 +22,7 @@ fn built(path: &str, test: &str) -> Option<PathBuf> {
     None
 }
 
-/// Runs a session against a server that goes on; it must end with `ok`.
+/// Runs a session, which must print `ok` last and leave the server running.
 fn run(mut session: Command, server: &mut Server) {
     let output = session.output().expect("the session starts");
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -32,7 +32,7 @@ fn run(mut session: Command, server: &mut Server) {
         String::from_utf8_lossy(&output.stderr),
         server.printed()
     );
-    assert!(server.lives());
+    assert!(server.is_running());
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn rust_crate_etcd_client() {
     run(session, &mut server);
 }
 
-/// Without and with TLS, without and with authorization.
+/// Runs with and without TLS, and with and without auth.
 #[test]
 fn go_package_clientv3() {
     let _permit = scheduler::shared();
@@ -72,7 +72,7 @@ fn go_package_clientv3() {
     }
 }
 
-/// A server, which makes its certificate itself if it needs one.
+/// Starts a server, with a self-signed certificate if `is_encrypted`.
 fn start(is_encrypted: bool) -> Server {
     let mut launch = Launch::under_test();
     if is_encrypted {

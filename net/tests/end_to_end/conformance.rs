@@ -1,4 +1,4 @@
-//! The rules of HTTP/2 and HPACK, asked of the running server by a program that others have made for that.
+//! Checks HTTP/2 and HPACK conformance with h2spec.
 
 use std::process::Command;
 
@@ -7,10 +7,10 @@ use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
 
 #[test]
-fn every_rule_of_http2_holds_strictly() {
+fn h2spec_passes_in_strict_mode() {
     let _permit = scheduler::shared();
-    let test = "every_rule_of_http2_holds_strictly";
-    // etcd breaks some of them.
+    let test = "h2spec_passes_in_strict_mode";
+    // etcd fails some of the checks.
     if !only_for_reeve(test) {
         return;
     }
@@ -28,11 +28,11 @@ fn every_rule_of_http2_holds_strictly() {
         .expect("h2spec runs");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{report}");
-    // Not a run in which nothing was asked.
+    // Make sure that h2spec actually ran its checks.
     assert!(
         report.contains("146 passed, 0 skipped, 0 failed"),
         "{report}"
     );
-    assert!(server.lives());
+    assert!(server.is_running());
     server.assert_log_is_clean();
 }

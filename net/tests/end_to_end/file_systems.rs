@@ -1,4 +1,4 @@
-//! The server on file systems that differ from the usual one, and with writes that outlive their process.
+//! Runs the server on various file systems, and tests writes that complete after their process has died.
 
 use reeve_testing::random::Random;
 use std::fs::{self, File, TryLockError};
@@ -16,11 +16,11 @@ use reeve_testing::server::{Launch, Server};
 use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::{notice, run, scheduler};
 
-/// Something mounted on a folder of its own, until the end.
+/// A file system that is mounted on a temporary directory until it is dropped.
 struct Mounted(TempDir);
 
 impl Mounted {
-    /// None, with a printed reason, where that is not permitted.
+    /// Mounts a file system. Prints a skip notice and returns `None` if that is not permitted.
     fn mount(test: &str, arguments: &[&str]) -> Option<Mounted> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
         let output = Command::new("mount")
@@ -66,14 +66,14 @@ async fn write(server: &Server, from: u64) {
 async fn check(server: &Server, up_to: u64) {
     let mut client = Client::connect(&server.endpoint()).await;
     for number in 0..up_to {
-        let answer = client.get(number.to_string().as_bytes()).await;
-        let answer = answer.expect("a get");
-        let found = answer.kvs.first().map(|pair| &pair.value[..]);
+        let response = client.get(number.to_string().as_bytes()).await;
+        let response = response.expect("a get");
+        let found = response.kvs.first().map(|pair| &pair.value[..]);
         assert!(found == Some(&value(number)[..]), "key {number}");
     }
 }
 
-/// Writes, kills, stops and reads in a directory.
+/// Writes keys to a server in this directory, and reads them back after a kill and after a clean shutdown.
 fn serves_in(folder: &Path) {
     let launch = Launch::under_test().data_dir(folder.join("data"));
     let mut server = launch.small_checkpoints().start();
@@ -89,17 +89,17 @@ fn serves_in(folder: &Path) {
     server.terminate();
 }
 
-/// As NFS before 4.2, 9p, and some FUSE file systems.
+/// Such as NFS before 4.2, 9p and some FUSE file systems.
 #[test]
-fn a_file_system_that_cannot_reserve_space() {
-    let test = "a_file_system_that_cannot_reserve_space";
+fn a_file_system_without_fallocate() {
+    let test = "a_file_system_without_fallocate";
     let _permit = scheduler::shared();
     if let Some(disk) = Mounted::mount(test, &["-t", "ramfs", "ramfs"]) {
         serves_in(disk.0.path());
     }
 }
 
-/// A file system of this kind in a file, mounted.
+/// Formats an image file with this file system type and mounts it.
 fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, Mounted)> {
     let image = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
     image.as_file().set_len(1 << 30).expect("a sparse file");
@@ -122,7 +122,7 @@ fn xfs() {
     }
 }
 
-/// Every write would take new space there, and a full disk could take none, not even those that free space.
+/// With copy-on-write, every write would need new space, so a full disk would reject even writes that free space.
 #[test]
 fn btrfs_overwrites_in_place() {
     let test = "btrfs_overwrites_in_place";
@@ -150,10 +150,10 @@ fn btrfs_overwrites_in_place() {
     }
 }
 
-/// As the data in the image of a container.
+/// As with data that is baked into a container image.
 #[test]
-fn the_lower_side_of_an_overlay() {
-    let test = "the_lower_side_of_an_overlay";
+fn data_in_the_lower_layer_of_an_overlay() {
+    let test = "data_in_the_lower_layer_of_an_overlay";
     let _permit = scheduler::shared();
     let layers = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let layer = |name: &str| {
@@ -179,7 +179,7 @@ fn the_lower_side_of_an_overlay() {
     let mut server = launch.start();
     run(check(&server, KEYS));
     run(write(&server, KEYS));
-    // More than is kept in memory has gone to the file and comes from there.
+    // The data exceeds the cache, so some of it is read back from the file.
     run(check(&server, 2 * KEYS));
     server.terminate();
     server.start_again();
@@ -188,9 +188,9 @@ fn the_lower_side_of_an_overlay() {
 }
 
 #[test]
-fn two_servers_do_not_share_a_log() {
+fn two_servers_cannot_share_a_wal() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("two_servers_do_not_share_a_log") {
+    if !only_for_reeve("two_servers_cannot_share_a_wal") {
         return;
     }
     let log = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
@@ -208,10 +208,10 @@ fn two_servers_do_not_share_a_log() {
     run(check(&server, 2 * KEYS));
 }
 
-/// A write that was on its way when its process was killed lands before the next process may write.
+/// A write that was in flight when its process was killed must complete before the next process may write.
 #[test]
-fn a_killed_server_holds_its_directory_until_its_last_write_has_landed() {
-    let test = "a_killed_server_holds_its_directory_until_its_last_write_has_landed";
+fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
+    let test = "a_killed_server_holds_its_lock_until_its_last_write_completes";
     let _permit = scheduler::alone();
     if !only_for_reeve(test) {
         return;
@@ -234,13 +234,14 @@ fn a_killed_server_holds_its_directory_until_its_last_write_has_landed() {
     server.kill();
     let begun = Instant::now();
     let at_first = lock.try_lock();
-    match server.launch().has_disk_threads() {
-        // A thread wrote it, and a process has not ended before all its threads have.
-        true => assert!(at_first.is_ok(), "{at_first:?}"),
-        false => assert!(
+    if server.launch().has_disk_threads() {
+        // A thread performed the write, and a process exits only after all its threads have.
+        assert!(at_first.is_ok(), "{at_first:?}");
+    } else {
+        assert!(
             matches!(at_first, Err(TryLockError::WouldBlock)),
-            "a write is on its way, and the lock is free"
-        ),
+            "the lock was released with a write in flight"
+        );
     }
     while lock.try_lock().is_err() {
         assert!(begun.elapsed() < Duration::from_secs(60));

@@ -1,5 +1,5 @@
-//! Watches that begin between writes, one after the other, each the only one of the server: what happens while a watch
-//! begins must not fall between the moment of its beginning and the first event that it is shown.
+//! Creates watches one at a time during writes, each as the server's only watch. No event may be lost between a watch's creation
+//! revision and its first event.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -14,7 +14,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{rounds, run, scheduler};
 
 const WRITERS: u64 = 8;
-/// Events that are looked at in each watch.
+/// The number of events checked per watch.
 const EVENTS: i64 = 5;
 
 #[test]
@@ -34,13 +34,13 @@ fn a_watch_that_begins_between_writes_misses_none() {
             });
         }
         for _ in 0..rounds {
-            // A connection each, so that every reactor has its turn.
+            // Use a new connection each time, to cover every reactor.
             watch_for_a_while(Client::connect(&server.endpoint()).await).await;
         }
     });
 }
 
-/// Watches every key from now on: each write has a revision of its own, so that a missing one shows.
+/// Watches all keys from the current revision. Every write has its own revision, so a gap reveals a missed event.
 async fn watch_for_a_while(mut client: Client) {
     let create = WatchCreateRequest {
         key: Bytes::from_static(b"\0"),
@@ -53,19 +53,19 @@ async fn watch_for_a_while(mut client: Client) {
     let (requests, receiver) = channel(1);
     let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
     sent.expect("the stream is open");
-    let mut answers = client
+    let mut responses = client
         .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
         .await
         .expect("a watch opens");
-    // The first message says that the watch is created, and when.
+    // The first response confirms the watch and gives its start revision.
     let mut expected: Option<i64> = None;
     let mut seen = 0;
     while seen < EVENTS {
-        let message = answers.message().await.expect("the watch goes on");
-        let answer: WatchResponse = decode(watch_methods::WATCH, message.expect("a message"));
-        let created = answer.header.expect("a header").revision;
+        let message = responses.message().await.expect("the watch stays open");
+        let response: WatchResponse = decode(watch_methods::WATCH, message.expect("a message"));
+        let created = response.header.expect("a header").revision;
         let expected = expected.get_or_insert(created + 1);
-        for event in answer.events {
+        for event in response.events {
             let revision = event.kv.expect("a pair").mod_revision;
             assert_eq!(revision, *expected, "an event is missing");
             *expected += 1;

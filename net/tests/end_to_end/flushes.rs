@@ -1,4 +1,5 @@
-//! An answer to a write means that the disk has flushed: one client's writes cannot share flushes, so each needs its own.
+//! A write is acknowledged only after the disk has flushed. Sequential writes cannot share an fsync, so each must cause a device
+//! flush.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use reeve_testing::{notice, run, scheduler};
 
 const PUTS: u64 = 1000;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_put_of_one_client_flushes_the_disk() {
@@ -20,10 +21,12 @@ fn each_put_of_one_client_flushes_the_disk() {
         let traced = Launch::under_test().io("epoll").argument("--trace-puts");
         let server = flushes_for_each_put(traced);
         let is_told = |lines: &[String]| {
-            let mut told = lines.iter().filter(|it| it.contains("stages of lone puts"));
-            told.any(|line| line.contains("'write and flush the log' (p50: "))
+            let mut reports = lines
+                .iter()
+                .filter(|line| line.contains("stages of lone puts"));
+            reports.any(|line| line.contains("'write and flush the log' (p50: "))
         };
-        assert!(server.stderr.wait(PATIENCE, is_told));
+        assert!(server.stderr.wait(LOG_TIMEOUT, is_told));
     }
 }
 

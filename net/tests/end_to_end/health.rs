@@ -1,4 +1,4 @@
-//! The health service that gRPC clients and orchestrators ask.
+//! The gRPC health checking service.
 
 use reeve_api::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -11,32 +11,32 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 #[test]
-fn health_is_told_as_by_etcd() {
+fn grpc_health_matches_etcd() {
     let _permit = scheduler::shared();
-    let ask = |launch: Launch| {
+    let fetch = |launch: Launch| {
         let server = launch.start();
         run(async {
             let mut client = Client::connect(&server.endpoint()).await;
-            let mut told = Vec::new();
+            let mut results = Vec::new();
             for service in ["", "etcdserverpb.KV"] {
                 let request = HealthCheckRequest {
                     service: service.to_string(),
                 };
-                let answer = client.call::<HealthCheckResponse>(CHECK, &request).await;
-                told.push(format!("{:?}", answer.map_err(|status| status.code())));
+                let response = client.call::<HealthCheckResponse>(CHECK, &request).await;
+                results.push(format!("{:?}", response.map_err(|status| status.code())));
             }
-            // An encoded map may leave out what is empty or not, so the bytes may differ.
+            // A map entry may or may not encode empty fields, so the bytes can differ.
             let request = prost::Message::encode_to_vec(&HealthListRequest {});
-            let answer = client.call_raw(LIST, request.into()).await;
+            let response = client.call_raw(LIST, request.into()).await;
             let list: HealthListResponse =
-                prost::Message::decode(answer.expect("a list")).expect("a list");
-            told.push(format!("{list:?}"));
-            told
+                prost::Message::decode(response.expect("a list")).expect("a list");
+            results.push(format!("{list:?}"));
+            results
         })
     };
-    let own = ask(Launch::under_test());
+    let own = fetch(Launch::under_test());
     assert!(own[2].contains("\"\": "), "{own:?}");
     if let Some(oracle) = Oracle::find("health") {
-        assert_eq!(own, ask(Launch::program(oracle.etcd())));
+        assert_eq!(own, fetch(Launch::program(oracle.etcd())));
     }
 }

@@ -1,4 +1,4 @@
-//! Hosts with little disk or address space, test set-ups without fsync, and exit codes.
+//! Hosts with little disk or address space, `--unsafe-no-fsync`, and exit codes.
 
 use reeve_testing::random::incompressible;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! Ports for metrics and health alone, for HTTP alone and for gRPC alone, beside etcd's.
+//! Separate listeners for metrics and health, for HTTP and for gRPC, compared with etcd.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,22 +12,22 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use reeve_testing::certificates::{Authority, Subject};
 use reeve_testing::grpc::Client;
-use reeve_testing::http1::{Answer, Http};
+use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Membership, Server};
 use reeve_testing::{ports, run, scheduler};
 
-/// The server under test, and etcd if it is there.
+/// The server under test, and etcd if it is available.
 fn programs(test: &str) -> Vec<PathBuf> {
     let oracle = Oracle::find(test).map(|oracle| oracle.etcd());
     oracle.into_iter().chain([under_test()]).collect()
 }
 
-/// What both say to the same question has to be the same; what the last one said.
-fn alike<T: PartialEq + std::fmt::Debug>(what: &str, answers: Vec<T>) -> T {
-    let mut answers = answers.into_iter().rev();
-    let own = answers.next().expect("an answer");
-    if let Some(etcd) = answers.next() {
+/// Asserts that all servers gave the same response, and returns it.
+fn assert_same<T: PartialEq + std::fmt::Debug>(what: &str, responses: Vec<T>) -> T {
+    let mut responses = responses.into_iter().rev();
+    let own = responses.next().expect("an answer");
+    if let Some(etcd) = responses.next() {
         assert_eq!(own, etcd, "{what}: under test, and etcd");
     }
     own
@@ -37,29 +37,33 @@ fn endpoint(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Asks once a server listens there.
-fn ask(port: u16, method: &str, path: &str) -> Answer {
+/// Waits until the port is open, then sends a request.
+fn fetch(port: u16, method: &str, path: &str) -> HttpResponse {
     let end = Instant::now() + Duration::from_secs(20);
     while TcpStream::connect(endpoint(port)).is_err() {
-        assert!(Instant::now() < end, "nobody listens on port {port}");
+        assert!(Instant::now() < end, "nothing listens on port {port}");
         std::thread::sleep(Duration::from_millis(20));
     }
-    Http::connect(&endpoint(port)).ask(method, path, &[], "")
+    Http::connect(&endpoint(port)).request(method, path, &[], "")
 }
 
-/// An answer without what differs from one moment or build to the next.
+/// Sends a request, and masks the parts of the response that vary over time or between builds.
 fn seen(port: u16, method: &str, path: &str) -> (u16, Vec<String>, String) {
-    let answer = ask(port, method, path);
-    let mut headers: Vec<String> = answer.headers.iter().map(|it| it.to_lowercase()).collect();
+    let response = fetch(port, method, path);
+    let mut headers: Vec<String> = response
+        .headers
+        .iter()
+        .map(|header| header.to_lowercase())
+        .collect();
     headers.retain(|line| !line.starts_with("date:") && !line.starts_with("content-length:"));
     headers.sort();
-    let mut lines: Vec<&str> = answer.body.lines().collect();
-    // etcd makes its checks in any order.
+    let mut lines: Vec<&str> = response.body.lines().collect();
+    // etcd runs its health checks in arbitrary order.
     lines.sort_unstable();
-    (answer.status, headers, lines.join("\n"))
+    (response.status, headers, lines.join("\n"))
 }
 
-/// A path of the port for metrics, how it is asked, and the status that tells whether it is there.
+/// Requests to the metrics port, each with its expected status.
 const OBSERVED: [(&str, &str, u16); 13] = [
     ("GET", "/health", 200),
     ("GET", "/health?serializable=true", 200),
@@ -89,24 +93,24 @@ fn metrics_have_a_port_of_their_own() {
         .map(start)
         .collect();
     for (method, path, status) in OBSERVED {
-        let answers = servers.iter().map(|(_, port)| seen(*port, method, path));
-        let own = alike(&format!("{method} {path}"), answers.collect());
+        let responses = servers.iter().map(|(_, port)| seen(*port, method, path));
+        let own = assert_same(&format!("{method} {path}"), responses.collect());
         assert_eq!(own.0, status, "{method} {path}: {own:?}");
     }
     for (server, port) in &mut servers {
-        let metrics = ask(*port, "GET", "/metrics");
+        let metrics = fetch(*port, "GET", "/metrics");
         assert_eq!(metrics.status, 200);
         assert!(metrics.body.contains("etcd_server_has_leader 1"));
-        // The client port has all of it as well.
-        assert_eq!(ask(server.client_port(), "GET", "/metrics").status, 200);
+        // The client port serves these paths too.
+        assert_eq!(fetch(server.client_port(), "GET", "/metrics").status, 200);
         server.terminate();
         assert!(TcpStream::connect(endpoint(*port)).is_err(), "it is closed");
     }
 }
 
-/// Kubernetes restarts a member that does not answer: one that waits for the others has to say that it lives.
+/// Kubernetes restarts a member that fails its liveness probe, so a member must respond while it waits for its peers.
 #[test]
-fn a_member_that_waits_for_its_cluster_says_how_it_is() {
+fn health_endpoints_respond_before_the_cluster_has_formed() {
     let _permit = scheduler::shared();
     let (mut servers, mut metrics) = (Vec::new(), Vec::new());
     for program in programs("listeners::waiting") {
@@ -128,17 +132,17 @@ fn a_member_that_waits_for_its_cluster_says_how_it_is() {
         ("/health?serializable=true", 200),
         ("/readyz", 503),
     ] {
-        let answers = metrics.iter().map(|port| ask(*port, "GET", path).status);
-        assert_eq!(alike(path, answers.collect()), status, "{path}");
+        let responses = metrics.iter().map(|port| fetch(*port, "GET", path).status);
+        assert_eq!(assert_same(path, responses.collect()), status, "{path}");
     }
     for port in metrics {
-        let text = ask(port, "GET", "/metrics").body;
+        let text = fetch(port, "GET", "/metrics").body;
         assert!(text.contains("etcd_server_has_leader 0"), "{text}");
     }
 }
 
-/// The status of a path, asked over TLS; the error if nobody answers.
-fn ask_securely(port: u16, authority: &Path, path: &str) -> Result<String, String> {
+/// Requests a path over TLS. Returns the status line or the connection error.
+fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, String> {
     let mut roots = RootCertStore::empty();
     let certificate = rustls::pki_types::CertificateDer::from_pem_file(authority);
     roots
@@ -157,12 +161,12 @@ fn ask_securely(port: u16, authority: &Path, path: &str) -> Result<String, Strin
     let socket = TcpStream::connect(endpoint(port)).map_err(|error| error.to_string())?;
     let mut stream = StreamOwned::new(connection, socket);
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let asked = stream.write_all(request.as_bytes());
-    // A server may close without a farewell.
-    let _ = asked.and_then(|()| stream.read_to_end(&mut answer));
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let status = answer.lines().next().map(str::to_owned);
+    // A server may close the connection without a TLS `close_notify`.
+    let _ = asked.and_then(|()| stream.read_to_end(&mut response));
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let status = response.lines().next().map(str::to_owned);
     status.ok_or_else(|| "nothing".to_owned())
 }
 
@@ -184,10 +188,10 @@ fn ports_for_metrics_and_http_speak_tls() {
             ))
             .start();
         for (port, path) in [(metrics, "/metrics"), (http, "/version")] {
-            let answer = ask_securely(port, &believed, path);
-            assert_eq!(answer.as_deref(), Ok("HTTP/1.1 200 OK"), "{path}");
+            let response = fetch_over_tls(port, &believed, path);
+            assert_eq!(response.as_deref(), Ok("HTTP/1.1 200 OK"), "{path}");
         }
-        assert!(ask_securely(server.client_port(), &believed, "/version").is_err());
+        assert!(fetch_over_tls(server.client_port(), &believed, "/version").is_err());
         drop(server);
         let refusal = Launch::program(program)
             .argument(format!("--listen-metrics-urls=https://127.0.0.1:{metrics}"))
@@ -199,19 +203,19 @@ fn ports_for_metrics_and_http_speak_tls() {
     }
 }
 
-/// Whether the port answers a request of HTTP/1.
+/// Whether the port serves HTTP/1.
 fn speaks_http(port: u16) -> bool {
     let mut socket = TcpStream::connect(endpoint(port)).expect("it listens");
-    let patience = Some(Duration::from_secs(10));
-    socket.set_read_timeout(patience).expect("a timeout");
+    let max_wait = Some(Duration::from_secs(10));
+    socket.set_read_timeout(max_wait).expect("a timeout");
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let asked = socket.write_all(request);
-    let _ = asked.and_then(|()| socket.read_to_end(&mut answer));
-    answer.starts_with(b"HTTP/1.1 200")
+    let _ = asked.and_then(|()| socket.read_to_end(&mut response));
+    response.starts_with(b"HTTP/1.1 200")
 }
 
-/// Whether the port carries out a call of gRPC.
+/// Whether the port serves gRPC.
 fn speaks_grpc(port: u16) -> bool {
     run(async {
         let connected = Client::try_connect(&endpoint(port), Duration::from_secs(2)).await;
@@ -225,7 +229,7 @@ fn speaks_grpc(port: u16) -> bool {
 }
 
 #[test]
-fn http_and_grpc_go_apart_if_they_are_to() {
+fn http_and_grpc_can_use_separate_ports() {
     let _permit = scheduler::shared();
     for program in programs("listeners::apart") {
         let name = program.display().to_string();
@@ -239,16 +243,16 @@ fn http_and_grpc_go_apart_if_they_are_to() {
             ((true, false), (false, true)),
             "{name}"
         );
-        // The gateway is HTTP.
+        // The gateway is served on the HTTP port.
         let mut client = Http::connect(&endpoint(http));
-        let read = client.ask("POST", "/v3/kv/range", &[], r#"{"key":"a2V5"}"#);
+        let read = client.request("POST", "/v3/kv/range", &[], r#"{"key":"a2V5"}"#);
         assert!(
             read.body.contains(r#""value":"dmFsdWU=""#),
             "{name}: {read:?}"
         );
-        let told = server.stderr.so_far().concat();
+        let log = server.stderr.so_far().concat();
         for traffic in [r#""traffic":"grpc""#, r#""traffic":"http""#] {
-            assert!(told.contains(traffic), "{name}: {told}");
+            assert!(log.contains(traffic), "{name}: {log}");
         }
         drop(server);
         let refusal = Launch::program(program)

@@ -1,9 +1,10 @@
-//! Tests of the running server: its processes, its disk, its answers beside etcd's, and what it does with bad input.
+//! Tests of a single running server: process behavior, disk I/O, compatibility with etcd, and bad input.
 //!
-//! `REEVE_BIN` names another server to test (etcd itself, to test the tests), `REEVE_ORACLE` another folder with etcd and
-//! etcdctl; `REEVE_IO=epoll` has Reeve run without io_uring. Tests that compare with etcd print that they are skipped when it is missing.
+//! `REEVE_BIN` selects another server; setting it to etcd validates the tests themselves. `REEVE_ORACLE` selects another directory
+//! with etcd and etcdctl. `REEVE_IO=epoll` runs Reeve without io_uring. If etcd is missing, tests that compare with it print a skip
+//! notice.
 
-// A test program has no users whom `pub` could reach.
+// Nothing in a test binary is reachable from outside.
 #![allow(unreachable_pub)]
 
 #[cfg(test)]
@@ -14,6 +15,8 @@ mod bad_input;
 mod client_tls;
 #[cfg(test)]
 mod clients;
+#[cfg(test)]
+mod concurrency;
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
@@ -33,6 +36,8 @@ mod gateway;
 #[cfg(test)]
 mod health;
 #[cfg(test)]
+mod historical_watch;
+#[cfg(test)]
 mod hosts;
 #[cfg(test)]
 mod listeners;
@@ -40,8 +45,6 @@ mod listeners;
 mod memory;
 #[cfg(test)]
 mod nested_txns;
-#[cfg(test)]
-mod past_watch;
 #[cfg(test)]
 mod profiles;
 #[cfg(test)]
@@ -66,7 +69,5 @@ mod sockets;
 mod surface;
 #[cfg(test)]
 mod traces;
-#[cfg(test)]
-mod turns;
 #[cfg(test)]
 mod watch_messages;

@@ -1,4 +1,4 @@
-//! Transactions in transactions, as deep as etcd takes them.
+//! Nested transactions, up to etcd's depth limit.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,7 +10,7 @@ use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-/// A put below so many transactions.
+/// A put nested in `levels` transactions.
 fn nested(levels: usize) -> TxnRequest {
     let put = PutRequest {
         key: Bytes::from(format!("{levels} deep")),
@@ -32,7 +32,7 @@ fn containing(operation: Request) -> TxnRequest {
     }
 }
 
-/// Whether the put was carried out, or why not. (The answer lies too deep for this client.)
+/// Reports whether the put was applied, or the error. The response is nested too deeply for this client to decode.
 async fn tried(client: &mut Client, levels: usize) -> String {
     let request = Bytes::from(nested(levels).encode_to_vec());
     if let Err(status) = client.call_raw(kv_methods::TXN, request).await {
@@ -44,23 +44,23 @@ async fn tried(client: &mut Client, levels: usize) -> String {
 }
 
 #[test]
-fn transactions_lie_as_deep_as_etcd_takes_them() {
+fn the_nesting_limit_matches_etcd() {
     let _permit = scheduler::shared();
     const LEVELS: [usize; 8] = [1, 49, 50, 51, 100, 127, 128, 129];
-    let ask = |launch: Launch| {
+    let fetch = |launch: Launch| {
         let server = launch.start();
         run(async {
             let mut client = Client::connect(&server.endpoint()).await;
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for levels in LEVELS {
-                answers.push(tried(&mut client, levels).await);
+                responses.push(tried(&mut client, levels).await);
             }
-            answers
+            responses
         })
     };
-    let own = ask(Launch::under_test());
+    let own = fetch(Launch::under_test());
     assert_eq!(own[4], "1 put");
     if let Some(oracle) = Oracle::find("nested transactions") {
-        assert_eq!(own, ask(Launch::program(oracle.etcd())));
+        assert_eq!(own, fetch(Launch::program(oracle.etcd())));
     }
 }

@@ -1,4 +1,4 @@
-//! Profiles of a server that works.
+//! The profiling endpoints of a server under load.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,32 +12,32 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-/// The status line and the body, which may be no text.
-pub fn ask(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
+/// Sends a request. Returns the status line and the body, which may be binary.
+pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
     let mut socket = TcpStream::connect(endpoint).expect("the server listens");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     socket.write_all(request.as_bytes()).expect("it is sent");
-    let mut answer = Vec::new();
-    socket.read_to_end(&mut answer).expect("an answer");
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n");
-    let body = answer.split_off(end.expect("a header") + 4);
-    let head = String::from_utf8_lossy(&answer);
+    let mut response = Vec::new();
+    socket.read_to_end(&mut response).expect("an answer");
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n");
+    let body = response.split_off(end.expect("a header") + 4);
+    let head = String::from_utf8_lossy(&response);
     let status = head.lines().next().unwrap_or_default().to_owned();
     (status, body)
 }
 
 #[test]
-fn a_profile_tells_what_a_server_does() {
+fn a_cpu_profile_names_the_servers_functions() {
     let _permit = scheduler::shared();
     if !only_for_reeve("profiles") {
         return;
     }
     let mut server = Launch::under_test().argument("--enable-pprof").start();
     let endpoint = server.endpoint();
-    // Whoever leaves before the end is in nobody's way.
+    // A client that disconnects early must not block the next profile.
     let mut impatient = TcpStream::connect(&endpoint).expect("the server listens");
     let request = b"GET /debug/pprof/profile?seconds=600 HTTP/1.1\r\nHost: a\r\n\r\n";
     impatient.write_all(request).expect("it is sent");
@@ -45,7 +45,7 @@ fn a_profile_tells_what_a_server_does() {
     drop(impatient);
     let is_free = |_| {
         std::thread::sleep(Duration::from_millis(500));
-        let (status, _) = ask(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
+        let (status, _) = fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
         status == "HTTP/1.1 200 OK"
     };
     assert!((0..60).any(is_free), "the profile of 600 seconds goes on");
@@ -59,9 +59,9 @@ fn a_profile_tells_what_a_server_does() {
                 }
             });
         });
-        let profile = scope.spawn(|| ask(&endpoint, "GET", "/debug/pprof/profile?seconds=2", ""));
+        let profile = scope.spawn(|| fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=2", ""));
         std::thread::sleep(Duration::from_millis(500));
-        let other = ask(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
+        let other = fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
         let profile = profile.join().expect("a profile");
         is_done.store(true, Ordering::Relaxed);
         (profile, other)
@@ -75,6 +75,6 @@ fn a_profile_tells_what_a_server_does() {
         assert!(text.contains(name), "{name} is not among the names");
     }
     assert_eq!(other.0, "HTTP/1.1 409 Conflict");
-    assert!(server.lives());
+    assert!(server.is_running());
     server.assert_log_is_clean();
 }

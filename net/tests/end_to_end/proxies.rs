@@ -1,4 +1,4 @@
-//! The proxies of the binary, one behind the other in front of a server. What they do is tested in `net/proxy`.
+//! Chains `reeve gateway` and `reeve grpc-proxy` in front of a server. `net/proxy` tests their behavior in detail.
 
 use reeve_testing::http1::Http;
 use reeve_testing::server::{Launch, Log};
@@ -7,12 +7,12 @@ use rustix::process::Signal;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Does not outlive a test that fails.
+/// A proxy process that is killed on drop, even if the test fails.
 struct Proxy(Child);
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // It has mostly ended.
+        // Usually it has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -46,7 +46,7 @@ fn the_binary_has_both_proxies() {
         assert!(is_ready, "{:?}", log.so_far());
         behind = address;
     }
-    let health = Http::connect(&behind).ask("GET", "/health", &[], "");
+    let health = Http::connect(&behind).request("GET", "/health", &[], "");
     assert_eq!(health.body, r#"{"health":"true","reason":""}"#);
     for mut proxy in proxies.into_iter().rev() {
         process::signal(proxy.0.id(), Signal::TERM);

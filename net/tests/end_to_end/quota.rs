@@ -1,5 +1,5 @@
-//! The space quota: while it is used up every place where an operator looks says so, and there is a way back that needs
-//! neither a defragmentation nor `alarm disarm`. And the end of the file, which a defragmentation gives back.
+//! The space quota and defragmentation. An exceeded quota must be visible everywhere that operators look, and must clear without
+//! `defrag` or `alarm disarm`. Defragmentation must shrink the page file.
 
 use reeve_testing::random::incompressible;
 use std::io::{Read as _, Write as _};
@@ -20,21 +20,21 @@ use reeve_testing::{run, scheduler};
 
 const QUOTA: usize = 48 << 20;
 const VALUE: usize = 200_000;
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn health(endpoint: &str) -> String {
     let mut stream = TcpStream::connect(endpoint).expect("a connection");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    response
 }
 
 async fn status(client: &mut Client) -> StatusResponse {
     let request = StatusRequest::default();
-    let answer = client.call(maintenance_methods::STATUS, &request).await;
-    answer.expect("a status")
+    let response = client.call(maintenance_methods::STATUS, &request).await;
+    response.expect("a status")
 }
 
 async fn alarms(client: &mut Client) -> Vec<(u64, i32)> {
@@ -51,10 +51,10 @@ async fn disarm(client: &mut Client, (member_id, alarm_type): (u64, i32)) -> Vec
 }
 
 async fn alarm(client: &mut Client, request: AlarmRequest) -> Vec<(u64, i32)> {
-    let answer = client.call(maintenance_methods::ALARM, &request).await;
-    let answer: AlarmResponse = answer.expect("a list");
-    let alarm = |it: &reeve_api::etcdserverpb::AlarmMember| (it.member_id, it.alarm);
-    answer.alarms.iter().map(alarm).collect()
+    let response = client.call(maintenance_methods::ALARM, &request).await;
+    let response: AlarmResponse = response.expect("a list");
+    let alarm = |alarm: &reeve_api::etcdserverpb::AlarmMember| (alarm.member_id, alarm.alarm);
+    response.alarms.iter().map(alarm).collect()
 }
 
 /// Puts values until they are refused.
@@ -69,7 +69,7 @@ async fn fill(client: &mut Client) {
             return;
         }
     }
-    panic!("the quota does not count");
+    panic!("the quota is not enforced");
 }
 
 /// Deletes everything and compacts.
@@ -89,9 +89,9 @@ async fn empty(client: &mut Client) {
 }
 
 #[test]
-fn a_quota_that_is_used_up_is_shown_and_left_again() {
+fn an_exceeded_quota_is_reported_and_clears_after_compaction() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("a_quota_that_is_used_up_is_shown_and_left_again") {
+    if !only_for_reeve("an_exceeded_quota_is_reported_and_clears_after_compaction") {
         return;
     }
     let server = Launch::under_test()
@@ -117,7 +117,7 @@ fn a_quota_that_is_used_up_is_shown_and_left_again() {
                 .expect("there is room again");
             assert!(status(&mut client).await.errors.is_empty());
             assert!(health(&server.endpoint()).starts_with("HTTP/1.1 200"));
-            // Who disarms it now is told what it was.
+            // Disarming the alarm now still returns it.
             assert_eq!(disarm(&mut client, listed[0]).await, listed);
             assert!(alarms(&mut client).await.is_empty());
         }
@@ -133,27 +133,30 @@ fn a_quota_that_is_used_up_is_shown_and_left_again() {
     }
 }
 
-/// The quota with which etcd's own tests run. What an empty store needs does not count against it.
+/// etcd's own tests use a quota this small. The size of an empty store does not count against it.
 #[test]
-fn a_quota_of_a_few_pages_has_room_for_a_few_keys() {
+fn a_quota_of_a_few_pages_fits_a_few_keys() {
     let _permit = scheduler::shared();
     let server = Launch::under_test()
         .argument(format!("--quota-backend-bytes={}", 13 * 4096))
         .start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"first", b"1").await.expect("there is room");
+        client
+            .put(b"first", b"1")
+            .await
+            .expect("there is free space");
         let mut revision = 0;
         let refused = loop {
             match client.put(b"second", &incompressible(4096)).await {
                 Ok(written) => revision = written,
                 Err(status) => break status,
             }
-            assert!(revision < 100, "the quota does not count");
+            assert!(revision < 100, "the quota is not enforced");
         };
         let text = "etcdserver: mvcc: database space exceeded";
         assert_eq!(refused.message(), text);
-        // The alarm can be disarmed though there is no room, until something is refused again.
+        // The alarm can be disarmed while the store is still full. It returns with the next rejected write.
         let alarm = alarms(&mut client).await;
         assert_eq!(alarm.len(), 1);
         assert_eq!(disarm(&mut client, alarm[0]).await, alarm);
@@ -168,26 +171,29 @@ fn a_quota_of_a_few_pages_has_room_for_a_few_keys() {
             };
             let compacted = client.call::<CompactionResponse>(kv_methods::COMPACT, &compaction);
             compacted.await.expect("compaction needs no space");
-            client.put(b"third", b"1").await.expect("there is room");
+            client
+                .put(b"third", b"1")
+                .await
+                .expect("there is free space");
         }
     });
 }
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
-fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
+fn defragmentation_shrinks_the_file_while_writes_continue() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on") {
+    if !only_for_reeve("defragmentation_shrinks_the_file_while_writes_continue") {
         return;
     }
     let mut server = Launch::under_test().start();
     let pages = |server: &reeve_testing::server::Server| {
         let files =
             std::fs::read_dir(server.data_dir().join("member")).expect("the member's files");
-        let lengths = files.map(|it| it.unwrap().metadata().unwrap());
+        let lengths = files.map(|entry| entry.unwrap().metadata().unwrap());
         lengths
             .filter(std::fs::Metadata::is_file)
-            .map(|it| it.len())
+            .map(|metadata| metadata.len())
             .max()
             .unwrap()
     };
@@ -218,9 +224,9 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
         let begun = Instant::now();
         let defragment = async {
             let request = DefragmentRequest::default();
-            let answer = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-            let answer: DefragmentResponse = answer.expect("it is done");
-            assert_eq!(answer.header, None, "as etcd");
+            let response = client.call(maintenance_methods::DEFRAGMENT, &request).await;
+            let response: DefragmentResponse = response.expect("it is done");
+            assert_eq!(response.header, None, "as etcd");
         };
         let writes = async {
             let mut longest = Duration::ZERO;
@@ -235,7 +241,7 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
             longest
         };
         let ((), longest) = tokio::join!(defragment, writes);
-        assert!(begun.elapsed() < PATIENCE);
+        assert!(begun.elapsed() < WAIT_TIMEOUT);
         println!(
             "defragmentation: {:?}, longest put {longest:?}",
             begun.elapsed()
@@ -258,14 +264,14 @@ fn a_defragmentation_gives_the_end_of_the_file_back_while_writes_go_on() {
         empty(&mut client).await;
         status(&mut client).await.db_size
     });
-    // Or it is done at a start, if so much is free.
+    // The server also defragments at startup if enough space is free.
     server.terminate();
     let launch = server.launch();
     let launch = launch.argument("--bootstrap-defrag-threshold-megabytes=1");
     let server = launch.start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         while status(&mut client).await.db_size > full / 2 {
             assert!(Instant::now() < end, "the file keeps its {full} bytes");
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,4 +1,4 @@
-//! The messages of a range that comes as a stream.
+//! The messages of a RangeStream response.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -17,18 +17,18 @@ async fn messages(client: &mut Client, limit: i64) -> Vec<RangeResponse> {
     };
     let path = kv_methods::RANGE_STREAM;
     let requests = tokio_stream::once(Bytes::from(request.encode_to_vec()));
-    let mut answers = client.stream_raw(path, requests).await.expect("a stream");
+    let mut responses = client.stream_raw(path, requests).await.expect("a stream");
     let mut all = Vec::new();
-    while let Some(answer) = answers.message().await.expect("the stream goes on") {
-        let answer: RangeStreamResponse = decode(path, answer);
-        all.push(answer.range_response.expect("a piece"));
+    while let Some(response) = responses.message().await.expect("the stream stays open") {
+        let response: RangeStreamResponse = decode(path, response);
+        all.push(response.range_response.expect("a piece"));
     }
     all
 }
 
-/// Clients take an empty message for the end, and the header, which is in the last one, for the answer to all.
+/// Clients treat an empty message as the end of the stream, and apply the last message's header to the whole response.
 #[test]
-fn each_message_has_pairs_and_the_last_one_the_rest() {
+fn every_message_has_keys_and_the_last_has_the_header() {
     let _permit = scheduler::shared();
     let launch = Launch::under_test().argument("--max-request-bytes=10240");
     let server = launch.start();
@@ -41,12 +41,15 @@ fn each_message_has_pairs_and_the_last_one_the_rest() {
         }
         for (limit, expected) in [(0, 50), (20, 20), (10, 10), (1, 1)] {
             let all = messages(&mut client, limit).await;
-            assert!(all.iter().all(|it| !it.kvs.is_empty()), "limit {limit}");
-            let pairs: usize = all.iter().map(|it| it.kvs.len()).sum();
+            assert!(
+                all.iter().all(|message| !message.kvs.is_empty()),
+                "limit {limit}"
+            );
+            let pairs: usize = all.iter().map(|message| message.kvs.len()).sum();
             assert_eq!(pairs, expected);
             let (last, others) = all.split_last().expect("a message");
             assert_eq!((last.count, last.more), (50, limit != 0));
-            assert!(last.header.is_some() && others.iter().all(|it| it.header.is_none()));
+            assert!(last.header.is_some() && others.iter().all(|message| message.header.is_none()));
         }
     });
 }

@@ -1,4 +1,4 @@
-//! What a service manager is told, as systemd's sd_notify(3) has it.
+//! Notifications to systemd (sd_notify(3)).
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
 
 #[test]
-fn the_service_manager_hears_when_clients_are_served_and_when_that_ends() {
+fn systemd_is_notified_of_readiness_and_shutdown() {
     let _permit = scheduler::shared();
-    // etcd looks for systemd's own folder besides.
-    if !only_for_reeve("the_service_manager_hears") {
+    // etcd also requires systemd's runtime directory to exist.
+    if !only_for_reeve("systemd_is_notified") {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).expect("a socket");
-    let patience = Some(Duration::from_secs(60));
-    manager.set_read_timeout(patience).expect("a timeout");
+    let timeout = Some(Duration::from_secs(60));
+    manager.set_read_timeout(timeout).expect("a timeout");
     let heard = || {
         let mut state = [0; 256];
         let length = manager.recv(&mut state).expect("the server tells");

@@ -1,4 +1,4 @@
-//! What the log says of slow requests: operators and their tools look for etcd's lines.
+//! Slow requests must be logged in etcd's format, which operators and their tools search for.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The lines about requests that took longer than nothing, one for each path and content.
-fn told(launch: Launch) -> Vec<Value> {
+/// With a threshold so low that every request is slow, returns one log line per distinct request.
+fn slow_request_lines(launch: Launch) -> Vec<Value> {
     let server = launch
         .argument("--warning-unary-request-duration=1ns")
         .start();
@@ -38,7 +38,7 @@ fn told(launch: Launch) -> Vec<Value> {
         let ranges = lines.iter().filter(|line| line.contains("KV/Range"));
         ranges.filter(|line| line.contains("request stats")).count() == 1
     };
-    assert!(server.stderr.wait(PATIENCE, is_about_all));
+    assert!(server.stderr.wait(LOG_TIMEOUT, is_about_all));
     let lines = server.stderr.so_far();
     assert!(!lines.iter().any(|line| line.contains("secret")));
     lines
@@ -49,14 +49,14 @@ fn told(launch: Launch) -> Vec<Value> {
 }
 
 #[test]
-fn slow_requests_are_told_in_etcds_lines() {
+fn slow_requests_are_logged_as_in_etcd() {
     let _permit = scheduler::shared();
-    let own = told(Launch::under_test());
+    let own = slow_request_lines(Launch::under_test());
     assert_eq!(own.len(), 4);
     let Some(oracle) = Oracle::find("slow requests") else {
         return;
     };
-    let expected = told(Launch::program(oracle.etcd()));
+    let expected = slow_request_lines(Launch::program(oracle.etcd()));
     assert_eq!(own.len(), expected.len());
     for (own, expected) in own.iter().zip(&expected) {
         for name in [
@@ -68,7 +68,7 @@ fn slow_requests_are_told_in_etcds_lines() {
         ] {
             assert_eq!(own[name], expected[name], "{name} in {own} and {expected}");
         }
-        // Go's text has one blank or two between fields.
+        // Go's protobuf text format has one or two spaces between fields.
         let content = |line: &Value| {
             let text = line["request content"].as_str().expect("a text");
             text.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! Snapshots that clients download: etcd's own tools check and restore them, and etcd serves what is in them.
+//! Snapshot downloads. etcd's own tools must verify and restore them, and etcd must serve their contents.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use reeve_api::etcdserverpb::{
 use reeve_bbolt::{Database, FileError, schema};
 use serde_json::Value;
 
-use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
@@ -28,7 +28,7 @@ fn etcdctl(oracle: &Oracle, server: &Server) -> Etcdctl {
 
 fn ran(etcdctl: &Etcdctl, command: &str) -> String {
     let arguments: Vec<String> = command.split(' ').map(str::to_owned).collect();
-    let Answer {
+    let CommandOutput {
         stdout,
         stderr,
         code,
@@ -38,7 +38,7 @@ fn ran(etcdctl: &Etcdctl, command: &str) -> String {
     String::from_utf8(stdout).expect("text")
 }
 
-/// Pairs enough for a tree with several levels, written a hundred at a time.
+/// Writes enough keys for a multi-level tree, a hundred per transaction.
 async fn fill(server: &Server) {
     let mut client = Client::connect(&server.endpoint()).await;
     for transaction in 0..60 {
@@ -54,11 +54,11 @@ async fn fill(server: &Server) {
             success: success.collect(),
             ..TxnRequest::default()
         };
-        let answer: TxnResponse = client
+        let response: TxnResponse = client
             .call(kv_methods::TXN, &request)
             .await
             .expect("a write");
-        assert!(answer.succeeded);
+        assert!(response.succeeded);
     }
     client
         .put(b"large", &[b'x'; 1_000_000])
@@ -70,7 +70,7 @@ async fn fill(server: &Server) {
         .expect("a write");
 }
 
-/// Something in each bucket. Everybody has to log in afterwards.
+/// Puts something in every bbolt bucket, and enables auth.
 fn populate(etcdctl: &Etcdctl) {
     for command in [
         "put a 1",
@@ -98,12 +98,12 @@ fn populate(etcdctl: &Etcdctl) {
     ran(etcdctl, "auth enable");
 }
 
-/// What a server has, without what belongs to the member.
+/// The server's data, without member-specific fields.
 fn contents(etcdctl: &Etcdctl) -> Vec<String> {
     let mut found = Vec::new();
     let json = |command: &str| -> Value {
-        let answer = ran(etcdctl, &format!("--user=root:root -w json {command}"));
-        serde_json::from_str(&answer).expect("JSON")
+        let response = ran(etcdctl, &format!("--user=root:root -w json {command}"));
+        serde_json::from_str(&response).expect("JSON")
     };
     let pairs = json("get a --from-key");
     let revision = pairs["header"]["revision"].as_i64().expect("a revision");
@@ -139,7 +139,7 @@ fn etcdutl(oracle: &Oracle, arguments: &[String]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// etcd with what is in a snapshot.
+/// Restores a snapshot and starts etcd on it.
 fn restored(oracle: &Oracle, snapshot: &Path) -> Server {
     let peer_port = ports::free();
     let peer_url = format!("http://127.0.0.1:{peer_port}");
@@ -167,15 +167,15 @@ fn restored(oracle: &Oracle, snapshot: &Path) -> Server {
 
 fn saved(etcdctl: &Etcdctl, directory: &Path) -> PathBuf {
     let path = directory.join("snapshot.db");
-    let told = ran(
+    let printed = ran(
         etcdctl,
         &format!("--user=root:root snapshot save {}", path.display()),
     );
-    assert!(told.ends_with("Server version 3.7.0\n"), "{told}");
+    assert!(printed.ends_with("Server version 3.7.0\n"), "{printed}");
     path
 }
 
-/// The records of each bucket.
+/// The number of records in each bucket.
 fn counted(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
     let database = Database::open(std::fs::read(path)?)?;
     let mut buckets = database.buckets();
@@ -193,7 +193,7 @@ fn counted(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
 }
 
 #[test]
-fn etcd_serves_what_is_in_a_snapshot() {
+fn etcd_restores_a_reeve_snapshot() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("snapshots") else {
         return;
@@ -204,7 +204,7 @@ fn etcd_serves_what_is_in_a_snapshot() {
     let own = etcdctl(&oracle, &server);
     populate(&own);
     let snapshot = saved(&own, directory.path());
-    // It checks each page.
+    // `snapshot status` verifies every page.
     let arguments = ["snapshot", "status", "-w", "json"].map(str::to_owned);
     let path = snapshot.display().to_string();
     let status = etcdutl(&oracle, &[&arguments[..], &[path]].concat());
@@ -218,7 +218,7 @@ fn etcd_serves_what_is_in_a_snapshot() {
     for (expected, found) in expected.iter().zip(&found) {
         assert_eq!(expected, found);
     }
-    // The same reader takes what etcd writes, while it runs.
+    // Our reader also accepts the file of a running etcd.
     let written = counted(&theirs.data_dir().join("member/snap/db")).expect("etcd's file");
     let key = |counted: &[(String, usize)]| {
         let found = counted.iter().find(|(name, _)| name == schema::KEY);
@@ -230,9 +230,9 @@ fn etcd_serves_what_is_in_a_snapshot() {
     theirs.assert_log_is_clean();
 }
 
-/// Through the gateway each message is a line.
+/// The gateway sends each message as one line.
 #[test]
-fn a_snapshot_comes_as_json_too() {
+fn a_snapshot_can_be_downloaded_through_the_gateway() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
@@ -240,8 +240,8 @@ fn a_snapshot_comes_as_json_too() {
         client.put(b"k", &[b'v'; 70_000]).await.expect("a write");
     });
     let mut http = Http::connect(&server.endpoint());
-    let answer = http.ask("POST", "/v3/maintenance/snapshot", &[], "{}");
-    let lines = answer.body.lines().map(|line| {
+    let response = http.request("POST", "/v3/maintenance/snapshot", &[], "{}");
+    let lines = response.body.lines().map(|line| {
         let line: Value = serde_json::from_str(line).expect("JSON");
         let remaining = line["result"]["remaining_bytes"].as_str().unwrap_or("0");
         remaining.parse::<u64>().expect("a number")
@@ -254,22 +254,22 @@ fn a_snapshot_comes_as_json_too() {
     assert!(remaining.is_sorted_by(|a, b| a >= b), "{remaining:?}");
 }
 
-/// A client that goes away in the middle, and one that takes its time while others write.
+/// One client disconnects halfway, and another reads slowly while writes continue.
 #[test]
-fn a_snapshot_shows_one_moment() {
+fn a_snapshot_is_consistent_under_concurrent_writes() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         fill(&server).await;
         let mut client = Client::connect(&server.endpoint()).await;
         let path = reeve_api::etcdserverpb::maintenance_methods::SNAPSHOT;
-        let ask = || tokio_stream::once(Bytes::new());
-        let mut left = client.stream_raw(path, ask()).await.expect("a stream");
+        let fetch = || tokio_stream::once(Bytes::new());
+        let mut left = client.stream_raw(path, fetch()).await.expect("a stream");
         assert!(left.message().await.expect("a message").is_some());
         drop(left);
-        let mut slow = client.stream_raw(path, ask()).await.expect("a stream");
+        let mut slow = client.stream_raw(path, fetch()).await.expect("a stream");
         let mut bytes = Vec::new();
-        while let Some(message) = slow.message().await.expect("the stream goes on") {
+        while let Some(message) = slow.message().await.expect("the stream stays open") {
             let piece =
                 reeve_api::etcdserverpb::SnapshotResponse::decode(message).expect("a piece");
             if bytes.len() < 1 << 20 {

@@ -1,4 +1,4 @@
-//! What the kernel is told about the sockets on which clients are served.
+//! Socket options of client listeners and connections.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, ports, run, scheduler};
 
-/// Listening at all addresses is tried where there is no address but the loopback's: in a network of its own.
+/// The test binds the wildcard address in a separate network namespace that has only a loopback interface.
 #[test]
-fn all_addresses_are_those_of_both_families() {
+fn the_wildcard_address_covers_ipv4_and_ipv6() {
     let _permit = scheduler::shared();
     let has_network = Command::new("unshare").args(["--net", "true"]).status();
     if !has_network.is_ok_and(|status| status.success()) {
-        return notice("skipped the test of 0.0.0.0: a network of its own is not permitted here");
+        return notice("skipped the test of 0.0.0.0: a network namespace is not permitted here");
     }
     let script =
         "ip link set lo up && exec \"$0\" --ignored --exact sockets::within_its_own_network";
@@ -46,9 +46,9 @@ fn within_its_own_network() {
     });
 }
 
-/// `GODEBUG=http2debug=2` shows under which name clients ask for a server, and nothing that is secret.
+/// `GODEBUG=http2debug=2` logs the `:authority` of requests, but no secrets.
 #[test]
-fn what_clients_ask_for_can_be_shown() {
+fn http2debug_logs_the_authority_header() {
     let _permit = scheduler::shared();
     let launch = Launch::under_test().environment("GODEBUG", "madvdontneed=1,http2debug=2");
     let server = launch.start();
@@ -61,7 +61,7 @@ fn what_clients_ask_for_can_be_shown() {
         "http2: decoded hpack field header field \":authority\" = {:?}\n",
         server.endpoint()
     );
-    let is_shown = |lines: &[String]| lines.iter().any(|it| it.ends_with(&line));
+    let is_shown = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
     assert!(server.stderr.wait(Duration::from_secs(10), is_shown));
     let lines = server.stderr.so_far().concat();
     assert!(
@@ -70,7 +70,7 @@ fn what_clients_ask_for_can_be_shown() {
     );
 }
 
-/// A client that vanished is found by the kernel, and one that only listens is not forgotten on the way.
+/// TCP keepalive detects dead clients, and keeps middleboxes from dropping idle connections.
 #[test]
 fn idle_connections_are_probed() {
     let _permit = scheduler::shared();
@@ -78,7 +78,7 @@ fn idle_connections_are_probed() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.put(b"key", b"value").await.expect("a put");
-        // What was sent last has to be acknowledged first: until then the timer is one of retransmission.
+        // The timer is a retransmission timer until the last data has been acknowledged.
         for _ in 0..100 {
             if let Some(seconds) = keepalive_timer(&server.endpoint()) {
                 assert!(seconds <= 30.0, "probed after {seconds} s");
@@ -90,10 +90,9 @@ fn idle_connections_are_probed() {
     });
 }
 
-/// When the connections to this endpoint will be probed, as the server's side of them is listed by the kernel (proc(5),
-/// `/proc/net/tcp`).
+/// The time until the next keepalive probe on the server's side of a connection to this endpoint (proc(5), `/proc/net/tcp`).
 fn keepalive_timer(endpoint: &str) -> Option<f64> {
-    /// Timers that are neither of retransmission nor of a closed connection.
+    /// The timer type that is neither retransmission nor TIME_WAIT.
     const KEEPALIVE: &str = "02";
     const ESTABLISHED: &str = "01";
     const TICKS_PER_SECOND: f64 = 100.0;

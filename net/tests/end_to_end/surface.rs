@@ -11,18 +11,18 @@ use reeve_api::schema::METHODS;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::profiles::ask;
+use crate::profiles::fetch;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::{Oracle, only_for_reeve};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{ports, run, scheduler};
 
-/// Around the section in the page.
+/// The markers around the generated section of a page.
 const BEGIN: &str = "<!-- surface: written by REEVE_WRITE_DOCS=1 cargo test --workspace --test end_to_end surface -->\n";
 const END: &str = "<!-- end of surface -->\n";
 
-/// Paths, and how they are asked. Each is looked for on the port for clients, for metrics, and for members.
+/// The HTTP endpoints. Each is probed on the client, metrics and peer ports.
 const PATHS: [(&str, &str); 19] = [
     ("GET", "/health"),
     ("GET", "/livez"),
@@ -45,7 +45,7 @@ const PATHS: [(&str, &str); 19] = [
     ("GET", "/downgrade/enabled"),
 ];
 
-/// The methods of each service, none of which is missing.
+/// The implemented methods of each service.
 type Services = BTreeMap<&'static str, Vec<&'static str>>;
 
 fn services(server: &Server) -> Services {
@@ -55,11 +55,11 @@ fn services(server: &Server) -> Services {
         for method in METHODS {
             let mut client = client.clone();
             calls.spawn(async move {
-                // What waits for something is there as well.
+                // A request that blocks also shows that the method exists.
                 let call = client.call_raw(method.path, Bytes::new());
-                let answer = tokio::time::timeout(Duration::from_secs(1), call).await;
+                let response = tokio::time::timeout(Duration::from_secs(1), call).await;
                 let is_missing =
-                    matches!(answer, Ok(Err(status)) if status.code() == Code::Unimplemented);
+                    matches!(response, Ok(Err(status)) if status.code() == Code::Unimplemented);
                 is_missing.then_some(method.path)
             });
         }
@@ -76,14 +76,14 @@ fn services(server: &Server) -> Services {
     services
 }
 
-/// Whether a port has a path: it then says something else than that there is none.
+/// Whether a port serves a path.
 fn has(port: u16, method: &str, path: &str) -> bool {
     let path = match path {
         "/v3/..." => "/v3/kv/range".to_owned(),
         path => path.replace("...", "1"),
     };
-    let (status, body) = ask(&format!("127.0.0.1:{port}"), method, &path, "{}");
-    // What a path speaks of may not be found, too.
+    let (status, body) = fetch(&format!("127.0.0.1:{port}"), method, &path, "{}");
+    // An existing endpoint can also return 404, for a missing resource.
     !status.contains(" 404 ") || !String::from_utf8_lossy(&body).contains("404 page not found")
 }
 
@@ -92,7 +92,7 @@ type Metrics = BTreeMap<String, (String, String)>;
 
 fn metrics(server: &Server) -> Metrics {
     let text = Http::connect(&server.endpoint())
-        .ask("GET", "/metrics", &[], "")
+        .request("GET", "/metrics", &[], "")
         .body;
     let mut metrics = Metrics::new();
     for line in text.lines() {
@@ -105,7 +105,7 @@ fn metrics(server: &Server) -> Metrics {
     metrics
 }
 
-/// What tells of Go's runtime, and of its library for Prometheus, needs no names one by one.
+/// Collapses the metrics of the Go runtime and its Prometheus library into their prefixes.
 fn in_short(name: String) -> String {
     let families = ["go_", "promhttp_"];
     let family = families.iter().find(|family| name.starts_with(**family));
@@ -143,7 +143,7 @@ fn metrics_section(own: &Metrics, missing: &BTreeSet<String>) -> String {
 }
 
 /// The metrics that the page lists as missing.
-fn said_to_be_missing(section: &str) -> BTreeSet<String> {
+fn listed_as_missing(section: &str) -> BTreeSet<String> {
     let line = section
         .lines()
         .find_map(|line| line.strip_prefix(ETCD_ONLY));
@@ -196,7 +196,7 @@ impl Page {
 }
 
 #[test]
-fn the_page_tells_what_there_is() {
+fn the_reference_pages_match_the_server() {
     let _permit = scheduler::shared();
     if !only_for_reeve("surface") {
         return;
@@ -209,7 +209,7 @@ fn the_page_tells_what_there_is() {
         .start();
     let page = Page::read("metrics.md");
     let own = metrics(&server);
-    let mut missing = said_to_be_missing(&page.section);
+    let mut missing = listed_as_missing(&page.section);
     if let Some(oracle) = Oracle::find("surface") {
         let etcd = Launch::program(oracle.etcd())
             .argument("--metrics=extensive")
@@ -220,10 +220,10 @@ fn the_page_tells_what_there_is() {
         if regenerates() {
             missing = lacking;
         } else {
-            let unsaid: Vec<_> = lacking.difference(&missing).collect();
+            let unlisted: Vec<_> = lacking.difference(&missing).collect();
             assert!(
-                unsaid.is_empty(),
-                "the page does not say that these are missing: {unsaid:?}"
+                unlisted.is_empty(),
+                "the page does not say that these are missing: {unlisted:?}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Traces: a collector gets a span for each call that is sampled.
+//! Distributed tracing: the collector receives a span for each sampled request.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -12,10 +12,10 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-/// A trace that a caller has begun.
+/// The ID of a trace that the client started.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
-/// Takes what one client of gRPC sends, and answers each call with an empty message.
+/// A fake collector that records what one gRPC client sends, and responds to each request with an empty message.
 fn collect(listener: &TcpListener, taken: &Mutex<Vec<u8>>) -> std::io::Result<()> {
     let (mut socket, _) = listener.accept()?;
     let begun = Instant::now();
@@ -77,12 +77,17 @@ fn sampled_calls_reach_the_collector() {
             traced.put(b"a", b"b").await.expect("a put");
         }
     });
-    // What is left is sent when the server ends, and the connection ends with it.
+    // The server flushes the remaining spans at shutdown, and then closes the connection.
     server.terminate();
-    // It may be cut off rather than closed.
+    // The connection may be reset rather than closed.
     let _ = collector.join().expect("the collector");
     let taken = taken.lock().expect("a lock");
-    let count = |text: &[u8]| taken.windows(text.len()).filter(|it| *it == text).count();
+    let count = |text: &[u8]| {
+        taken
+            .windows(text.len())
+            .filter(|window| *window == text)
+            .count()
+    };
     assert_eq!(count(b"etcdserverpb.KV/Put"), 2);
     assert!(count(b"ours") > 0 && count(b"the-first") > 0);
     let trace: Vec<u8> = (0..TRACE.len())

@@ -1,5 +1,4 @@
-//! What one message of a watch holds: many clients take messages of 4 MiB at most, and some of them never watch again
-//! after a larger one.
+//! The size of watch responses. Many clients accept at most 4 MiB, and some never recover from a larger message.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::request_op::Request;
@@ -10,13 +9,13 @@ use tokio::task::JoinSet;
 
 use reeve_testing::grpc::Client;
 use reeve_testing::server::Launch;
-use reeve_testing::watch::{Told, Watching};
+use reeve_testing::watch::{WatchMessage, WatchStream};
 use reeve_testing::{run, scheduler};
 
-/// What clients in Java, Python and Node take unless they are told otherwise.
-const TAKEN: usize = 4 << 20;
+/// The default receive limit of the Java, Python and Node clients.
+const CLIENT_LIMIT: usize = 4 << 20;
 
-/// Puts that are under way at once.
+/// The number of concurrent puts.
 const PUTS: usize = 400;
 
 fn everything(start_revision: i64, prev_kv: bool) -> WatchCreateRequest {
@@ -29,7 +28,7 @@ fn everything(start_revision: i64, prev_kv: bool) -> WatchCreateRequest {
     }
 }
 
-/// Puts many keys at the same time, so that the server commits many together.
+/// Puts many keys concurrently, so that the server commits them in large batches.
 async fn put_together(client: &Client, bytes: usize) {
     let mut puts = JoinSet::new();
     for number in 0..PUTS {
@@ -44,23 +43,31 @@ async fn put_together(client: &Client, bytes: usize) {
 }
 
 /// The revisions of the events in a message.
-fn revisions(told: &Told) -> Vec<i64> {
-    let events = told.response.events.iter();
+fn revisions(received: &WatchMessage) -> Vec<i64> {
+    let events = received.response.events.iter();
     let pairs = events.map(|event| event.kv.as_ref().expect("a pair"));
     let mut revisions: Vec<i64> = pairs.map(|pair| pair.mod_revision).collect();
     revisions.dedup();
     revisions
 }
 
-/// Messages until this revision has been shown; none may be larger than clients take.
-async fn until(watching: &mut Watching, last: i64) -> Vec<Told> {
+/// Reads messages up to revision `last`, and checks that none exceeds the client limit.
+async fn until(stream: &mut WatchStream, last: i64) -> Vec<WatchMessage> {
     let mut all = Vec::new();
     loop {
-        let told = watching.next().await;
-        assert!(!told.response.canceled, "{:?}", told.response.cancel_reason);
-        assert!(told.length < TAKEN, "a message of {} bytes", told.length);
-        let is_last = revisions(&told).last() == Some(&last);
-        all.push(told);
+        let received = stream.next().await;
+        assert!(
+            !received.response.canceled,
+            "{:?}",
+            received.response.cancel_reason
+        );
+        assert!(
+            received.length < CLIENT_LIMIT,
+            "a message of {} bytes",
+            received.length
+        );
+        let is_last = revisions(&received).last() == Some(&last);
+        all.push(received);
         if is_last {
             return all;
         }
@@ -74,36 +81,36 @@ fn a_live_message_holds_one_transaction() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let writer = Client::connect(&server.endpoint()).await;
-        let mut watching = Watching::begin(&mut client, everything(0, false)).await;
+        let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
         put_together(&writer, 100).await;
-        let told = until(&mut watching, PUTS as i64 + 1).await;
-        for (place, told) in told.iter().enumerate() {
+        let received = until(&mut stream, PUTS as i64 + 1).await;
+        for (place, received) in received.iter().enumerate() {
             let revision = place as i64 + 2;
-            assert_eq!(revisions(told), [revision]);
-            let header = told.response.header.as_ref().expect("a header");
+            assert_eq!(revisions(received), [revision]);
+            let header = received.response.header.as_ref().expect("a header");
             assert_eq!(header.revision, revision);
         }
     });
 }
 
 #[test]
-fn many_writes_at_once_make_no_message_that_clients_refuse() {
+fn concurrent_writes_do_not_exceed_the_client_message_limit() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let writer = Client::connect(&server.endpoint()).await;
-        let mut watching = Watching::begin(&mut client, everything(0, false)).await;
+        let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
         put_together(&writer, 20_000).await;
-        let told = until(&mut watching, PUTS as i64 + 1).await;
-        let shown: Vec<i64> = told.iter().flat_map(revisions).collect();
+        let received = until(&mut stream, PUTS as i64 + 1).await;
+        let shown: Vec<i64> = received.iter().flat_map(revisions).collect();
         assert_eq!(shown, (2..PUTS as i64 + 2).collect::<Vec<_>>());
     });
 }
 
-/// The events of one transaction stay together, so what came before them must not make the message too large.
+/// A transaction's events stay in one message, so earlier events must not push that message over the limit.
 #[test]
-fn the_past_comes_in_messages_that_clients_take() {
+fn catch_up_messages_stay_below_the_client_limit() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
@@ -128,10 +135,13 @@ fn the_past_comes_in_messages_that_clients_take() {
             .await
             .expect("a transaction");
         assert_eq!(deleted.responses.len(), 3);
-        // From the put of `z` on: 1 MB, and 3.6 MB of what the deletes removed.
-        let mut watching = Watching::begin(&mut client, everything(5, true)).await;
-        let told = until(&mut watching, 6).await;
-        let events: Vec<usize> = told.iter().map(|it| it.response.events.len()).collect();
+        // Start at the put of `z`: 1 MB, followed by 3.6 MB of previous values from the deletes.
+        let mut stream = WatchStream::begin(&mut client, everything(5, true)).await;
+        let received = until(&mut stream, 6).await;
+        let events: Vec<usize> = received
+            .iter()
+            .map(|message| message.response.events.len())
+            .collect();
         assert_eq!(events, [1, 3]);
     });
 }

@@ -1,9 +1,9 @@
-//! What reactors share, in many interleavings.
+//! Tests the state that reactors share under many thread interleavings: no mailbox wakeup may be lost, and a new watcher may miss
+//! no event.
 //!
-//! Goal: no wake of a mailbox is lost, and a watcher that begins at any moment misses no event. Method: the modules
-//! themselves, compiled once more with shuttle's atomics and locks, under a seeded scheduler that runs one thread at a time.
-//! A wake that is lost is a deadlock, which shuttle reports. (The queues and wakers inside of a mailbox are not rebuilt: each
-//! of their operations is one step.)
+//! The production modules are compiled again with shuttle's atomics and locks, and run under a seeded scheduler, one thread at a
+//! time. A lost wakeup is a deadlock, which shuttle reports. The queues and wakers inside a mailbox are not instrumented, so each
+//! of their operations is a single step.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "../../src/sequencer/event_ring.rs"]
@@ -22,7 +22,7 @@ use shuttle::sync::atomic::{AtomicI64, Ordering};
 use shuttle::{Config, Runner, future, thread};
 use std::sync::Arc;
 
-/// Runs of each kind.
+/// The number of runs per scheduler.
 const RUNS: usize = 2000;
 
 fn explore(run: fn()) {
@@ -35,7 +35,7 @@ fn explore(run: fn()) {
     Runner::new(PctScheduler::new_from_seed(2, 3, RUNS), config()).run(run);
 }
 
-/// Two threads send, and the owner sleeps whenever there is nothing.
+/// Two threads send, and the receiver sleeps whenever the mailbox is empty.
 fn send_and_receive() {
     const ITEMS: u32 = 4;
     let (sender, mut receiver) = mailbox(Capacity {
@@ -71,11 +71,11 @@ fn send_and_receive() {
 }
 
 #[test]
-fn no_wake_of_a_mailbox_is_lost() {
+fn no_mailbox_wakeup_is_lost() {
     explore(send_and_receive);
 }
 
-/// The sequencer publishes roots and keeps events if somebody watches; a watcher begins meanwhile.
+/// The sequencer publishes roots and keeps events only if there is a watcher. A watcher starts concurrently.
 fn publish_and_watch() {
     const LAST: i64 = 5;
     let (ring, root) = (Arc::new(EventRing::default()), Arc::new(AtomicI64::new(1)));
@@ -110,6 +110,6 @@ fn publish_and_watch() {
 }
 
 #[test]
-fn a_watcher_that_begins_misses_nothing() {
+fn a_new_watcher_misses_no_event() {
     explore(publish_and_watch);
 }

@@ -1,4 +1,4 @@
-//! What stands in the place of `net/src/sync.rs`: each of these operations lets the scheduler choose who goes on.
+//! Replaces `net/src/sync.rs` with shuttle's types, whose operations are scheduling points.
 
 pub(crate) use shuttle::sync::Mutex;
 pub(crate) use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};

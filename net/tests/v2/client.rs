@@ -1,7 +1,7 @@
 //! A v2 client that shows tests the raw responses.
 
 use base64::Engine as _;
-use reeve_testing::http1::{Answer, Http};
+use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::server::Server;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -15,12 +15,12 @@ pub fn base64(text: &str) -> String {
     base64::engine::general_purpose::STANDARD.encode(text)
 }
 
-pub fn json(answer: &Answer) -> Value {
-    serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{error}: {answer:?}"))
+pub fn json(response: &HttpResponse) -> Value {
+    serde_json::from_str(&response.body).unwrap_or_else(|error| panic!("{error}: {response:?}"))
 }
 
-pub fn index(answer: &Answer) -> u64 {
-    answer.header("x-etcd-index").unwrap().parse().unwrap()
+pub fn index(response: &HttpResponse) -> u64 {
+    response.header("x-etcd-index").unwrap().parse().unwrap()
 }
 
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
@@ -64,39 +64,39 @@ impl Client {
         self.http.send(request.as_bytes());
     }
 
-    pub fn receive(&mut self, method: &str) -> Answer {
-        self.http.answer(method)
+    pub fn receive(&mut self, method: &str) -> HttpResponse {
+        self.http.response(method)
     }
 
-    pub fn request(&mut self, method: &str, path: &str, body: &str) -> Answer {
+    pub fn request(&mut self, method: &str, path: &str, body: &str) -> HttpResponse {
         self.send(method, path, body);
         self.receive(method)
     }
 
     /// `key` may include a query string.
-    pub fn keys(&mut self, method: &str, key: &str, form: &str) -> Answer {
+    pub fn keys(&mut self, method: &str, key: &str, form: &str) -> HttpResponse {
         self.request(method, &format!("/v2/keys{key}"), form)
     }
 
     /// A keys request that must succeed.
     pub fn ok(&mut self, method: &str, key: &str, form: &str) -> Value {
-        let answer = self.keys(method, key, form);
-        assert!(answer.status < 300, "{method} {key}: {answer:?}");
-        json(&answer)
+        let response = self.keys(method, key, form);
+        assert!(response.status < 300, "{method} {key}: {response:?}");
+        json(&response)
     }
 
     /// The `errorCode` of a keys request that must fail.
     pub fn error(&mut self, method: &str, key: &str, form: &str) -> u64 {
-        let answer = self.keys(method, key, form);
-        let code = json(&answer)["errorCode"].as_u64();
-        code.unwrap_or_else(|| panic!("{method} {key}: {answer:?}"))
+        let response = self.keys(method, key, form);
+        let code = json(&response)["errorCode"].as_u64();
+        code.unwrap_or_else(|| panic!("{method} {key}: {response:?}"))
     }
 
     /// A request to the JSON gateway that must succeed.
     pub fn v3(&mut self, path: &str, request: Value) -> Value {
-        let answer = self.request("POST", &format!("/v3/{path}"), &request.to_string());
-        assert_eq!(answer.status, 200, "{path}: {answer:?}");
-        json(&answer)
+        let response = self.request("POST", &format!("/v3/{path}"), &request.to_string());
+        assert_eq!(response.status, 200, "{path}: {response:?}");
+        json(&response)
     }
 
     /// Returns when the server has registered the waiter.
@@ -114,7 +114,7 @@ impl Client {
 
 pub struct Waiter {
     http: Http,
-    pub head: Answer,
+    pub head: HttpResponse,
     text: Vec<u8>,
 }
 

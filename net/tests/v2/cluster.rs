@@ -95,11 +95,11 @@ fn responses_follow_one_serial_history(members: &[Server]) {
         let request = |round: usize| {
             let (method, key) = REQUESTS[(round * (number + 1)) % REQUESTS.len()];
             let completed_before = latest.load(ordering);
-            let answer = client.keys(method, key, "value=x");
-            assert!(index(&answer) >= completed_before, "stale: {answer:?}");
-            latest.fetch_max(index(&answer), ordering);
-            let is_read = method == "GET" || answer.status >= 300;
-            (index(&answer), is_read, method, key, answer.status)
+            let response = client.keys(method, key, "value=x");
+            assert!(index(&response) >= completed_before, "stale: {response:?}");
+            latest.fetch_max(index(&response), ordering);
+            let is_read = method == "GET" || response.status >= 300;
+            (index(&response), is_read, method, key, response.status)
         };
         (0..4 * ROUNDS).map(request).collect()
     });
@@ -153,7 +153,8 @@ fn keys_expire_when_the_leader_does_not_serve_v2() {
     let members = cluster(vec![reeve(), Launch::under_test()]);
     let list = json(&Client::new(&members[0]).request("GET", "/v2/members", ""));
     let mut listed = list["members"].as_array().unwrap().iter();
-    let other = listed.find(|member| member["peerURLs"][0] == members[1].launch().told().peer_url);
+    let other = listed
+        .find(|member| member["peerURLs"][0] == members[1].launch().cluster_config().peer_url);
     let other = u64::from_str_radix(other.unwrap()["id"].as_str().unwrap(), 16).unwrap();
     let mut client = Client::new(&members[0]);
     eventually("the other member is the leader", || {
@@ -205,15 +206,19 @@ fn members_and_stats(launches: Vec<Launch>) -> Vec<String> {
         ("POST", "/v2/stats/self", ""),
         ("POST", "/v2/machines", ""),
     ];
-    let answers = requests.map(|(method, path, body)| client.request(method, path, body));
-    let describe = |answer: &reeve_testing::http1::Answer| {
-        let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+    let responses = requests.map(|(method, path, body)| client.request(method, path, body));
+    let describe = |response: &reeve_testing::http1::HttpResponse| {
+        let body: Value = serde_json::from_str(&response.body).unwrap_or_default();
         let fields = body
             .as_object()
             .map(|fields| fields.keys().collect::<Vec<_>>());
-        format!("{} {:?} {fields:?}", answer.status, answer.header("allow"))
+        format!(
+            "{} {:?} {fields:?}",
+            response.status,
+            response.header("allow")
+        )
     };
-    [added].iter().chain(&answers).map(describe).collect()
+    [added].iter().chain(&responses).map(describe).collect()
 }
 
 #[test]

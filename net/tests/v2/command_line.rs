@@ -1,7 +1,7 @@
 //! etcdctl 3.4 and reevectl in v2 mode, each against Reeve and etcd 3.4.
 
 use crate::servers::{self, etcd_program};
-use reeve_testing::programs::beside_the_tests;
+use reeve_testing::programs::built_program;
 use reeve_testing::server::Launch;
 use regex::Regex;
 use std::io::Write as _;
@@ -78,7 +78,7 @@ fn transcript(program: &Path, server: Launch) -> Vec<String> {
 
 #[test]
 fn both_clients_print_the_same_for_both_servers() {
-    let (Some(etcdctl), Some(reevectl)) = (etcd_program("etcdctl"), beside_the_tests("reevectl"))
+    let (Some(etcdctl), Some(reevectl)) = (etcd_program("etcdctl"), built_program("reevectl"))
     else {
         return;
     };

@@ -3,7 +3,7 @@
 use crate::client::{Client, eventually, index, json};
 use crate::servers;
 use reeve_testing::ports;
-use reeve_testing::programs::beside_the_tests;
+use reeve_testing::programs::built_program;
 use reeve_testing::server::{Launch, Server};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -89,7 +89,7 @@ fn import(etcd: Launch, filler: usize) {
     let mut names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     assert_eq!(names.any(|name| name.ends_with(".snap")), filler > 0);
 
-    if let Some(reeveutl) = beside_the_tests("reeveutl") {
+    if let Some(reeveutl) = built_program("reeveutl") {
         let copy = servers::reeve();
         let mut command = Command::new(reeveutl);
         command.args(["migrate", "--from"]).arg(etcd.data_dir());

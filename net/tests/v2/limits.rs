@@ -9,9 +9,9 @@ use serde_json::json;
 fn the_api_is_off_by_default() {
     let server = Launch::under_test().start();
     for path in ["/v2/keys/", "/v2/members", "/v2/machines", "/v2/stats/self"] {
-        let answer = Client::new(&server).request("GET", path, "");
+        let response = Client::new(&server).request("GET", path, "");
         assert_eq!(
-            (answer.status, &*answer.body),
+            (response.status, &*response.body),
             (404, "404 page not found\n")
         );
     }
@@ -75,11 +75,11 @@ fn a_wait_for_compacted_history_gets_error_401() {
         ["a", "b", "c"].map(|value| index(&client.keys("PUT", "/key", &format!("value={value}"))));
     let [_, compacted, kept] = indexes;
     client.v3("kv/compaction", json!({"revision": compacted}));
-    let answer = client.keys("GET", &format!("/key?wait=true&waitIndex={compacted}"), "");
+    let response = client.keys("GET", &format!("/key?wait=true&waitIndex={compacted}"), "");
     let cause = format!("the requested history has been cleared [{kept}/{compacted}]");
-    assert_eq!((answer.status, index(&answer)), (400, kept));
-    assert_eq!(json(&answer)["errorCode"], 401);
-    assert_eq!(json(&answer)["cause"], cause);
+    assert_eq!((response.status, index(&response)), (400, kept));
+    assert_eq!(json(&response)["errorCode"], 401);
+    assert_eq!(json(&response)["cause"], cause);
     let mut waiter = client.wait("/key", &format!("waitIndex={kept}"));
     assert_eq!(waiter.next().unwrap()["prevNode"]["value"], "b");
 

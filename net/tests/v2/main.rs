@@ -1,6 +1,6 @@
 //! Tests of the v2 API on running servers. Those that compare with etcd 3.4 are skipped until `net/tests/v2/fetch-etcd` has run.
 
-// A test program has no users whom `pub` could reach.
+// Nothing in a test binary is reachable from outside.
 #![allow(unreachable_pub)]
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub fn reeve() -> Launch {
 
 /// Gives each launch a name and the `--initial-cluster` of all of them, or none.
 pub fn name_members(launches: Vec<Launch>, with_initial_cluster: bool) -> Vec<Launch> {
-    let url = |launch: &Launch| launch.told().peer_url;
+    let url = |launch: &Launch| launch.cluster_config().peer_url;
     let pairs = launches.iter().enumerate();
     let pairs = pairs.map(|(number, launch)| format!("m{number}={}", url(launch)));
     let pairs: Vec<String> = pairs.filter(|_| with_initial_cluster).collect();

@@ -1,4 +1,4 @@
-//! The requests that both servers get, and their answers.
+//! The key-value and lease requests that are sent to both sides, and their responses.
 
 use bytes::Bytes;
 use prost::Message;
@@ -28,7 +28,7 @@ pub(super) enum Call {
     Members(MemberListRequest),
 }
 
-/// What comes back.
+/// A successful response.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reply {
     Range(RangeResponse),
@@ -45,11 +45,11 @@ pub(super) enum Reply {
     Members(MemberListResponse),
 }
 
-/// A reply, or the code and text of an error.
-pub(super) type Answer = Result<Reply, (i32, String)>;
+/// A response, or an error's code and message.
+pub(super) type Outcome = Result<Reply, (i32, String)>;
 
 impl Call {
-    /// The method's path, and the request as it is sent.
+    /// The method's path and the encoded request.
     fn encoded(&self) -> (&'static str, Bytes) {
         let (path, request): (_, &dyn Encoded) = match self {
             Call::Range(request) => (kv_methods::RANGE, request),
@@ -74,60 +74,60 @@ impl Call {
         self.encoded().0
     }
 
-    fn reply(&self, path: &str, answer: Bytes) -> Reply {
+    fn reply(&self, path: &str, response: Bytes) -> Reply {
         match self {
-            Call::Range(_) | Call::RangeStream(_) => Reply::Range(decode(path, answer)),
-            Call::Put(_) => Reply::Put(decode(path, answer)),
-            Call::DeleteRange(_) => Reply::DeleteRange(decode(path, answer)),
-            Call::Txn(_) => Reply::Txn(decode(path, answer)),
-            Call::Compact(_) => Reply::Compact(decode(path, answer)),
-            Call::Grant(_) => Reply::Grant(decode(path, answer)),
-            Call::Revoke(_) => Reply::Revoke(decode(path, answer)),
-            Call::KeepAlive(_) => Reply::KeepAlive(decode(path, answer)),
-            Call::TimeToLive(_) => Reply::TimeToLive(decode(path, answer)),
-            Call::Leases => Reply::Leases(decode(path, answer)),
-            Call::HashKv(_) => Reply::HashKv(decode(path, answer)),
-            Call::Members(_) => Reply::Members(decode(path, answer)),
+            Call::Range(_) | Call::RangeStream(_) => Reply::Range(decode(path, response)),
+            Call::Put(_) => Reply::Put(decode(path, response)),
+            Call::DeleteRange(_) => Reply::DeleteRange(decode(path, response)),
+            Call::Txn(_) => Reply::Txn(decode(path, response)),
+            Call::Compact(_) => Reply::Compact(decode(path, response)),
+            Call::Grant(_) => Reply::Grant(decode(path, response)),
+            Call::Revoke(_) => Reply::Revoke(decode(path, response)),
+            Call::KeepAlive(_) => Reply::KeepAlive(decode(path, response)),
+            Call::TimeToLive(_) => Reply::TimeToLive(decode(path, response)),
+            Call::Leases => Reply::Leases(decode(path, response)),
+            Call::HashKv(_) => Reply::HashKv(decode(path, response)),
+            Call::Members(_) => Reply::Members(decode(path, response)),
         }
     }
 
-    /// Sends the request by gRPC and waits for the answer.
-    pub(super) async fn send(&self, client: &mut Client) -> Answer {
-        self.ask(client)
+    /// Sends the request over gRPC and waits for the response.
+    pub(super) async fn send(&self, client: &mut Client) -> Outcome {
+        self.request(client)
             .await
             .map_err(|status| (status.code() as i32, status.message().to_string()))
     }
 
-    async fn ask(&self, client: &mut Client) -> Result<Reply, Status> {
+    async fn request(&self, client: &mut Client) -> Result<Reply, Status> {
         let (path, request) = self.encoded();
         let method = schema::method(path).expect("a method");
         if !method.streams_responses {
             return Ok(self.reply(path, client.call_raw(path, request).await?));
         }
         let requests = tokio_stream::once(request);
-        let mut answers = client.stream_raw(path, requests).await?;
+        let mut responses = client.stream_raw(path, requests).await?;
         if !matches!(self, Call::RangeStream(_)) {
-            let first = answers.message().await?;
+            let first = responses.message().await?;
             return Ok(self.reply(path, first.expect("an answer before the end")));
         }
         let mut whole = RangeStreamResponse::default();
-        while let Some(piece) = answers.message().await? {
+        while let Some(piece) = responses.message().await? {
             let _known: RangeStreamResponse = decode(path, piece.clone());
             whole.merge(piece).expect("a message");
         }
         Ok(Reply::Range(whole.range_response.unwrap_or_default()))
     }
 
-    /// Sends the request over the JSON gateway, or by gRPC if that has no path for it.
-    pub(super) async fn send_as_json(&self, client: &mut Client, servers: &mut Servers) -> Answer {
+    /// Sends the request over the JSON gateway, or over gRPC if the gateway has no route for it.
+    pub(super) async fn send_as_json(&self, client: &mut Client, servers: &mut Servers) -> Outcome {
         let (path, request) = self.encoded();
         let method = schema::method(path).expect("a method");
         if !gateway::has_path(servers.routes, method) {
             return self.send(client).await;
         }
         let request = translate::to_json(method.request, request);
-        let answer = gateway::ask(servers, None, method, &request)?;
-        Ok(self.reply(path, translate::to_wire(method.response, &answer)))
+        let response = gateway::call(servers, None, method, &request)?;
+        Ok(self.reply(path, translate::to_wire(method.response, &response)))
     }
 }
 
@@ -141,28 +141,28 @@ impl<T: Message> Encoded for T {
     }
 }
 
-/// What tells a server and a term of it from others.
+/// The IDs and the Raft term of a member, which are masked in its responses.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub cluster: u64,
     pub member: u64,
     pub term: u64,
-    /// All members, by their names.
+    /// The IDs of all members, ordered by name.
     pub members: Vec<u64>,
 }
 
 impl Identity {
-    /// Asks the server.
+    /// Queries a member.
     pub(super) async fn of(client: &mut Client) -> Identity {
         let request = RangeRequest {
             key: Bytes::from_static(b"k"),
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = client
+        let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
             .expect("a range is answered");
-        let header = answer.header.expect("a header");
+        let header = response.header.expect("a header");
         assert!(
             header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0,
             "{header:?}"
@@ -175,7 +175,7 @@ impl Identity {
             cluster: header.cluster_id,
             member: header.member_id,
             term: header.raft_term,
-            members: listed.members.iter().map(|it| it.id).collect(),
+            members: listed.members.iter().map(|member| member.id).collect(),
         }
     }
 }

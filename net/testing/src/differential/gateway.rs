@@ -1,4 +1,4 @@
-//! Calls over the JSON gateway, in place of gRPC.
+//! Sends requests over the JSON gateway instead of gRPC.
 
 use reeve_api::schema::Method;
 use serde_json::Value;
@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::Routes;
 use super::servers::Servers;
 
-/// Code and text of an error.
-pub(super) type Refusal = (i32, String);
+/// An error's code and message.
+pub(super) type ErrorStatus = (i32, String);
 
 /// Whether the gateway has a path for the method.
 pub(super) fn has_path(routes: Routes, method: &Method) -> bool {
@@ -21,26 +21,26 @@ fn path(routes: Routes, method: &Method) -> Option<&'static str> {
         .map(|(path, _)| *path)
 }
 
-/// Sends the request; of a stream, the first answer counts.
-pub(super) fn ask(
+/// Sends the request to the selected member. For a stream, returns the first response.
+pub(super) fn call(
     servers: &mut Servers,
     token: Option<&str>,
     method: &Method,
     request: &Value,
-) -> Result<Value, Refusal> {
+) -> Result<Value, ErrorStatus> {
     let path = path(servers.routes, method).expect("the gateway has a path for it");
     let header = token.map(|token| format!("Authorization: {token}"));
     let headers: Vec<&str> = header.as_deref().into_iter().collect();
     let path = format!("/v3/{path}");
-    let answer = servers
+    let response = servers
         .http()
-        .ask("POST", &path, &headers, &request.to_string());
-    let first = answer.body.lines().next().unwrap_or_default();
-    let said: Value = serde_json::from_str(first)
+        .request("POST", &path, &headers, &request.to_string());
+    let first = response.body.lines().next().unwrap_or_default();
+    let body: Value = serde_json::from_str(first)
         .unwrap_or_else(|error| panic!("{path} answers no JSON: {error}: {first:?}"));
-    let failed = match said.get("error") {
+    let failed = match body.get("error") {
         Some(error) if method.streams_responses => Some(error),
-        _ if answer.status != 200 => Some(&said),
+        _ if response.status != 200 => Some(&body),
         _ => None,
     };
     if let Some(error) = failed {
@@ -48,8 +48,9 @@ pub(super) fn ask(
         let text = error["message"].as_str().unwrap_or_default();
         return Err((code, text.to_owned()));
     }
-    Ok(match method.streams_responses {
-        true => said["result"].clone(),
-        false => said,
+    Ok(if method.streams_responses {
+        body["result"].clone()
+    } else {
+        body
     })
 }

@@ -1,4 +1,4 @@
-//! Makes random requests: mostly sensible, over few keys so that they meet, with a share of wrong ones.
+//! Generates random key-value and lease requests. Most are valid, and they use few keys so that they interact.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,15 @@ use reeve_api::etcdserverpb::compare::TargetUnion;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::*;
 
-use super::call::{Answer, Call, Reply};
+use super::call::{Call, Outcome, Reply};
 use crate::random::Random;
 
-/// Long enough that no lease ends during a test.
+/// Long enough that no lease expires during a test.
 const LEASE_SECONDS: i64 = 100_000;
-/// Keys that requests choose from.
+/// The number of keys that most requests choose from.
 const KEYS: u64 = 48;
 
-/// The source of requests; it knows from the answers where the store stands.
+/// The request generator. It tracks the store's state from the responses.
 pub(super) struct Generator {
     random: Random,
     /// The store's revision.
@@ -44,8 +44,8 @@ impl Generator {
             480..570 => Call::DeleteRange(self.delete()),
             570..760 => {
                 let mut transaction = self.transaction(2);
-                if deletes_without_end(&transaction) {
-                    put_nothing(&mut transaction);
+                if has_unbounded_delete(&transaction) {
+                    remove_puts(&mut transaction);
                 }
                 Call::Txn(transaction)
             }
@@ -66,8 +66,8 @@ impl Generator {
         }
     }
 
-    /// Takes from an answer what later requests should know.
-    pub(super) fn learn(&mut self, call: &Call, answer: &Answer) {
+    /// Updates the tracked state from a response.
+    pub(super) fn learn(&mut self, call: &Call, answer: &Outcome) {
         let Ok(reply) = answer else { return };
         let header = match (call, reply) {
             (_, Reply::Put(response)) => &response.header,
@@ -91,7 +91,7 @@ impl Generator {
         self.revision = header.as_ref().expect("a header").revision;
     }
 
-    /// Reads of everything at revisions spread over what is kept.
+    /// Requests that read all keys and hashes at revisions spread over the retained history.
     pub(super) fn sweep(&mut self) -> Vec<Call> {
         let all = |revision| {
             Call::Range(RangeRequest {
@@ -116,7 +116,7 @@ impl Generator {
         calls
     }
 
-    /// A watch that starts in the past; one that waits for the future would never say that it has shown everything.
+    /// A watch that starts in the past. One that starts in the future would never report progress.
     pub(super) fn watch(&mut self) -> WatchCreateRequest {
         let (key, range_end) = self.interval();
         let filters = match self.random.below(10) {
@@ -136,7 +136,7 @@ impl Generator {
             filters,
             watch_id: self.random.between(0, 3),
             progress_notify: self.random.chance(30),
-            // Whether a previous value that a compaction has taken is shown depends on when the space is freed.
+            // Whether a compacted previous value is still returned depends on when its space is freed.
             prev_kv: self.compacted == 0 && self.random.chance(50),
             fragment: self.random.chance(30),
         }
@@ -160,7 +160,7 @@ impl Generator {
         }
     }
 
-    /// A key and an end, in each of the forms that ends take.
+    /// A key and a range end, covering every form of range end.
     fn interval(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         match self.random.below(10) {
@@ -173,7 +173,7 @@ impl Generator {
                 *end.last_mut().expect("not empty") += 1;
                 (Bytes::from_static(folder.as_bytes()), Bytes::from(end))
             }
-            // In either order.
+            // The end may sort before the key.
             _ => (key, self.key()),
         }
     }
@@ -186,7 +186,7 @@ impl Generator {
             _ => self.random.below(200_000),
         };
         if self.random.chance(30) {
-            // Values that are equal give sorting something to do.
+            // Equal values test how sorting handles ties.
             return Bytes::from(format!("value {}", self.random.below(6)));
         }
         Bytes::from(self.random.bytes(length as usize))
@@ -259,8 +259,8 @@ impl Generator {
         request
     }
 
-    /// Ranges that are sorted or bounded by revisions are refused as streams. Without an order, etcd sorts what it has for
-    /// each piece, and loses pairs.
+    /// A streamed range. Streams reject sorting and revision filters. With a sort target but no sort order, etcd sorts each chunk
+    /// separately and loses keys, so that case is avoided.
     fn stream(&mut self) -> Call {
         let mut request = self.range();
         if request.sort_order == 0 || self.random.chance(80) {
@@ -324,7 +324,7 @@ impl Generator {
             1 => 9_000_000_000,
             _ => LEASE_SECONDS + self.random.between(0, 1000),
         };
-        // The server would choose an identifier of its own for 0.
+        // For ID 0, each server would choose a different ID.
         Call::Grant(LeaseGrantRequest {
             ttl,
             id: if id == 0 { 77 } else { id },
@@ -344,8 +344,8 @@ impl Generator {
         } else {
             revision
         };
-        // etcd keeps the hashes at its last compactions, taken before them, until it restarts.
-        // After one at revision 0 it takes that for the newest.
+        // Until it restarts, etcd returns cached hashes for its recent compaction revisions, computed before the compaction. After
+        // a compaction at revision 0, it returns that hash for the latest revision.
         if self.compactions.contains(&hashed) || self.compactions.contains(&revision) {
             return Call::Leases;
         }
@@ -407,25 +407,27 @@ impl Generator {
     }
 }
 
-/// etcd does not notice that a put of a transaction lies within a delete of it when that has no end. It then panics if the
-/// put keeps the value or the lease of a key that is gone by then, again at each start; and its index takes a key that is
-/// deleted and put in one revision for deleted there, so that a compaction at that revision drops the pair.
-fn deletes_without_end(transaction: &TxnRequest) -> bool {
+/// Whether the transaction has a delete with an open range end, which triggers etcd bugs.
+///
+/// etcd does not detect that a put overlaps such a delete. If the put has `ignore_value` or `ignore_lease` and the key is already
+/// deleted, etcd panics, and again on every restart. Its index also treats a key that is deleted and put in one revision as
+/// deleted, so a compaction at that revision drops the key.
+fn has_unbounded_delete(transaction: &TxnRequest) -> bool {
     let both = || transaction.success.iter().chain(&transaction.failure);
     both().any(|operation| match &operation.request {
         Some(Request::RequestDeleteRange(delete)) => delete.range_end[..] == *b"\0",
-        Some(Request::RequestTxn(inner)) => deletes_without_end(inner),
+        Some(Request::RequestTxn(inner)) => has_unbounded_delete(inner),
         _ => false,
     })
 }
 
-/// Takes the puts out.
-fn put_nothing(transaction: &mut TxnRequest) {
+/// Removes all puts, including nested ones.
+fn remove_puts(transaction: &mut TxnRequest) {
     for branch in [&mut transaction.success, &mut transaction.failure] {
         branch.retain(|operation| !matches!(operation.request, Some(Request::RequestPut(_))));
         for operation in branch {
             if let Some(Request::RequestTxn(inner)) = &mut operation.request {
-                put_nothing(inner);
+                remove_puts(inner);
             }
         }
     }

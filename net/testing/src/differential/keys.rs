@@ -1,5 +1,5 @@
-//! Requests about keys and leases, and watches. Besides the answers, every event of a watch and every hash of the store must be the
-//! same. Masked are only the cluster's and the members' identifiers, the Raft term, and the seconds that a lease has left.
+//! Compares key-value requests, lease requests and watches. Every response, watch event and HashKV must be equal. Only cluster and
+//! member IDs, the Raft term and remaining lease TTLs are masked.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -12,17 +12,17 @@ use crate::random::Random;
 use crate::{notice, run, scheduler};
 
 use super::Setup;
-use super::call::{Answer, Call, Identity};
+use super::call::{Call, Identity, Outcome};
 use super::generate::Generator;
 use super::normalize;
 use super::servers::Servers;
 use super::tally::Tally;
-use super::watches::{Shown, Tail, catch_up};
+use super::watches::{Tail, WatchResult, catch_up};
 
-/// Of so many requests, one goes over the JSON gateway.
+/// One in this many requests goes over the JSON gateway.
 const AS_JSON: u64 = 8;
 
-/// The errors that requests about keys and leases can have, but for those of the authorization.
+/// The errors that key-value and lease requests can return, except authorization errors.
 const ERRORS: &[&str] = &[
     "key is not provided",
     "key not found",
@@ -38,10 +38,10 @@ const ERRORS: &[&str] = &[
     "mvcc: required revision is a future revision",
 ];
 
-/// One of the two sides with what is open on it.
+/// etcd or the server under test, with its open connections.
 struct Side {
     servers: Servers,
-    /// A connection to each member, and what tells it from the others.
+    /// A connection to each member, and that member's IDs.
     members: Vec<(Client, Identity)>,
     tail: Tail,
 }
@@ -59,7 +59,7 @@ impl Side {
             let identity = Identity::of(&mut client).await;
             members.push((client, identity));
         }
-        // The last one does not lead, unless it is alone.
+        // The last member is a follower, unless it is the only one.
         let (client, _) = members.last_mut().expect("a member");
         Side {
             tail: Tail::open(client).await,
@@ -68,32 +68,38 @@ impl Side {
         }
     }
 
-    async fn answer(&mut self, member: usize, call: &Call, as_json: bool) -> Answer {
-        self.servers.turn_to(member);
+    async fn response(&mut self, member: usize, call: &Call, as_json: bool) -> Outcome {
+        self.servers.select(member);
         let (client, identity) = &mut self.members[member];
-        let answer = match as_json {
-            true => call.send_as_json(client, &mut self.servers).await,
-            false => call.send(client).await,
+        let answer = if as_json {
+            call.send_as_json(client, &mut self.servers).await
+        } else {
+            call.send(client).await
         };
-        normalize::answer(call, answer, identity)
+        normalize::outcome(call, answer, identity)
     }
 
-    async fn catch_up(&mut self, member: usize, create: &WatchCreateRequest, until: i64) -> Shown {
-        self.servers.turn_to(member);
+    async fn catch_up(
+        &mut self,
+        member: usize,
+        create: &WatchCreateRequest,
+        until: i64,
+    ) -> WatchResult {
+        self.servers.select(member);
         catch_up(&mut self.members[member].0, create, until).await
     }
 
-    /// The same servers after an end and a new start.
-    async fn again(self, is_clean: bool) -> Side {
-        Side::attach(self.servers.again(is_clean)).await
+    /// Restarts the servers and reconnects.
+    async fn restart(self, is_clean: bool) -> Side {
+        Side::attach(self.servers.restart(is_clean)).await
     }
 }
 
-/// Both sides and what has been sent to them.
+/// Both sides and a record of recent requests.
 struct Pair {
     etcd: Side,
     own: Side,
-    /// Chooses whom to ask.
+    /// Chooses the member for each request.
     random: Random,
     sent: u64,
     tally: Tally,
@@ -116,15 +122,15 @@ impl Pair {
         self.random.below(self.own.members.len() as u64) as usize
     }
 
-    /// Sends one request to both and counts it; the answer, which is the same.
-    async fn send(&mut self, call: &Call) -> Answer {
-        let answer = self.ask(call).await;
+    /// Sends a request to both sides, counts it, and returns the common response.
+    async fn send(&mut self, call: &Call) -> Outcome {
+        let answer = self.request(call).await;
         let error = answer.as_ref().err().map(|(_, text)| text.as_str());
         self.tally.count(call.path(), error);
         answer
     }
 
-    async fn ask(&mut self, call: &Call) -> Answer {
+    async fn request(&mut self, call: &Call) -> Outcome {
         self.sent += 1;
         let as_json = self.sent.is_multiple_of(AS_JSON);
         let way = if as_json { " as JSON" } else { "" };
@@ -135,12 +141,12 @@ impl Pair {
             self.last.pop_front();
         }
         let (expected, actual) = tokio::join!(
-            self.etcd.answer(member, call, as_json),
-            self.own.answer(member, call, as_json)
+            self.etcd.response(member, call, as_json),
+            self.own.response(member, call, as_json)
         );
         assert!(
             expected == actual,
-            "request {} is answered differently; the last requests were\n{}\netcd:       {expected:?}\nunder test: {actual:?}\n{}\n{}",
+            "request {} got different responses; the last requests were\n{}\netcd:       {expected:?}\nunder test: {actual:?}\n{}\n{}",
             self.sent,
             self.last.make_contiguous().join("\n"),
             self.etcd.servers.printed(),
@@ -149,7 +155,7 @@ impl Pair {
         expected
     }
 
-    /// Both tails have shown the same events up to `revision`.
+    /// Asserts that both live watches deliver the same events up to `revision`.
     async fn drain(&mut self, revision: i64) {
         let (expected, actual) = tokio::join!(
             self.etcd.tail.drain(revision),
@@ -161,7 +167,7 @@ impl Pair {
         assert_eq!(expected.len(), actual.len(), "events up to {revision}");
     }
 
-    /// A watch that starts in the past shows the same.
+    /// Asserts that a watch from a past revision delivers the same events on both sides.
     async fn watch(&mut self, generator: &mut Generator) {
         let create = generator.watch();
         let until = generator.revision;
@@ -173,19 +179,19 @@ impl Pair {
         assert_eq!(expected, actual, "{create:?} until {until} differs");
     }
 
-    /// Ends both sides and starts them again.
+    /// Restarts both sides.
     async fn restart(self, is_clean: bool) -> Pair {
         Pair {
-            etcd: self.etcd.again(is_clean).await,
-            own: self.own.again(is_clean).await,
+            etcd: self.etcd.restart(is_clean).await,
+            own: self.own.restart(is_clean).await,
             ..self
         }
     }
 
-    /// Reads everything at many revisions, with the hash of the store at each.
+    /// Compares all keys and the hash at many revisions.
     async fn sweep(&mut self, generator: &mut Generator) {
         for call in generator.sweep() {
-            let _same = self.ask(&call).await;
+            let _same = self.request(&call).await;
         }
     }
 }
@@ -208,7 +214,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
     for number in 1..=requests {
         let call = generator.call();
         if matches!(call, Call::Compact(_)) {
-            // A compaction takes from a slow watch the previous values that it would have shown.
+            // A compaction would remove previous values that a lagging watch has yet to deliver.
             pair.drain(generator.revision).await;
         }
         let answer = pair.send(&call).await;
@@ -229,7 +235,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
         }
     }
     notice(&format!(
-        "differential::keys: {watches} watches from the past shown alike, revision {} reached",
+        "differential::keys: {watches} historical watches matched, revision {} reached",
         generator.revision
     ));
     pair.tally.finish(ERRORS);

@@ -1,8 +1,8 @@
-//! Random requests from one seed, sent to etcd and to the server under test in lockstep: every answer and every error with its
-//! text must be the same. A part goes over the JSON gateway.
+//! Sends the same seeded random requests to etcd and the server under test in lockstep. All responses, error codes and error
+//! messages must be equal. Some requests go over the JSON gateway.
 //!
-//! `REEVE_DIFFERENTIAL_REQUESTS` sets how many requests are sent, `REEVE_SEED` repeats a run. Each run prints what was asked how
-//! often, and which errors came. The tests of clusters send the same requests to three members of each side.
+//! `REEVE_DIFFERENTIAL_REQUESTS` sets the number of requests, and `REEVE_SEED` reproduces a run. Each run prints its request and
+//! error counts. The `end_to_end` target uses one member per side, and the `cluster` target three.
 
 pub mod administration;
 mod call;

@@ -1,25 +1,25 @@
-//! Takes out of an answer what may differ between two servers that behave alike.
+//! Removes the parts of a response that may differ between two equivalent servers.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::range_request::SortTarget;
 use reeve_api::etcdserverpb::*;
 use reeve_api::mvccpb::KeyValue;
 
-use super::call::{Answer, Call, Identity, Reply};
+use super::call::{Call, Identity, Outcome, Reply};
 
-/// What the server's own identifiers are replaced with.
+/// The placeholder for the server's own IDs and term.
 const MASKED: u64 = 1;
-/// Go's sort keeps equal elements in order up to this many; beyond it their order is not defined.
+/// Go's sort is stable up to this many elements. Beyond that, the order of ties is undefined.
 const STABLE_SORT: usize = 12;
-/// A lease that was granted or renewed within a test has at most so many seconds less than its full time.
+/// The most seconds that a lease's TTL can decrease during a test.
 const LEASE_SLACK: i64 = 6 * 3600;
-/// A new leader may give it so many more, for the time of the election.
-const ELECTION: i64 = 5;
+/// A new leader may extend a lease by this many seconds, to allow for the election.
+const ELECTION_SLACK: i64 = 5;
 
-/// The answer with identifiers masked and undefined orders put in one order.
-pub(super) fn answer(call: &Call, answer: Answer, identity: &Identity) -> Answer {
-    let mut answer = answer;
-    if let Ok(reply) = &mut answer {
+/// Masks IDs, and sorts lists whose order is undefined.
+pub(super) fn outcome(call: &Call, outcome: Outcome, identity: &Identity) -> Outcome {
+    let mut outcome = outcome;
+    if let Ok(reply) = &mut outcome {
         header(reply, identity);
         match (call, reply) {
             (Call::Range(request) | Call::RangeStream(request), Reply::Range(response)) => {
@@ -34,7 +34,7 @@ pub(super) fn answer(call: &Call, answer: Answer, identity: &Identity) -> Answer
             _ => {}
         }
     }
-    answer
+    outcome
 }
 
 fn header(reply: &mut Reply, identity: &Identity) {
@@ -57,7 +57,7 @@ fn header(reply: &mut Reply, identity: &Identity) {
     }
 }
 
-/// Replaces the server's own identifiers; any other value stays and shows.
+/// Masks the server's own IDs and term. Any other value remains and shows up as a difference.
 pub(super) fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
     let mask = |value: &mut u64, own: u64| {
         if *value == own {
@@ -72,13 +72,13 @@ pub(super) fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
 fn members(response: &mut MemberListResponse, identity: &Identity) {
     for member in &mut response.members {
         let place = identity.members.iter().position(|id| *id == member.id);
-        member.id = place.expect("nobody else is a member") as u64;
+        member.id = place.expect("a known member ID") as u64;
         for url in member.peer_ur_ls.iter_mut().chain(&mut member.client_ur_ls) {
             let (host, _port) = url.rsplit_once(':').expect("a port");
             *url = host.to_string();
         }
     }
-    // They come in the order of their ids.
+    // The server orders members by their real IDs, which differ between the sides.
     response.members.sort_by_key(|member| member.id);
 }
 
@@ -86,7 +86,7 @@ fn time_to_live(response: &mut LeaseTimeToLiveResponse) {
     response.keys.sort();
     let left = response.ttl;
     let granted = response.granted_ttl;
-    if granted > 0 && (granted - LEASE_SLACK..=granted + ELECTION).contains(&left) {
+    if granted > 0 && (granted - LEASE_SLACK..=granted + ELECTION_SLACK).contains(&left) {
         response.ttl = granted;
     }
 }
@@ -114,11 +114,11 @@ fn transaction(request: &TxnRequest, response: &mut TxnResponse) {
 
 fn range(request: &RangeRequest, response: &mut RangeResponse) {
     leave_out_leases_of_keys_only(request, response);
-    settle_order(request, response);
+    normalize_order(request, response);
 }
 
-/// etcd 3.7 leaves the lease out of what is read without values, unless it is sorted by value: a fault that
-/// Reeve does not copy, see docs/compatibility.md. What Reeve answers is tested in `engine/tests/mvcc_rules`.
+/// etcd 3.7 omits the lease from `keys_only` results unless they are sorted by value. Reeve does not copy this bug; see
+/// docs/compatibility.md. `engine/tests/mvcc_rules` tests Reeve's behavior.
 fn leave_out_leases_of_keys_only(request: &RangeRequest, response: &mut RangeResponse) {
     if request.keys_only && request.sort_target != SortTarget::Value as i32 {
         for pair in &mut response.kvs {
@@ -127,9 +127,9 @@ fn leave_out_leases_of_keys_only(request: &RangeRequest, response: &mut RangeRes
     }
 }
 
-/// Pairs that compare equal under the wanted order are put in the order of their keys. Where the limit cuts through such a
-/// group, which of them are shown is not defined either, and their keys are hidden.
-fn settle_order(request: &RangeRequest, response: &mut RangeResponse) {
+/// Orders ties by key. If the limit cuts through a group of ties, it is undefined which of them are returned, so their keys are
+/// masked.
+fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
     let target = match SortTarget::try_from(request.sort_target) {
         Ok(SortTarget::Key) | Err(_) => return,
         Ok(target) => target,
@@ -140,7 +140,7 @@ fn settle_order(request: &RangeRequest, response: &mut RangeResponse) {
     }
     let by_value = target == SortTarget::Value;
     let same = |a: &KeyValue, b: &KeyValue| match target {
-        // Values are left out after they have ordered the keys.
+        // The values determined the order, but are not in the response.
         SortTarget::Value if request.keys_only => true,
         SortTarget::Value => a.value == b.value,
         SortTarget::Version => a.version == b.version,

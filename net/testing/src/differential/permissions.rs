@@ -1,5 +1,5 @@
-//! The same random requests by several users, while an administrator changes what they may do and switches authorization off
-//! and on: every answer and every refusal must be etcd's.
+//! Compares random key-value requests from several users, while an administrator changes their permissions and toggles auth. Every
+//! response and error must match etcd's.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use reeve_api::authpb::{Permission, permission};
 use reeve_api::etcdserverpb::*;
 
 use super::Setup;
-use super::call::{Answer, Call, Identity};
+use super::call::{Call, Identity, Outcome};
 use super::generate::Generator;
 use super::normalize;
 use super::servers::Servers;
@@ -20,15 +20,15 @@ use crate::random::Random;
 use crate::{run, scheduler};
 
 const PASSWORD: &str = "secret";
-/// Who asks; the first says nothing of himself.
+/// The users who send requests. The first is anonymous.
 const USERS: [&str; 5] = ["", "root", "ann", "bob", "cid"];
 const ROLES: [&str; 3] = ["one", "two", "three"];
 
-/// What leads to one member.
+/// The connections to one member.
 struct Member {
     identity: Identity,
-    /// Without a token.
-    nobody: Client,
+    /// A connection without a token.
+    anonymous: Client,
     users: Vec<Client>,
 }
 
@@ -43,42 +43,42 @@ impl Side {
         let mut servers = Servers::start(setup, program, &[]);
         let mut members = Vec::new();
         for endpoint in servers.endpoints() {
-            let mut nobody = Client::connect(&endpoint).await;
+            let mut anonymous = Client::connect(&endpoint).await;
             members.push(Member {
-                identity: Identity::of(&mut nobody).await,
-                users: vec![nobody.clone(); USERS.len()],
-                nobody,
+                identity: Identity::of(&mut anonymous).await,
+                users: vec![anonymous.clone(); USERS.len()],
+                anonymous,
             });
         }
         Side { servers, members }
     }
 
-    /// Everybody logs in again, at one member for all.
+    /// Logs every user in at one member, and uses the tokens for all members.
     async fn log_in(&mut self, member: usize) {
-        self.servers.turn_to(member);
+        self.servers.select(member);
         for (place, name) in USERS.iter().enumerate().skip(1) {
             let request = AuthenticateRequest {
                 name: (*name).to_owned(),
                 password: PASSWORD.to_owned(),
             };
             let path = auth_methods::AUTHENTICATE;
-            let nobody = &mut self.members[member].nobody;
-            let answer = nobody.call(path, &request).await;
+            let anonymous = &mut self.members[member].anonymous;
+            let answer = anonymous.call(path, &request).await;
             let answer: AuthenticateResponse = answer.expect("a token for the right password");
             for member in &mut self.members {
-                let client = member.nobody.clone();
+                let client = member.anonymous.clone();
                 member.users[place] = client.with("token", answer.token.clone());
             }
         }
     }
 
-    /// A change by the administrator; code and text of a refusal.
+    /// Sends a request as root. Returns the code and message of an error.
     async fn change(
         &mut self,
         member: usize,
         change: &(&'static str, Bytes),
     ) -> Result<(), (i32, String)> {
-        self.servers.turn_to(member);
+        self.servers.select(member);
         let (path, request) = change.clone();
         let root = &mut self.members[member].users[1];
         match root.call_raw(path, request).await {
@@ -87,12 +87,12 @@ impl Side {
         }
     }
 
-    async fn answer(&mut self, member: usize, who: usize, call: &Call) -> Answer {
-        self.servers.turn_to(member);
+    async fn response(&mut self, member: usize, user: usize, call: &Call) -> Outcome {
+        self.servers.select(member);
         let Member {
             users, identity, ..
         } = &mut self.members[member];
-        normalize::answer(call, call.send(&mut users[who]).await, identity)
+        normalize::outcome(call, call.send(&mut users[user]).await, identity)
     }
 }
 
@@ -100,8 +100,8 @@ fn change(path: &'static str, request: &impl Message) -> (&'static str, Bytes) {
     (path, request.encode_to_vec().into())
 }
 
-/// What makes a user or a role.
-fn beginnings() -> Vec<(&'static str, Bytes)> {
+/// The requests that create the users and roles.
+fn initial_changes() -> Vec<(&'static str, Bytes)> {
     let users = USERS[1..].iter().map(|name| {
         let request = AuthUserAddRequest {
             name: (*name).to_owned(),
@@ -122,11 +122,12 @@ fn beginnings() -> Vec<(&'static str, Bytes)> {
     users.chain(roles).chain([root]).collect()
 }
 
-/// Some change of what users may do.
+/// A random change to roles or permissions.
 fn any_change(random: &mut Random) -> (&'static str, Bytes) {
     let role = (*random.pick(&ROLES)).to_owned();
     let user = (*random.pick(&USERS[2..])).to_owned();
-    // The keys of the generator begin so. No interval begins where another one does: see the differences on purpose.
+    // These ranges cover the generator's keys. No two start at the same key, because Reeve intentionally differs from etcd there
+    // (docs/compatibility.md).
     let (key, range_end) = *random.pick(&[
         ("a", "b"),
         ("a/", "a0"),
@@ -175,24 +176,28 @@ fn any_change(random: &mut Random) -> (&'static str, Bytes) {
     }
 }
 
-/// Whether an interval of a request ends before it begins.
-fn asks_for_no_key(call: &Call) -> bool {
+/// Whether the request has a range that ends at or before its start.
+fn has_empty_range(call: &Call) -> bool {
     match call {
         Call::Range(range) | Call::RangeStream(range) => is_empty(&range.key, &range.range_end),
         Call::DeleteRange(delete) => is_empty(&delete.key, &delete.range_end),
-        Call::Txn(txn) => txn_asks_for_no_key(txn),
+        Call::Txn(txn) => txn_has_empty_range(txn),
         _ => false,
     }
 }
 
-fn txn_asks_for_no_key(txn: &TxnRequest) -> bool {
+fn txn_has_empty_range(txn: &TxnRequest) -> bool {
     let mut compares = txn.compare.iter();
     let mut operations = txn.success.iter().chain(&txn.failure);
-    compares.any(|it| is_empty(&it.key, &it.range_end))
+    compares.any(|compare| is_empty(&compare.key, &compare.range_end))
         || operations.any(|operation| match &operation.request {
-            Some(request_op::Request::RequestRange(it)) => is_empty(&it.key, &it.range_end),
-            Some(request_op::Request::RequestDeleteRange(it)) => is_empty(&it.key, &it.range_end),
-            Some(request_op::Request::RequestTxn(it)) => txn_asks_for_no_key(it),
+            Some(request_op::Request::RequestRange(range)) => {
+                is_empty(&range.key, &range.range_end)
+            }
+            Some(request_op::Request::RequestDeleteRange(delete)) => {
+                is_empty(&delete.key, &delete.range_end)
+            }
+            Some(request_op::Request::RequestTxn(nested)) => txn_has_empty_range(nested),
             _ => false,
         })
 }
@@ -217,10 +222,10 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
         Side::new(setup, oracle.etcd()).await,
         Side::new(setup, under_test()).await,
     ];
-    for change in beginnings() {
+    for change in initial_changes() {
         for side in &mut sides {
-            let said = side.change(0, &change).await;
-            said.expect("a fresh server takes it");
+            let result = side.change(0, &change).await;
+            result.expect("a fresh server takes it");
         }
     }
     let mut tally = Tally::new("differential::permissions");
@@ -228,14 +233,15 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
     for number in 0..requests {
         let member = random.below(sides[0].members.len() as u64) as usize;
         if number % 500 == 100 {
-            let switch = match is_on {
-                true => (auth_methods::AUTH_DISABLE, Bytes::new()),
-                false => (auth_methods::AUTH_ENABLE, Bytes::new()),
+            let switch = if is_on {
+                (auth_methods::AUTH_DISABLE, Bytes::new())
+            } else {
+                (auth_methods::AUTH_ENABLE, Bytes::new())
             };
             is_on = !is_on;
             for side in &mut sides {
-                let said = side.change(member, &switch).await;
-                said.expect("root may do it");
+                let result = side.change(member, &switch).await;
+                result.expect("root may do it");
                 if is_on {
                     side.log_in(member).await;
                 }
@@ -248,27 +254,27 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
             let actual = own.change(member, &change).await;
             assert_eq!(expected, actual, "request {number}: {change:?}");
         }
-        let who = random.below(USERS.len() as u64) as usize;
+        let user = random.below(USERS.len() as u64) as usize;
         let call = generator.call();
-        // Whether etcd lets a user ask for no key at all depends on the shape of its tree of rights.
-        if asks_for_no_key(&call) {
+        // Whether etcd permits an empty range depends on the shape of its interval tree of permissions.
+        if has_empty_range(&call) {
             continue;
         }
-        let mut answers: Vec<Answer> = Vec::new();
+        let mut responses: Vec<Outcome> = Vec::new();
         for side in &mut sides {
-            answers.push(side.answer(member, who, &call).await);
+            responses.push(side.response(member, user, &call).await);
         }
         assert!(
-            answers[0] == answers[1],
-            "request {number} by {:?} to member {member} is answered differently: {call:?}\netcd:       {:?}\nunder test: {:?}\n{}",
-            USERS[who],
-            answers[0],
-            answers[1],
+            responses[0] == responses[1],
+            "request {number} by {:?} to member {member} got different responses: {call:?}\netcd:       {:?}\nunder test: {:?}\n{}",
+            USERS[user],
+            responses[0],
+            responses[1],
             sides[1].servers.printed(),
         );
-        let error = answers[0].as_ref().err().map(|(_, text)| text.as_str());
+        let error = responses[0].as_ref().err().map(|(_, text)| text.as_str());
         tally.count(call.path(), error);
-        generator.learn(&call, &answers[0]);
+        generator.learn(&call, &responses[0]);
     }
     tally.finish(&["permission denied", "user name is empty"]);
 }

@@ -1,4 +1,4 @@
-//! The servers of one side. Any of them may be asked, and then knows what the others have been told.
+//! The members of one side. Requests can go to any of them and still observe all earlier writes.
 
 use std::mem::replace;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::{Members, Routes, Setup};
 use crate::http1::Http;
 
-/// All members of a side, with a connection for HTTP to each.
+/// All members of a side, with an HTTP connection to each.
 pub(super) struct Servers {
     pub members: Box<dyn Members>,
     pub routes: Routes,
@@ -22,15 +22,17 @@ impl Servers {
     fn connect(mut members: Box<dyn Members>, routes: Routes) -> Servers {
         let servers = members.servers().iter();
         Servers {
-            https: servers.map(|it| Http::connect(&it.endpoint())).collect(),
+            https: servers
+                .map(|server| Http::connect(&server.endpoint()))
+                .collect(),
             members,
             routes,
             asked: 0,
         }
     }
 
-    /// The same after an end and a new start.
-    pub(super) fn again(mut self, is_clean: bool) -> Servers {
+    /// Stops all members, gracefully or with SIGKILL, and starts them again.
+    pub(super) fn restart(mut self, is_clean: bool) -> Servers {
         for server in self.members.servers() {
             if is_clean {
                 server.terminate();
@@ -42,34 +44,36 @@ impl Servers {
         Servers::connect(self.members, self.routes)
     }
 
-    /// Whom the last request went to.
+    /// The index of the selected member.
     pub(super) fn asked(&self) -> usize {
         self.asked
     }
 
-    /// `127.0.0.1:port` of each.
+    /// The client endpoint of each member.
     pub(super) fn endpoints(&mut self) -> Vec<String> {
         let servers = self.members.servers().iter();
-        servers.map(|it| it.endpoint()).collect()
+        servers.map(|server| server.endpoint()).collect()
     }
 
-    /// The next request goes to this member, which may lag behind the one before. A read that may not be old waits until it does
-    /// not; this one needs no rights.
-    pub(super) fn turn_to(&mut self, member: usize) {
+    /// Selects the member for the next request. It may lag behind the previous one, so this waits for a linearizable read, using an
+    /// endpoint that needs no permissions.
+    pub(super) fn select(&mut self, member: usize) {
         if replace(&mut self.asked, member) != member {
-            // An alarm may refuse it after it has waited.
-            let _told = self.http().ask("GET", "/readyz/linearizable_read", &[], "");
+            // With an alarm active the check may fail, but only after it has waited.
+            let _status = self
+                .http()
+                .request("GET", "/readyz/linearizable_read", &[], "");
         }
     }
 
-    /// The connection to whoever is asked.
+    /// The HTTP connection to the selected member.
     pub(super) fn http(&mut self) -> &mut Http {
         &mut self.https[self.asked]
     }
 
-    /// What they have printed, for messages.
+    /// The output of all members, for assertion messages.
     pub(super) fn printed(&mut self) -> String {
         let servers = self.members.servers().iter_mut();
-        servers.map(|it| it.printed()).collect()
+        servers.map(|server| server.printed()).collect()
     }
 }

@@ -1,12 +1,12 @@
-//! What was asked how often, and which errors came: a comparison says little of what never happens in it.
+//! Counts requests and errors, to check that a run covers the cases that it is meant to compare.
 
 use std::collections::BTreeMap;
 
 use crate::notice;
 
-/// From so many requests on, everything that a run can show has to have happened.
+/// A run with this many requests must produce every expected error.
 const LONG: u64 = 20_000;
-/// Of fewer requests their shares say little.
+/// A run with fewer requests is too short for checks of proportions.
 const SHORT: u64 = 900;
 
 /// Counts of one run.
@@ -27,7 +27,7 @@ impl Tally {
         }
     }
 
-    /// Counts a request, by the path of its method, and the text of its error.
+    /// Counts a request by its method, and its error by message.
     pub(super) fn count(&mut self, path: &'static str, error: Option<&str>) {
         self.total += 1;
         let kind = path.rsplit('/').next().unwrap_or(path);
@@ -37,10 +37,10 @@ impl Tally {
         }
     }
 
-    /// Prints the counts. Each kind has to be a hundredth of the requests, errors a tenth, and a long run must have had all of
-    /// `expected`, which are texts without `etcdserver: ` before them.
+    /// Prints the counts and checks coverage. Each method must make up 1% of the requests, and errors 10%. A long run must produce
+    /// all of `expected`, which are messages without the `etcdserver: ` prefix.
     pub(super) fn finish(&self, expected: &[&str]) {
-        let mut text = format!("{}: {} requests answered alike", self.test, self.total);
+        let mut text = format!("{}: {} responses matched", self.test, self.total);
         for (kind, count) in &self.kinds {
             text += &format!("\n  {count:>8} {kind}");
         }
@@ -55,7 +55,7 @@ impl Tally {
             .copied()
             .collect();
         if !missing.is_empty() {
-            text += &format!("\n  errors that have not come: {missing:?}");
+            text += &format!("\n  expected errors that did not occur: {missing:?}");
         }
         notice(&text);
         if self.total < SHORT {

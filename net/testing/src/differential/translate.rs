@@ -1,5 +1,5 @@
-//! Messages as JSON in the form of the gateway and back, by the tables of `reeve_api::schema`; written apart from the server's
-//! own translation, which is under test.
+//! Converts between protobuf and the gateway's JSON using `reeve_api::schema`. It is independent of the server's conversion, which
+//! is under test.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_va
 use reeve_api::schema::{Enum, Field, Kind, Message};
 use serde_json::{Map, Value, json};
 
-/// What a message holds; fields that have their default are not there.
+/// Converts an encoded message to JSON. Fields with default values are omitted.
 pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
     let mut object = Map::new();
     while wire.has_remaining() {
@@ -34,7 +34,7 @@ pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
             }
             Kind::Bytes => add(&mut object, field, json!(STANDARD.encode(&content))),
             Kind::Message(inner) => add(&mut object, field, to_json(inner, content)),
-            // A list of numbers in one piece.
+            // A packed repeated field.
             kind => {
                 while content.has_remaining() {
                     let number = varint(&mut content);
@@ -77,7 +77,7 @@ fn name_of(names: &Enum, number: i32) -> Option<&'static str> {
         .map(|(name, _)| *name)
 }
 
-/// The message that holds this.
+/// Converts JSON to an encoded message.
 pub(super) fn to_wire(message: &Message, value: &Value) -> Bytes {
     let mut wire = Vec::new();
     for (name, value) in value.as_object().expect("an object") {
@@ -86,7 +86,7 @@ pub(super) fn to_wire(message: &Message, value: &Value) -> Bytes {
         match value {
             Value::Null => {}
             Value::Array(values) if field.is_list => {
-                values.iter().for_each(|it| write(&mut wire, field, it));
+                values.iter().for_each(|item| write(&mut wire, field, item));
             }
             value => write(&mut wire, field, value),
         }

@@ -1,4 +1,4 @@
-//! Watches of one server, gathered until they have shown everything up to a revision.
+//! Collects a watch's events until the server reports progress up to a revision.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use tonic::Streaming;
 
 use crate::grpc::{Client, decode};
 
-/// How long a watch may take to show what has happened.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The identifier of answers that concern the whole stream.
+/// Time limit for each watch response.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The watch ID of a progress response for the whole stream.
 const ALL_WATCHES: i64 = -1;
 
-/// What a watch from the past has shown.
+/// The events and outcome of a watch from a past revision.
 #[derive(Debug, PartialEq)]
-pub(super) struct Shown {
+pub(super) struct WatchResult {
     id: i64,
     events: Vec<Event>,
-    /// The compacted revision and the reason, if the server ended the watch.
+    /// The compaction revision and the reason, if the server canceled the watch.
     canceled: Option<(i64, String)>,
 }
 
-/// A watch of every key that goes on.
+/// A long-lived watch on all keys.
 pub(super) struct Tail {
     stream: Stream,
 }
@@ -48,40 +48,40 @@ impl Tail {
         Tail { stream }
     }
 
-    /// The events that have come since the last call, up to `revision`.
+    /// Returns the events since the last call, up to `revision`.
     pub(super) async fn drain(&mut self, revision: i64) -> Vec<Event> {
         let mut events = Vec::new();
         let canceled = self.stream.read_until(revision, &mut events).await;
-        assert_eq!(canceled, None, "the watch goes on");
+        assert_eq!(canceled, None, "the watch stays open");
         events
     }
 }
 
-/// Opens a watch and reads until it has shown everything up to `until`.
+/// Opens a watch and collects its events up to revision `until`.
 pub(super) async fn catch_up(
     client: &mut Client,
     create: &WatchCreateRequest,
     until: i64,
-) -> Shown {
+) -> WatchResult {
     let mut stream = Stream::open(client, create).await;
     let created = stream.next().await;
     assert!(created.created, "{created:?}");
-    let mut shown = Shown {
+    let mut result = WatchResult {
         id: created.watch_id,
         events: Vec::new(),
         canceled: None,
     };
     if created.canceled {
-        shown.canceled = Some((created.compact_revision, created.cancel_reason));
-        return shown;
+        result.canceled = Some((created.compact_revision, created.cancel_reason));
+        return result;
     }
-    shown.canceled = stream.read_until(until, &mut shown.events).await;
-    shown
+    result.canceled = stream.read_until(until, &mut result.events).await;
+    result
 }
 
 struct Stream {
     requests: Sender<Bytes>,
-    answers: Streaming<Bytes>,
+    responses: Streaming<Bytes>,
 }
 
 impl Stream {
@@ -89,27 +89,30 @@ impl Stream {
         let (requests, receiver) = channel(8);
         let create = RequestUnion::CreateRequest(create.clone());
         send(&requests, create).await;
-        let answers = client
+        let responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
             .expect("a watch opens");
-        Stream { requests, answers }
+        Stream {
+            requests,
+            responses,
+        }
     }
 
     async fn next(&mut self) -> WatchResponse {
-        let answer = timeout(PATIENCE, self.answers.message())
+        let response = timeout(MESSAGE_TIMEOUT, self.responses.message())
             .await
             .expect("the watch answers in time")
-            .expect("the watch goes on")
-            .expect("the watch goes on");
-        decode(watch_methods::WATCH, answer)
+            .expect("the watch stays open")
+            .expect("the watch stays open");
+        decode(watch_methods::WATCH, response)
     }
 
-    /// Gathers events until the server says that all up to `until` are shown, or ends the watch. It says so only when it
-    /// is asked at a moment when that holds, so it is asked again and again.
+    /// Collects events until the server reports progress up to `until` or cancels the watch. The server ignores progress requests
+    /// while the watch is behind, so they are repeated.
     async fn read_until(&mut self, until: i64, events: &mut Vec<Event>) -> Option<(i64, String)> {
         let requests = self.requests.clone();
-        let ask = async move {
+        let request_progress = async move {
             loop {
                 let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 send(&requests, progress).await;
@@ -117,7 +120,7 @@ impl Stream {
             }
         };
         tokio::select! {
-            () = ask => unreachable!("asking goes on"),
+            () = request_progress => unreachable!("asking goes on"),
             canceled = self.gather(until, events) => canceled,
         }
     }
@@ -125,27 +128,27 @@ impl Stream {
     async fn gather(&mut self, until: i64, events: &mut Vec<Event>) -> Option<(i64, String)> {
         let mut split = false;
         loop {
-            let answer = self.next().await;
-            if answer.canceled {
-                return Some((answer.compact_revision, answer.cancel_reason));
+            let response = self.next().await;
+            if response.canceled {
+                return Some((response.compact_revision, response.cancel_reason));
             }
-            let header = answer.header.expect("a header");
-            if answer.watch_id == ALL_WATCHES {
-                assert!(answer.events.is_empty(), "progress has no events");
+            let header = response.header.expect("a header");
+            if response.watch_id == ALL_WATCHES {
+                assert!(response.events.is_empty(), "progress has no events");
                 if header.revision >= until {
                     return None;
                 }
                 continue;
             }
             let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
-            let first = answer.events.first().map(revision);
+            let first = response.events.first().map(revision);
             let last = events.last().map(revision);
             assert!(
                 split || first.is_none() || first > last,
                 "revision {first:?} comes after {last:?}: a revision is split or the order is broken"
             );
-            split = answer.fragment;
-            events.extend(answer.events);
+            split = response.fragment;
+            events.extend(response.events);
         }
     }
 }
@@ -154,6 +157,6 @@ async fn send(requests: &Sender<Bytes>, request: RequestUnion) {
     let request = WatchRequest {
         request_union: Some(request),
     };
-    // If the stream has ended, its reader says why.
+    // If the stream has ended, the reader reports the error.
     let _ = requests.send(Bytes::from(request.encode_to_vec())).await;
 }

@@ -1,22 +1,21 @@
-//! Hides what may differ between two servers that behave alike: identifiers, sizes, times and ports. Identifiers and ports
-//! are hidden by value, so that one that stands where it should not is still seen.
+//! Masks what may differ between two equivalent servers: IDs, sizes, times and ports. IDs and ports are masked by value, so one
+//! that appears in the wrong field still shows up as a difference.
 
 use regex::Regex;
 
 /// The replacements for one server.
 pub struct Mask {
-    /// The two identifiers of every header as they stand in a protobuf message, with the header's length before them,
-    /// which depends on theirs.
+    /// Matches the cluster and member IDs in an encoded protobuf header, and the preceding header length, which depends on them.
     header: Option<regex::bytes::Regex>,
     values: Vec<(String, String)>,
     patterns: Vec<(Regex, &'static str)>,
-    /// Whether lines that the client itself logs are hidden.
+    /// Whether the client's own log lines are removed.
     hides_client_log: bool,
 }
 
 impl Mask {
-    /// For several servers, whose ports and identifiers are the same on both sides: who answers, who leads since when, and
-    /// how often the client tries again is left to chance.
+    /// A mask for clusters, which have the same ports and IDs on both sides. It masks the responding member, the Raft term and the
+    /// client's retry warnings, which are nondeterministic.
     pub fn of_cluster(members: &[u64]) -> Mask {
         let mut mask = Mask::new(0, 0);
         mask.values.clear();
@@ -56,7 +55,7 @@ impl Mask {
         mask
     }
 
-    /// Knows the ports; identifiers are added with [`Mask::hide`].
+    /// Masks these ports. Add IDs with [`Mask::hide`].
     pub fn new(client_port: u16, peer_port: u16) -> Mask {
         let pattern = |text: &str| Regex::new(text).expect("a pattern");
         Mask {
@@ -84,12 +83,12 @@ impl Mask {
                 ),
                 (pattern(r"\b[0-9.]+ (B|kB|MB)\b"), "<size>"),
                 (pattern(r"\b[0-9]+%"), "<size>"),
-                // Etcd shows 3.5.0 until it has looked at its own version, some seconds after the start.
+                // etcd reports 3.5.0 until it updates its storage version, a few seconds after startup.
                 (
                     pattern(r#""storageVersion":"3\.[57]\.0""#),
                     r#""storageVersion":<version>"#,
                 ),
-                // The position in the log, which also counts entries that no client asked for.
+                // Raft indexes, which also count internal entries.
                 (
                     pattern(r#""(raftIndex|raftAppliedIndex)":[0-9]+"#),
                     r#""$1":<index>"#,
@@ -106,7 +105,7 @@ impl Mask {
                     pattern(r"(true|false) │ ([0-9]+) │ [0-9]+ │ [0-9]+ │"),
                     "$1 │ $2 │ <index> │ <index> │",
                 ),
-                // The client's own port, and addresses of its memory in its logs and traces.
+                // The client's local port, and pointers in its logs and stack traces.
                 (
                     pattern(r"LocalAddr: '127.0.0.1:[0-9]+'"),
                     "LocalAddr: <port>",
@@ -116,16 +115,16 @@ impl Mask {
         }
     }
 
-    /// From now on `value` is shown as `<name>`; values of fewer than 5 characters would hit by chance.
+    /// Replaces `value` with `<name>`. Values shorter than 5 characters would match by accident.
     pub fn hide(&mut self, value: &str, name: &str) {
         assert!(value.len() >= 5, "{name} is {value}, too short to hide");
         self.values.push((value.to_string(), format!("<{name}>")));
-        // One value may hold another.
+        // Longest first, because one value may contain another.
         self.values
             .sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
     }
 
-    /// Hides the identifiers of the cluster and the member in all their forms: decimal, hexadecimal, and in protobuf.
+    /// Masks the cluster and member IDs in decimal, hexadecimal and protobuf form.
     pub fn hide_identifiers(&mut self, cluster: u64, member: u64) {
         let mut pattern = String::from("(?-u)[\\x10-\\x30]");
         for (tag, value, name) in [(0x08, cluster, "cluster"), (0x10, member, "member")] {
@@ -138,7 +137,7 @@ impl Mask {
         self.header = Some(regex::bytes::Regex::new(&pattern).expect("a pattern"));
     }
 
-    /// The output with everything hidden; bytes that are not UTF-8 are shown as `\xNN`.
+    /// Returns the masked output. Bytes that are not valid UTF-8 become `\xNN`.
     pub fn apply(&self, output: &[u8]) -> String {
         let output = match &self.header {
             Some(header) => header.replace_all(output, b"<cluster and member>".as_slice()),
@@ -149,7 +148,7 @@ impl Mask {
             let own = |line: &&str| !line.starts_with(r#"{"level":"warn""#);
             let mut lines: Vec<&str> = text.split_inclusive('\n').filter(own).collect();
             if text.contains(" is healthy") || text.contains("HEALTH") {
-                // The endpoints are asked at once, and shown in the order of their answers.
+                // etcdctl queries the endpoints concurrently and prints them in the order in which they respond.
                 lines.sort_unstable();
             }
             text = lines.concat();
@@ -176,14 +175,13 @@ fn escaped(output: &[u8]) -> String {
     text
 }
 
-/// etcdctl fills identifiers of less than 16 digits up with spaces, and one in sixteen is so short.
+/// etcdctl pads IDs to 16 digits with spaces, which affects one ID in sixteen.
 fn unpadded(text: &str) -> String {
     let padded = Regex::new(r" {2,}<([A-Za-z]+)>").expect("a pattern");
     padded.replace_all(text, " <$1>").into_owned()
 }
 
-/// Tables are as wide as their widest cell, which may hold a masked value: cells lose their padding and rules their
-/// length.
+/// Removes the padding of table cells and shortens the borders, because column widths depend on masked values.
 fn narrow(text: &str) -> String {
     let rule = Regex::new(r"[-─]{3,}").expect("a pattern");
     let padding = Regex::new(r" {2,}").expect("a pattern");

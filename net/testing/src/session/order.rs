@@ -1,21 +1,20 @@
-//! Lists of members are in the order of their ids, and those of added members follow from the time: two servers that
-//! behave alike may show two members in either order. So what etcdctl's `member` commands print is put into an order of
-//! its own before it is compared; that the server's was right is checked here. The keys of a lease come from etcd in any
-//! order.
+//! Sorts output whose order may differ between two equivalent servers.
+//!
+//! Members are listed by ID, and the ID of an added member depends on the time. The output of `member` commands is therefore sorted
+//! again, after checking the server's order. etcd lists a lease's keys in arbitrary order.
 
 use serde_json::Value;
 
-/// The output of a command, its members in the order of their peer URLs (as JSON) or of their lines, and the keys of a lease
-/// in that of their names.
-pub(super) fn settled(words: &[String], output: Vec<u8>) -> Vec<u8> {
+/// Sorts members by peer URL (JSON) or by line (text), and a lease's keys by name.
+pub(super) fn normalized(words: &[String], output: Vec<u8>) -> Vec<u8> {
     if words.iter().any(|word| word == "timetolive") {
         return with_sorted_keys(output);
     }
     if words.first().is_none_or(|word| word != "member") {
         return output;
     }
-    if let Ok(mut answer) = serde_json::from_slice::<Value>(&output) {
-        if let Some(members) = answer.get_mut("members").and_then(Value::as_array_mut) {
+    if let Ok(mut response) = serde_json::from_slice::<Value>(&output) {
+        if let Some(members) = response.get_mut("members").and_then(Value::as_array_mut) {
             let id = |member: &Value| member["ID"].as_u64();
             assert!(
                 members.is_sorted_by_key(id),
@@ -23,10 +22,10 @@ pub(super) fn settled(words: &[String], output: Vec<u8>) -> Vec<u8> {
             );
             members.sort_by_key(|member| member["peerURLs"].to_string());
         }
-        return format!("{answer}\n").into_bytes();
+        return format!("{response}\n").into_bytes();
     }
     let text = String::from_utf8_lossy(&output).into_owned();
-    let mut lines: Vec<String> = text.lines().map(settled_line).collect();
+    let mut lines: Vec<String> = text.lines().map(normalized_line).collect();
     if words.get(1).is_some_and(|word| word == "list") {
         lines.sort_by(|one, other| without_id(one).cmp(without_id(other)));
     }
@@ -37,7 +36,7 @@ pub(super) fn settled(words: &[String], output: Vec<u8>) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// What `lease timetolive --keys` prints as plain text.
+/// Sorts the keys in the plain output of `lease timetolive --keys`.
 fn with_sorted_keys(output: Vec<u8>) -> Vec<u8> {
     let text = String::from_utf8_lossy(&output);
     let parts = text.split_once("attached keys([");
@@ -52,7 +51,7 @@ fn with_sorted_keys(output: Vec<u8>) -> Vec<u8> {
     format!("{before}attached keys([{}]){after}", keys.join(" ")).into_bytes()
 }
 
-/// A line of a list without the id that it begins with: in the plain form and in a table.
+/// Strips the leading ID from a line of a member list, in plain or table format.
 fn without_id(line: &str) -> &str {
     match line.strip_prefix('│') {
         Some(row) => row.split_once('│').map_or(row, |(_, rest)| rest),
@@ -60,8 +59,8 @@ fn without_id(line: &str) -> &str {
     }
 }
 
-/// What `member add` prints for the new member names all of them in one line.
-fn settled_line(line: &str) -> String {
+/// Sorts the members in the `ETCD_INITIAL_CLUSTER` line that `member add` prints.
+fn normalized_line(line: &str) -> String {
     let pairs = line.strip_prefix("ETCD_INITIAL_CLUSTER=\"");
     let Some(pairs) = pairs.and_then(|rest| rest.strip_suffix('"')) else {
         return line.to_string();

@@ -1,4 +1,4 @@
-//! Carries out a script against one server.
+//! Runs a script against a server or cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,21 +10,21 @@ use regex::Regex;
 use super::mask::Mask;
 use super::order;
 use super::script::{Action, Script, Step};
-use crate::etcdctl::{Answer, Background, Etcdctl};
+use crate::etcdctl::{Background, CommandOutput, Etcdctl};
 use crate::server::Server;
 
-/// How long `@` and `=` wait before the difference is left to show itself.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long `@` and `=` wait. A timeout then shows up as a difference.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What each step gave, with what may differ hidden.
+/// The masked output of every step.
 pub struct Transcript {
-    steps: Vec<Shown>,
-    /// Commands that were ended before or after they had printed what the script waits for.
+    steps: Vec<StepOutput>,
+    /// Script errors: background commands that timed out, or printed more or fewer lines than the script awaited.
     pub mistakes: Vec<String>,
 }
 
-/// One step and what it gave, with what may differ hidden.
-struct Shown {
+/// One step and its masked output.
+struct StepOutput {
     line: usize,
     text: String,
     stdout: String,
@@ -33,7 +33,7 @@ struct Shown {
 }
 
 impl Transcript {
-    /// A text for each step that differs.
+    /// Describes each step that differs.
     pub fn differences(&self, other: &Transcript) -> Vec<String> {
         assert_eq!(self.steps.len(), other.steps.len(), "one script");
         let pairs = self.steps.iter().zip(&other.steps);
@@ -49,15 +49,15 @@ impl Transcript {
             .collect()
     }
 
-    /// A text for each step in which another client tells something else. What clients say of their connections is their
-    /// own affair, and so is the form of what they say about wrong flags.
+    /// Describes each step in which two different clients disagree. Only the `Error:` lines of stderr are compared, because
+    /// connection logs and usage texts may differ.
     pub fn differences_of_clients(&self, other: &Transcript) -> Vec<String> {
         let pairs = self.steps.iter().zip(&other.steps);
-        let differing = |(expected, actual): (&Shown, &Shown)| {
+        let differing = |(expected, actual): (&StepOutput, &StepOutput)| {
             let mut out = String::new();
             difference(&mut out, "stdout", &expected.stdout, &actual.stdout);
-            let [said, own] = [expected, actual].map(|shown| errors(&shown.stderr));
-            difference(&mut out, "errors", &said, &own);
+            let [error_lines, own] = [expected, actual].map(|output| errors(&output.stderr));
+            difference(&mut out, "errors", &error_lines, &own);
             difference(&mut out, "exit code", &expected.code, &actual.code);
             let line = expected.line;
             (!out.is_empty()).then(|| format!("line {line}: {}\n{out}", expected.text))
@@ -66,10 +66,10 @@ impl Transcript {
     }
 }
 
-/// The lines in which a client says what is wrong.
+/// The `Error:` lines of a client's stderr.
 fn errors(text: &str) -> String {
-    let said = text.lines().filter(|line| line.starts_with("Error: "));
-    said.collect::<Vec<_>>().join("\n")
+    let error_lines = text.lines().filter(|line| line.starts_with("Error: "));
+    error_lines.collect::<Vec<_>>().join("\n")
 }
 
 fn difference(out: &mut String, what: &str, expected: &str, actual: &str) {
@@ -98,18 +98,18 @@ fn difference(out: &mut String, what: &str, expected: &str, actual: &str) {
 
 /// What a script runs against.
 pub trait Subject {
-    /// Where etcdctl finds it.
+    /// The value of etcdctl's `--endpoints`.
     fn endpoints(&self) -> String;
-    /// Hides what may differ; the script adds the names that it gives.
+    /// The initial mask. The script adds the values that it captures.
     fn mask(&self, etcdctl: &Etcdctl) -> Mask;
-    /// Names that a script may use without having found them; what they stand for is the same on both sides.
+    /// Predefined variables for the script. Their values are the same on both sides.
     fn names(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
-    /// Carries out a `%` step.
-    fn strike(&mut self, what: &str);
-    /// Fails if a server has ended that should run.
-    fn assert_lives(&mut self);
+    /// Performs a `%` step.
+    fn perform(&mut self, what: &str);
+    /// Panics if a server has exited unexpectedly.
+    fn assert_running(&mut self);
 }
 
 impl Subject for Server {
@@ -124,21 +124,21 @@ impl Subject for Server {
         mask
     }
 
-    fn strike(&mut self, what: &str) {
-        panic!("nothing called {what} can be done to one server");
+    fn perform(&mut self, what: &str) {
+        panic!("unknown step for a single server: {what}");
     }
 
-    fn assert_lives(&mut self) {
-        assert!(self.lives(), "the server ended:\n{}", self.printed());
+    fn assert_running(&mut self) {
+        assert!(self.is_running(), "the server ended:\n{}", self.printed());
     }
 }
 
-/// The identifiers of the cluster and of the member, as each server that etcdctl asks says them.
+/// The cluster ID and member ID that each endpoint reports.
 pub fn headers(etcdctl: &Etcdctl) -> Vec<(u64, u64)> {
     let words = ["endpoint", "status", "-w", "json"].map(String::from);
-    let answer = etcdctl.run(&words, "");
-    let statuses: serde_json::Value = serde_json::from_slice(&answer.stdout)
-        .unwrap_or_else(|error| panic!("endpoint status: {error}: {answer:?}"));
+    let response = etcdctl.run(&words, "");
+    let statuses: serde_json::Value = serde_json::from_slice(&response.stdout)
+        .unwrap_or_else(|error| panic!("endpoint status: {error}: {response:?}"));
     let statuses = statuses.as_array().expect("a list of statuses");
     let header = |status: &serde_json::Value| {
         let identifier = |field: &str| {
@@ -157,12 +157,12 @@ struct Run<S> {
     mask: Mask,
     names: BTreeMap<String, String>,
     background: BTreeMap<String, Background>,
-    /// The lines that were last waited for, by the name of the command.
+    /// The line count last awaited for each background command.
     awaited: BTreeMap<String, usize>,
     mistakes: Vec<String>,
-    /// The last output as it came, for `>`.
+    /// The last unmasked output, for `>`.
     last: String,
-    /// Stops the server at the end.
+    /// Dropping this stops the servers.
     subject: S,
 }
 
@@ -187,31 +187,31 @@ pub fn run(script: &Script, subject: impl Subject, etcdctl: PathBuf) -> Transcri
         .iter()
         .filter_map(|step| Some((step, run.step(step)?)))
         .collect();
-    run.subject.assert_lives();
-    // Names are found after the step that shows them first, so the masks are complete only now.
-    let shown = |(step, answer): (&Step, Answer)| Shown {
+    run.subject.assert_running();
+    // A value is captured after the step that first prints it, so the mask is complete only now.
+    let output = |(step, response): (&Step, CommandOutput)| StepOutput {
         line: step.line,
         text: step.text.clone(),
-        stdout: run.mask.apply(&answer.stdout),
-        stderr: run.mask.apply(&answer.stderr),
-        code: format!("{:?}", answer.code),
+        stdout: run.mask.apply(&response.stdout),
+        stderr: run.mask.apply(&response.stderr),
+        code: format!("{:?}", response.code),
     };
     Transcript {
-        steps: steps.into_iter().map(shown).collect(),
+        steps: steps.into_iter().map(output).collect(),
         mistakes: run.mistakes.clone(),
     }
 }
 
 impl<S: Subject> Run<S> {
-    /// One step; what it printed, if that is compared.
-    fn step(&mut self, step: &Step) -> Option<Answer> {
+    /// Runs one step. Returns its output if that is to be compared.
+    fn step(&mut self, step: &Step) -> Option<CommandOutput> {
         match &step.action {
             Action::Run { words, input } => {
                 let words = self.filled(words);
-                let mut answer = self.etcdctl.run(&words, &self.fill(input));
-                answer.stdout = order::settled(&words, answer.stdout);
-                self.last = String::from_utf8_lossy(&answer.stdout).into_owned();
-                return Some(answer);
+                let mut response = self.etcdctl.run(&words, &self.fill(input));
+                response.stdout = order::normalized(&words, response.stdout);
+                self.last = String::from_utf8_lossy(&response.stdout).into_owned();
+                return Some(response);
             }
             Action::Name { name, pattern } => self.name(step.line, name, pattern),
             Action::Start { name, words } => {
@@ -223,8 +223,14 @@ impl<S: Subject> Run<S> {
                 self.running(step.line, name).feed(&input);
             }
             Action::Await { name, lines } => {
-                if !self.running(step.line, name).await_lines(*lines, PATIENCE) {
-                    let mistake = format!("line {}: they did not come: {}", step.line, step.text);
+                if !self
+                    .running(step.line, name)
+                    .await_lines(*lines, STEP_TIMEOUT)
+                {
+                    let mistake = format!(
+                        "line {}: the lines were not printed: {}",
+                        step.line, step.text
+                    );
                     self.mistakes.push(mistake);
                 }
                 self.awaited.insert(name.clone(), *lines);
@@ -236,15 +242,18 @@ impl<S: Subject> Run<S> {
             }
             Action::Finish { name } => {
                 self.running(step.line, name);
-                let finished = self.background.remove(name)?.finish(PATIENCE);
+                let finished = self.background.remove(name)?.finish(STEP_TIMEOUT);
                 if finished.code.is_none() {
-                    let mistake = format!("line {}: it does not end: {}", step.line, step.text);
+                    let mistake = format!(
+                        "line {}: the command did not exit: {}",
+                        step.line, step.text
+                    );
                     self.mistakes.push(mistake);
                 }
                 return Some(finished);
             }
-            Action::Strike { what } => {
-                self.subject.strike(what);
+            Action::Perform { what } => {
+                self.subject.perform(what);
                 self.etcdctl.endpoint = self.subject.endpoints();
             }
             Action::Pause { milliseconds } => thread::sleep(Duration::from_millis(*milliseconds)),
@@ -252,24 +261,27 @@ impl<S: Subject> Run<S> {
         None
     }
 
-    /// Ends a command. If it printed more lines than were waited for, it was by chance that they were there in time.
-    fn stop(&mut self, line: usize, name: &str) -> Option<Answer> {
+    /// Stops a background command. Printing more lines than were awaited is a script error, because they depend on timing.
+    fn stop(&mut self, line: usize, name: &str) -> Option<CommandOutput> {
         self.running(line, name);
-        let answer = self.background.remove(name).map(Background::stop)?;
+        let response = self.background.remove(name).map(Background::stop)?;
         let awaited = self.awaited.remove(name).unwrap_or(0);
-        let printed = answer.stdout.split_inclusive(|byte| *byte == b'\n').count();
+        let printed = response
+            .stdout
+            .split_inclusive(|byte| *byte == b'\n')
+            .count();
         if awaited != printed {
             self.mistakes.push(format!(
                 "line {line}: {awaited} lines of {name} were waited for, and it has printed {printed}"
             ));
         }
-        Some(answer)
+        Some(response)
     }
 
     fn name(&mut self, line: usize, name: &str, pattern: &str) {
         let pattern = Regex::new(pattern).expect("a pattern");
         let found = pattern.captures(&self.last).and_then(|found| found.get(1));
-        // Without a match the step before differs already, and later steps show the name.
+        // Without a match, the previous step already differs, and later steps show this placeholder.
         let value = found.map_or_else(
             || format!("line {line} found no {name}"),
             |found| found.as_str().to_string(),
@@ -284,7 +296,7 @@ impl<S: Subject> Run<S> {
     fn running(&mut self, line: usize, name: &str) -> &mut Background {
         self.background
             .get_mut(name)
-            .unwrap_or_else(|| panic!("line {line}: nothing called {name} runs"))
+            .unwrap_or_else(|| panic!("line {line}: no background command named {name}"))
     }
 
     fn fill(&self, text: &str) -> String {

@@ -1,13 +1,13 @@
-//! Reads a script; `mod.rs` describes the form.
+//! Parses a script. `mod.rs` describes the format.
 
 use std::path::Path;
 
-/// A script in its order.
+/// The steps of a script, in order.
 pub struct Script {
     pub steps: Vec<Step>,
 }
 
-/// One step, with the line of the file it stands on.
+/// One step and its line number.
 pub struct Step {
     pub line: usize,
     pub text: String,
@@ -25,11 +25,11 @@ pub enum Action {
     Finish { name: String },
     Drop { name: String },
     Pause { milliseconds: u64 },
-    Strike { what: String },
+    Perform { what: String },
 }
 
 impl Script {
-    /// Reads a script; a mistake in it is a panic that names the line.
+    /// Reads a script. A syntax error panics with the line number.
     pub fn read(path: &Path) -> Script {
         let text = std::fs::read_to_string(path)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -106,14 +106,14 @@ fn action(mark: &str, rest: &str) -> Option<Action> {
         "~" => Action::Pause {
             milliseconds: rest.parse().ok()?,
         },
-        "%" => Action::Strike {
+        "%" => Action::Perform {
             what: rest.to_string(),
         },
         _ => return None,
     })
 }
 
-/// Splits at spaces outside double quotes; `\xNN` stands for a byte below 128, `\"` for a quote. None if a quote is open.
+/// Splits at spaces outside double quotes. `\xNN` is a byte below 128, and `\"` a quote. Returns `None` for an unclosed quote.
 fn words(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -12,7 +12,7 @@ import threading
 import etcd3gw
 import urllib3
 
-PATIENCE_SECONDS = 20
+TIMEOUT_SECONDS = 20
 
 
 def encode(text):
@@ -67,7 +67,7 @@ def watches(client):
 
 def as_patroni(port):
     """One connection pool, answers in chunks, and a watch that is read line by line."""
-    pool = urllib3.PoolManager(maxsize=10, block=True, timeout=PATIENCE_SECONDS)
+    pool = urllib3.PoolManager(maxsize=10, block=True, timeout=TIMEOUT_SECONDS)
     headers = {"Connection": "keep-alive", "Accept": "application/json"}
 
     def call(path, body, **more):
@@ -106,7 +106,7 @@ def as_patroni(port):
 
 def main():
     port = int(sys.argv[1])
-    client = etcd3gw.client(port=port, timeout=PATIENCE_SECONDS)
+    client = etcd3gw.client(port=port, timeout=TIMEOUT_SECONDS)
     put_and_get(client)
     ranges(client)
     leases_and_locks(client)

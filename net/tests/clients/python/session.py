@@ -8,7 +8,7 @@ import threading
 
 import etcd3
 
-PATIENCE_SECONDS = 20
+TIMEOUT_SECONDS = 20
 
 
 def put_and_get(client):
@@ -76,7 +76,7 @@ def watch(client):
     client.put("python/w/a", "1")
     client.put("python/w/b", "2")
     client.delete("python/w/a")
-    assert enough.wait(PATIENCE_SECONDS), seen
+    assert enough.wait(TIMEOUT_SECONDS), seen
     client.cancel_watch(identifier)
     assert seen == [
         ("PutEvent", b"python/w/a", b"1"),
@@ -105,11 +105,11 @@ def lock(client):
     """etcd3 builds its lock from transactions, a lease and a watch."""
     first = client.lock("python", ttl=60)
     second = client.lock("python", ttl=60)
-    assert first.acquire(timeout=PATIENCE_SECONDS)
+    assert first.acquire(timeout=TIMEOUT_SECONDS)
     assert first.is_acquired()
     assert not second.acquire(timeout=1)
     assert first.release()
-    assert second.acquire(timeout=PATIENCE_SECONDS)
+    assert second.acquire(timeout=TIMEOUT_SECONDS)
     assert second.release()
 
 
@@ -137,7 +137,7 @@ def status(client):
 
 
 def main():
-    client = etcd3.client(port=int(sys.argv[1]), timeout=PATIENCE_SECONDS)
+    client = etcd3.client(port=int(sys.argv[1]), timeout=TIMEOUT_SECONDS)
     for step in (put_and_get, ranges, transactions, watch, leases, lock, compaction, status):
         step(client)
         print(step.__name__, flush=True)

@@ -9,7 +9,7 @@ use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 
 use reeve_testing::grpc::Client;
-use reeve_testing::http1::{Answer, Http};
+use reeve_testing::http1::{Http, HttpResponse};
 
 const PASSWORD: &str = "secret";
 
@@ -52,8 +52,8 @@ async fn log_in(client: &mut Client, name: &str) -> String {
 }
 
 /// An HTTP POST to the gateway or the peer port.
-fn post(endpoint: &str, path: &str, token: Option<&str>, body: &str) -> Answer {
+fn post(endpoint: &str, path: &str, token: Option<&str>, body: &str) -> HttpResponse {
     let header = token.map(|token| format!("Authorization: {token}"));
     let headers: Vec<&str> = header.as_deref().into_iter().collect();
-    Http::connect(endpoint).ask("POST", path, &headers, body)
+    Http::connect(endpoint).request("POST", path, &headers, body)
 }

@@ -4,7 +4,7 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 
 use super::{add_user, call, enable_auth, log_in, post};
 use crate::members::Plan;
-use crate::membership::{add, newcomer};
+use crate::membership::{add, new_member};
 use reeve_testing::grpc::Client;
 use reeve_testing::{run, scheduler};
 
@@ -23,8 +23,8 @@ fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     let follower = cluster.follower();
     let endpoint = cluster.members[follower].endpoint();
-    let launch = newcomer(&cluster, 2);
-    let id = add(&endpoint, launch.listens_for_peers_on(), true).id;
+    let launch = new_member(&cluster, 2);
+    let id = add(&endpoint, launch.peer_listen_port(), true).id;
     cluster.adopt(launch);
     let peer_port = |member: usize| format!("127.0.0.1:{}", cluster.members[member].peer_port());
     run(async {

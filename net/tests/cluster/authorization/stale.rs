@@ -212,7 +212,8 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
     root
 }
 
-/// With a disk, the follower stalls because that is full. Without, nothing reaches it, although its own messages get out.
+/// With `disk`, the follower stalls because its disk is full. Otherwise its inbound traffic is blocked, while its own messages
+/// still get out.
 fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
     let mut cluster = Plan::new(3).start_with(|member, launch| {
         let launch = launch.argument("--strict-reconfig-check=false");

@@ -1,12 +1,12 @@
-//! Members and strangers that say to a cluster what they should not: refused with a message that says what is wrong, in the
-//! logs of both sides, and without an effect on those who are well.
+//! Invalid peer traffic from members and unknown peers. It must be rejected with a clear message in the logs of both sides, and
+//! must not affect healthy members.
 
-mod adversary;
-mod emptied;
+mod data_loss;
+mod impostors;
 mod noise;
-mod past;
+mod raw_peer;
+mod replay;
 mod sizes;
-mod strangers;
 
 use std::time::{Duration, Instant};
 
@@ -16,15 +16,15 @@ use crate::members::{Cluster, statuses};
 use reeve_testing::run;
 use reeve_testing::server::Server;
 
-/// How long a message may take to appear in a log.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for a message to appear in a log.
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Fails unless a server logs a line with all these words.
+/// Asserts that the server logs a line that contains all of `words`.
 pub fn assert_logs(server: &Server, words: &[&str]) {
     let has_all = |line: &String| words.iter().all(|word| line.contains(word));
     let logged = server
         .stderr
-        .wait(PATIENCE, |lines| lines.iter().any(has_all));
+        .wait(LOG_TIMEOUT, |lines| lines.iter().any(has_all));
     assert!(
         logged,
         "nothing with {words:?} in:\n{}",
@@ -32,37 +32,37 @@ pub fn assert_logs(server: &Server, words: &[&str]) {
     );
 }
 
-/// Who leads, and since when, as some members see it.
+/// The leader and term that each of some members reports.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Standing(Vec<(u64, u64)>);
+pub struct LeaderView(Vec<(u64, u64)>);
 
-impl Standing {
-    /// Of members that are well; a member that does not answer is a failure.
-    pub fn of(cluster: &Cluster, members: &[usize]) -> Standing {
+impl LeaderView {
+    /// Queries these members, all of which must respond.
+    pub fn of(cluster: &Cluster, members: &[usize]) -> LeaderView {
         let endpoints = cluster.endpoints();
         let asked: Vec<String> = members.iter().map(|at| endpoints[*at].clone()).collect();
-        let standing = |status: StatusResponse| (status.leader, status.raft_term);
-        Standing(answers(&asked).into_iter().map(standing).collect())
+        let leader_view = |status: StatusResponse| (status.leader, status.raft_term);
+        LeaderView(responses(&asked).into_iter().map(leader_view).collect())
     }
 }
 
-/// What members say of themselves; one that does not is a failure, but it may have more to do than this.
-fn answers(asked: &[String]) -> Vec<StatusResponse> {
-    let end = Instant::now() + PATIENCE;
+/// The status of each endpoint. Retries, because a busy member may be slow to respond.
+fn responses(asked: &[String]) -> Vec<StatusResponse> {
+    let end = Instant::now() + LOG_TIMEOUT;
     loop {
-        let answers = run(statuses(asked));
-        let all: Option<Vec<StatusResponse>> = answers.iter().cloned().collect();
+        let responses = run(statuses(asked));
+        let all: Option<Vec<StatusResponse>> = responses.iter().cloned().collect();
         if let Some(all) = all {
             return all;
         }
-        assert!(Instant::now() < end, "{asked:?} answer {answers:?}");
+        assert!(Instant::now() < end, "{asked:?} answer {responses:?}");
     }
 }
 
-/// The identifiers of a cluster and of its members, as they say them.
+/// The cluster ID and the member IDs, as the members report them.
 pub fn identifiers(cluster: &Cluster) -> (u64, Vec<u64>) {
-    let answers = answers(&cluster.endpoints());
-    let headers = answers
+    let responses = responses(&cluster.endpoints());
+    let headers = responses
         .into_iter()
         .map(|status| status.header.expect("each answer has one"));
     let pairs: Vec<(u64, u64)> = headers

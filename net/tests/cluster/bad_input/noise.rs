@@ -1,4 +1,4 @@
-//! Bytes that no member would send: garbage, endless frames, connections that say nothing.
+//! Traffic that no member would send: garbage, oversized frames and idle connections.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -15,16 +15,16 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::{notice, process, scheduler, setting};
 
-use super::adversary::{Adversary, hello};
-use super::{Standing, assert_logs, identifiers};
+use super::raw_peer::{RawPeer, hello};
+use super::{LeaderView, assert_logs, identifiers};
 
-/// What the noise may cost a member in memory.
+/// The allowed growth of a member's memory.
 const BYTES: u64 = 96 << 20;
 const CLIENTS: usize = 6;
-/// Connections that stand around at two members.
-const CROWD: usize = 3000;
+/// The number of idle connections held open to two members.
+const IDLE_CONNECTIONS: usize = 3000;
 
-/// Makes noise at a cluster whose clients must not notice.
+/// Runs `noise` against a cluster under load, and checks that clients are not affected.
 fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
@@ -36,17 +36,17 @@ fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
     let mut cluster = plan.start();
     cluster.leader();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, super::PATIENCE));
-    let before = Standing::of(&cluster, &[0, 1, 2]);
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let memory = |cluster: &Cluster| -> Vec<u64> {
         let pids = cluster.members.iter().map(|member| member.pid());
         pids.map(process::resident_bytes).collect()
     };
     let memory_before = memory(&cluster);
     noise(&mut cluster, &mut random);
-    assert!(workload.await_writes(20, super::PATIENCE));
-    cluster.assert_all_live();
-    assert_eq!(Standing::of(&cluster, &[0, 1, 2]), before);
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    cluster.assert_all_running();
+    assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
     for (before, after) in memory_before.iter().zip(memory(&cluster)) {
         assert!(
             after < before + BYTES,
@@ -60,27 +60,29 @@ fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
 fn garbage_at_the_peer_port() {
     undisturbed("garbage_at_the_peer_port", |cluster, random| {
         let (id, members) = identifiers(cluster);
-        let mut greeting = Output::default();
-        hello(id, members[1], members[0]).push(&mut greeting);
-        let greeting = greeting.to_vec();
+        let mut handshake_bytes = Output::default();
+        hello(id, members[1], members[0]).push(&mut handshake_bytes);
+        let handshake_bytes = handshake_bytes.to_vec();
         let rounds = setting("REEVE_GARBAGE", 200);
         for round in 0..rounds {
             let member = &cluster.members[(round % 3) as usize];
-            let mut adversary = Adversary::connect(member.peer_port());
+            let mut raw_peer = RawPeer::connect(member.peer_port());
             let bytes = match random.below(4) {
                 0 => random.bytes(1 + (round as usize * 37) % 4000),
                 1 => [MAGIC.as_slice(), &random.bytes(200)].concat(),
-                // A greeting with one bit changed.
+                // A handshake with one bit flipped.
                 2 => {
-                    let mut bytes = greeting.clone();
+                    let mut bytes = handshake_bytes.clone();
                     let at = random.below(bytes.len() as u64) as usize;
                     bytes[at] ^= 1 << random.below(8);
                     bytes
                 }
-                // A greeting that ends too soon.
-                _ => greeting[..random.below(greeting.len() as u64) as usize].to_vec(),
+                // A truncated handshake.
+                _ => {
+                    handshake_bytes[..random.below(handshake_bytes.len() as u64) as usize].to_vec()
+                }
             };
-            adversary.send(&bytes);
+            raw_peer.send(&bytes);
         }
         assert_logs(
             &cluster.members[0],
@@ -90,20 +92,20 @@ fn garbage_at_the_peer_port() {
 }
 
 #[test]
-fn connections_that_say_nothing() {
-    undisturbed("connections_that_say_nothing", |cluster, _| {
+fn idle_peer_connections() {
+    undisturbed("idle_peer_connections", |cluster, _| {
         process::allow_many_files();
-        let silent: Vec<Adversary> = (0..900)
-            .map(|number| Adversary::connect(cluster.members[number % 3].peer_port()))
+        let silent: Vec<RawPeer> = (0..900)
+            .map(|number| RawPeer::connect(cluster.members[number % 3].peer_port()))
             .collect();
         std::thread::sleep(Duration::from_millis(500));
         drop(silent);
     });
 }
 
-/// More connections than a member serves at a time stand around; a member that starts again gets through to the others all
-/// the same. Each in the crowd says one of these things.
-fn a_crowd_keeps_no_member_out(test: &str, says: &'static [&'static [u8]]) {
+/// Opens more connections than a member serves at once, each of which sends one of `sends`. A restarting member must still reach
+/// the others.
+fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8]]) {
     let _permit = scheduler::alone();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -115,26 +117,26 @@ fn a_crowd_keeps_no_member_out(test: &str, says: &'static [&'static [u8]]) {
     cluster.leader();
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
-    let before = Standing::of(&cluster, &[0, 1]);
+    let before = LeaderView::of(&cluster, &[0, 1]);
     let ports = [0, 1].map(|member: usize| cluster.members[member].peer_port());
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     let (complete, all_are_there) = mpsc::channel();
-    let crowd = std::thread::spawn(move || {
-        let mut crowd = VecDeque::new();
+    let flood = std::thread::spawn(move || {
+        let mut flood = VecDeque::new();
         let mut number = 0;
         while !stopped.load(Ordering::Relaxed) {
             let Ok(mut one) = TcpStream::connect(("127.0.0.1", ports[number % 2])) else {
                 continue;
             };
-            let _ = one.write_all(says[number / 2 % says.len()]);
-            crowd.push_back(one);
-            if crowd.len() == CROWD {
+            let _ = one.write_all(sends[number / 2 % sends.len()]);
+            flood.push_back(one);
+            if flood.len() == IDLE_CONNECTIONS {
                 let _ = complete.send(());
             }
-            if crowd.len() > CROWD {
-                crowd.pop_front();
-                // Those that are closed are replaced all the time.
+            if flood.len() > IDLE_CONNECTIONS {
+                flood.pop_front();
+                // Closed connections are replaced continuously.
                 std::thread::sleep(Duration::from_millis(1));
             }
             number += 1;
@@ -142,36 +144,33 @@ fn a_crowd_keeps_no_member_out(test: &str, says: &'static [&'static [u8]]) {
     });
     let _ = all_are_there.recv_timeout(Duration::from_secs(3));
     std::thread::sleep(Duration::from_secs(1));
-    // It serves only when the others have heard it, and it them.
+    // The member becomes ready only when it is connected in both directions.
     cluster.start_again(2);
-    assert_eq!(Standing::of(&cluster, &[0, 1]), before);
-    assert_eq!(Standing::of(&cluster, &[2]).0[0], before.0[0]);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(&cluster, &[2]).0[0], before.0[0]);
     stop.store(true, Ordering::Relaxed);
-    crowd.join().expect("the crowd goes home");
+    flood.join().expect("the flood stops");
 }
 
 #[test]
-fn a_crowd_at_the_peer_port_keeps_no_member_out() {
-    let says: &[&[u8]] = &[b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n", b""];
-    a_crowd_keeps_no_member_out("a_crowd_at_the_peer_port_keeps_no_member_out", says);
+fn idle_connections_do_not_lock_out_a_member() {
+    let sends: &[&[u8]] = &[b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n", b""];
+    assert_member_connects_during_flood("idle_connections_do_not_lock_out_a_member", sends);
 }
 
-/// Whoever says that a member speaks, and then nothing, is no member yet.
+/// A connection that sends only the start of a handshake does not count as a member.
 #[test]
-fn a_crowd_that_only_begins_to_greet_keeps_no_member_out() {
-    let says: &[&[u8]] = &[MAGIC];
-    a_crowd_keeps_no_member_out(
-        "a_crowd_that_only_begins_to_greet_keeps_no_member_out",
-        says,
-    );
+fn partial_handshakes_do_not_lock_out_a_member() {
+    let sends: &[&[u8]] = &[MAGIC];
+    assert_member_connects_during_flood("partial_handshakes_do_not_lock_out_a_member", sends);
 }
 
-type Misbehaviour = Box<dyn Fn(&mut Adversary, &mut Random)>;
+type Misbehaviour = Box<dyn Fn(&mut RawPeer, &mut Random)>;
 
-/// A link that was welcomed, and then breaks the rules: the third member's, which is down.
+/// Completes a handshake as the third member, which is down, and then violates the protocol.
 #[test]
-fn a_link_that_breaks_the_rules() {
-    let test = "a_link_that_breaks_the_rules";
+fn protocol_violations_close_the_peer_connection() {
+    let test = "protocol_violations_close_the_peer_connection";
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -184,9 +183,9 @@ fn a_link_that_breaks_the_rules() {
     let (id, members) = identifiers(&cluster);
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
-    // Until nobody expects the killed process any more.
+    // Wait until the others no longer consider the killed process connected.
     std::thread::sleep(Duration::from_secs(3));
-    let before = Standing::of(&cluster, &[0, 1]);
+    let before = LeaderView::of(&cluster, &[0, 1]);
     let huge = [&[0xff; 4][..], &[1, 4, 0, 0], &[0; 8]].concat();
     let later = [&[4, 0, 0, 0][..], &[200, 4, 0, 0], &[0; 8]].concat();
     let cases: Vec<(&str, Misbehaviour)> = vec![
@@ -216,18 +215,18 @@ fn a_link_that_breaks_the_rules() {
         ),
     ];
     for (text, misbehave) in cases {
-        let (mut link, answer) = Adversary::greet(
+        let (mut link, response) = RawPeer::handshake(
             cluster.members[0].peer_port(),
             &hello(id, members[2], members[0]),
         );
-        answer.expect("the third member is welcome");
+        response.expect("the third member is welcome");
         misbehave(&mut link, &mut random);
-        assert!(link.is_closed_within(super::PATIENCE), "{text}");
+        assert!(link.is_closed_within(super::LOG_TIMEOUT), "{text}");
         assert_logs(&cluster.members[0], &["ended a link", text]);
     }
-    assert_eq!(Standing::of(&cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     cluster.start_again(2);
-    assert_eq!(Standing::of(&cluster, &[0, 1, 2]).0[0], before.0[0]);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]).0[0], before.0[0]);
     notice(&format!(
         "{test}: every link ended with its reason in the log"
     ));

@@ -1,4 +1,4 @@
-//! Requests at the edge of what an entry of the log can hold, and beyond it.
+//! Requests at and beyond the size limit of a Raft entry.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::kv_methods;
@@ -12,20 +12,19 @@ use reeve_testing::{run, scheduler};
 /// The highest value of `--max-request-bytes`.
 const LARGEST: usize = 31 << 20;
 
-/// A compare (the key "a" was created at revision 1) as a part of a transaction. In the log it has more than twice as many
-/// bytes.
+/// An encoded compare (key "a" was created at revision 1). In a Raft entry it takes more than twice as many bytes.
 const COMPARE: [u8; 9] = [0x0a, 7, 0x10, 1, 0x1a, 1, b'a', 0x28, 1];
 const COMPARES: usize = 1_600_000;
 
-/// What is to be done if all of them hold: a put. What only reads does not go through the log.
+/// The success branch, a put. A read-only transaction would bypass the Raft log.
 const PUT: [u8; 7] = [0x12, 5, 0x12, 3, 0x0a, 1, b'a'];
 
 const REFUSAL: &str = "etcdserver: request is too large";
 
-/// What no log takes is refused to its client, by the leader and by a follower, and no member stops.
+/// Both the leader and a follower return an error to the client, and no member stops.
 #[test]
-fn requests_that_no_entry_can_hold() {
-    let test = "requests_that_no_entry_can_hold";
+fn requests_too_large_for_a_raft_entry_are_rejected() {
+    let test = "requests_too_large_for_a_raft_entry_are_rejected";
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -50,7 +49,7 @@ fn requests_that_no_entry_can_hold() {
             let put = client.put(b"large", &value).await;
             put.expect("the largest that is allowed");
         });
-        cluster.assert_all_live();
+        cluster.assert_all_running();
     }
     for endpoint in cluster.endpoints() {
         run(async {

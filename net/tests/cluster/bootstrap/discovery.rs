@@ -1,6 +1,6 @@
 //! `--discovery-token` and `--discovery-endpoints`.
 
-use super::{lonely, ports_for, programs_for};
+use super::{ports_for, programs_for, without_initial_cluster};
 use crate::members::{Cluster, name};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
@@ -9,7 +9,7 @@ use reeve_api::etcdserverpb::{
 use reeve_testing::certificates::{Authority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
-use reeve_testing::server::{DATA_DAMAGED, Launch, Membership, Server};
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
 use reeve_testing::{ports, programs, run, scheduler};
 use rustix::process::Signal;
 use std::fs;
@@ -20,14 +20,14 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Something is there after this time, or never.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A generous time limit that only detects hangs.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn size_key(token: &str) -> String {
     format!("/_etcd/registry/{token}/_config/size")
 }
 
-/// What members have registered under a token: keys and values.
+/// The keys and values that members have registered under a token.
 async fn registered(registry: &Server, token: &str) -> Vec<(String, String)> {
     let mut client = Client::connect(&registry.endpoint()).await;
     let request = RangeRequest {
@@ -35,12 +35,12 @@ async fn registered(registry: &Server, token: &str) -> Vec<(String, String)> {
         range_end: Bytes::from(format!("/_etcd/registry/{token}/members0")),
         ..RangeRequest::default()
     };
-    let answer: RangeResponse = client
+    let response: RangeResponse = client
         .call(kv_methods::RANGE, &request)
         .await
         .expect("the registry answers");
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let pairs = answer.kvs.iter();
+    let pairs = response.kvs.iter();
     pairs
         .map(|pair| (text(&pair.key), text(&pair.value)))
         .collect()
@@ -49,17 +49,27 @@ async fn registered(registry: &Server, token: &str) -> Vec<(String, String)> {
 async fn names(endpoint: &str) -> Vec<String> {
     let mut client = Client::connect(endpoint).await;
     let request = MemberListRequest { linearizable: true };
-    let answer: MemberListResponse = client
+    let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
         .expect("the list of the members");
-    let mut names: Vec<String> = answer.members.into_iter().map(|it| it.name).collect();
+    let mut names: Vec<String> = response
+        .members
+        .into_iter()
+        .map(|member| member.name)
+        .collect();
     names.sort();
     names
 }
 
-fn seeker(program: &Path, registry: &Server, token: &str, member: usize, at: (u16, u16)) -> Launch {
-    lonely(program.to_owned(), &name(member), at, "127.0.0.1")
+fn discovering_member(
+    program: &Path,
+    registry: &Server,
+    token: &str,
+    member: usize,
+    at: (u16, u16),
+) -> Launch {
+    without_initial_cluster(program.to_owned(), &name(member), at, "127.0.0.1")
         .argument(format!("--discovery-token={token}"))
         .argument(format!(
             "--discovery-endpoints=http://{}",
@@ -67,8 +77,8 @@ fn seeker(program: &Path, registry: &Server, token: &str, member: usize, at: (u1
         ))
 }
 
-/// Three members meet, serve, and one is killed and comes back; what they have registered.
-fn meet(
+/// Bootstraps three members, kills and restarts one, and returns what they registered.
+fn bootstrap_cluster(
     program: &Path,
     registry: &Server,
     token: &str,
@@ -81,7 +91,8 @@ fn meet(
             .await
             .expect("the size");
     });
-    let launches = (0..3).map(|member| seeker(program, registry, token, member, at[member]));
+    let launches =
+        (0..3).map(|member| discovering_member(program, registry, token, member, at[member]));
     let mut cluster = Cluster::start(program.to_owned(), launches.collect(), None);
     let leader = cluster.leader();
     let endpoints = cluster.endpoints();
@@ -102,22 +113,22 @@ fn meet(
 }
 
 #[test]
-fn members_meet_through_a_cluster_of_either_kind() {
+fn discovery_works_through_etcd_and_reeve() {
     let _permit = scheduler::shared();
-    let test = "members_meet_through_a_cluster_of_either_kind";
+    let test = "discovery_works_through_etcd_and_reeve";
     let at = ports_for(3);
     let mut all = Vec::new();
     for registry in programs_for(test) {
         let registry = Launch::program(registry).start();
         for (number, program) in programs_for(test).iter().enumerate() {
-            // The token is part of the members' ids: the same one would be used up.
+            // A token can be used only once, and it affects the member IDs.
             let token = format!("token-{number}");
-            let registered = meet(program, &registry, &token, &at);
+            let registered = bootstrap_cluster(program, &registry, &token, &at);
             assert_eq!(registered.len(), 3, "{registered:?}");
             all.push((token, registered));
         }
     }
-    // Whoever keeps them, keys and values are the same, and they are those of the members.
+    // The keys and values describe the members, and are the same for either kind of discovery cluster.
     for (token, registered) in &all {
         let mut values: Vec<&str> = registered.iter().map(|(_, value)| &**value).collect();
         values.sort_unstable();
@@ -142,7 +153,7 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
     let at = (ports::free(), ports::free());
     let mut all = Vec::new();
     for program in programs_for(test) {
-        // One size for both: they wait for others that never come.
+        // Both wait for further members that never arrive.
         let token = "waiting";
         run(async {
             let mut client = Client::connect(&registry.endpoint()).await;
@@ -151,8 +162,8 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
                 .await
                 .expect("the size");
         });
-        let mut waiting = seeker(&program, &registry, token, 0, at).spawn();
-        let end = Instant::now() + PATIENCE;
+        let mut waiting = discovering_member(&program, &registry, token, 0, at).spawn();
+        let end = Instant::now() + DISCOVERY_TIMEOUT;
         let registered = loop {
             let registered = run(registered(&registry, token));
             if !registered.is_empty() {
@@ -162,19 +173,19 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
             std::thread::sleep(Duration::from_millis(50));
         };
         all.push(registered);
-        // A member that waits can be stopped.
+        // A waiting member can be shut down.
         waiting.end_with(Signal::TERM);
     }
     assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "{all:?}");
 }
 
-/// An etcd that clients reach by TLS alone, and only with a certificate of its authority.
+/// Starts an etcd that requires TLS and a client certificate from its CA.
 fn secured_registry(etcd: PathBuf, folder: &Path, authority: &Authority, port: u16) -> Server {
     let files = authority.certify(folder, "registry", Subject::LOCAL);
     let url = format!("https://127.0.0.1:{port}");
     let registry = Launch::program(etcd)
         .client_port(port)
-        // Later ones count.
+        // Later flags override earlier ones.
         .argument(format!("--listen-client-urls={url}"))
         .argument(format!("--advertise-client-urls={url}"))
         .argument(format!("--cert-file={}", files.certificate.display()))
@@ -188,9 +199,9 @@ fn secured_registry(etcd: PathBuf, folder: &Path, authority: &Authority, port: u
 }
 
 #[test]
-fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
+fn the_discovery_cluster_is_verified_against_its_ca() {
     let _permit = scheduler::shared();
-    let test = "a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only";
+    let test = "the_discovery_cluster_is_verified_against_its_ca";
     let Some(oracle) = programs::Oracle::find(test) else {
         return;
     };
@@ -219,7 +230,7 @@ fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
     assert_eq!(put.code, Some(0), "{put:?}");
     let member = |authority: String| {
         let at = (ports::free(), ports::free());
-        lonely(programs::under_test(), "m1", at, "127.0.0.1")
+        without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
             .argument("--discovery-token=secret")
             .argument(format!(
                 "--discovery-endpoints=https://{}",
@@ -231,7 +242,7 @@ fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
             .spawn()
     };
     let stranger = member(format!("--discovery-cacert={}", other.display()));
-    let refused = stranger.stderr.wait(PATIENCE, |lines| {
+    let refused = stranger.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
         let waits = "retry connecting to discovery service";
         lines.iter().any(|line| line.contains(waits))
     });
@@ -242,8 +253,8 @@ fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
         "--discovery-insecure-skip-tls-verify".to_owned(),
     ] {
         let mut member = member(believes);
-        // The second comes too late; that it is told so shows that it was let in.
-        let told = member.stderr.wait(PATIENCE, |lines| {
+        // The second member finds the cluster full, which proves that its TLS connection was accepted.
+        let notified = member.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
             let ends = [
                 "ready to serve client requests",
                 "discovery: cluster is full",
@@ -251,20 +262,20 @@ fn a_cluster_that_is_reached_by_tls_is_believed_with_its_authority_only() {
             let ended = |line: &String| ends.iter().any(|end| line.contains(end));
             lines.iter().any(ended)
         });
-        assert!(told, "{}", member.printed());
+        assert!(notified, "{}", member.printed());
     }
 }
 
 #[test]
-fn who_comes_too_late_or_without_a_size_is_refused() {
+fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve("who_comes_too_late_or_without_a_size_is_refused") {
+    if !programs::only_for_reeve("discovery_fails_if_the_cluster_is_full_or_has_no_size") {
         return;
     }
     let registry = Launch::under_test().start();
     let at = ports_for(2);
     let program = programs::under_test();
-    let refused = seeker(&program, &registry, "none", 0, at[0]).refused();
+    let refused = discovering_member(&program, &registry, "none", 0, at[0]).refused();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: size key not found)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
@@ -275,15 +286,15 @@ fn who_comes_too_late_or_without_a_size_is_refused() {
             .await
             .expect("the size");
     });
-    let first = seeker(&program, &registry, "one", 0, at[0]).start();
-    let refused = seeker(&program, &registry, "one", 1, at[1]).refused();
+    let first = discovering_member(&program, &registry, "one", 0, at[0]).start();
+    let refused = discovering_member(&program, &registry, "one", 1, at[1]).refused();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: cluster is full)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
     assert_eq!(run(names(&first.endpoint())), ["m1"]);
 }
 
-/// A member under a token that is given a list of the others instead.
+/// A member that uses the token, but gets `--initial-cluster` instead of discovery.
 fn listed(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
     let pairs: Vec<String> = (0..at.len())
         .map(|member| format!("{}=http://127.0.0.1:{}", name(member), at[member].1))
@@ -299,11 +310,11 @@ fn listed(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
         })
 }
 
-/// Its registration is still there, and what it has promised to the others is not.
+/// Its registration still exists, but its votes and acknowledged entries are lost.
 #[test]
-fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
+fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     let _permit = scheduler::shared();
-    let test = "a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time";
+    let test = "a_member_that_lost_its_disk_cannot_bootstrap_again";
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -315,7 +326,8 @@ fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
         let size = client.put(size_key("lost").as_bytes(), b"3").await;
         size.expect("the size");
     });
-    let launches = (0..3).map(|member| seeker(&program, &registry, "lost", member, at[member]));
+    let launches =
+        (0..3).map(|member| discovering_member(&program, &registry, "lost", member, at[member]));
     let mut cluster = Cluster::start(program.clone(), launches.collect(), None);
     cluster.lead(0);
     run(async {
@@ -326,11 +338,11 @@ fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
     let data = cluster.members[1].data_dir().to_path_buf();
     fs::remove_dir_all(&data).expect("a disk that is gone");
     let refusal = cluster.members[1].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for notified in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(notified), "{}", refusal.stderr);
     }
-    // The token does not tell where the others are.
+    // The token alone does not give `rebuild` the addresses of the other members.
     let command = cluster.members[1].launch().subcommand("rebuild");
     let refusal = command.refused();
     assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
@@ -345,11 +357,11 @@ fn a_member_that_has_lost_its_disk_does_not_meet_the_others_a_second_time() {
     assert_eq!(run(names(&cluster.endpoints()[0])), ["m1", "m2", "m3"]);
 }
 
-/// What it has found it has noted; a start that ended while it made its first segment has left nothing else.
+/// A crash during the creation of the first WAL segment leaves only the bootstrap record, which holds the discovery result.
 #[test]
-fn a_member_that_was_stopped_before_it_had_a_log_need_not_search_again() {
+fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     let _permit = scheduler::shared();
-    let test = "a_member_that_was_stopped_before_it_had_a_log_need_not_search_again";
+    let test = "a_member_stopped_before_creating_its_wal_reuses_the_discovery_result";
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -361,7 +373,7 @@ fn a_member_that_was_stopped_before_it_had_a_log_need_not_search_again() {
         size.expect("the size");
     });
     let program = programs::under_test();
-    let mut member = seeker(&program, &registry, "found", 0, at).start();
+    let mut member = discovering_member(&program, &registry, "found", 0, at).start();
     member.terminate();
     registry.kill();
     let folder = member.data_dir().join("member");
@@ -380,36 +392,38 @@ fn a_member_that_was_stopped_before_it_had_a_log_need_not_search_again() {
     assert_eq!(kept, text);
 }
 
-/// The first byte that a member says to the cluster where it is to meet others.
-fn first_word(program: &Path, setting: Option<&str>) -> u8 {
+/// The first byte that a member sends to the discovery endpoint.
+fn first_byte(program: &Path, setting: Option<&str>) -> u8 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = listener.local_addr().expect("an address");
-    let (told, first) = mpsc::channel();
+    let (notified, first) = mpsc::channel();
     thread::spawn(move || {
         let (mut socket, _) = listener.accept().expect("somebody comes");
         let mut byte = [0];
-        socket.read_exact(&mut byte).expect("he says something");
-        told.send(byte[0])
+        socket
+            .read_exact(&mut byte)
+            .expect("the member sends a byte");
+        notified.send(byte[0])
     });
     let at = (ports::free(), ports::free());
-    let launch = lonely(program.to_owned(), "m1", at, "127.0.0.1")
+    let launch = without_initial_cluster(program.to_owned(), "m1", at, "127.0.0.1")
         .argument("--discovery-token=token")
         .argument(format!("--discovery-endpoints={endpoint}"));
     let launch = setting
         .into_iter()
-        .fold(launch, |it, more| it.argument(more));
+        .fold(launch, |launch, more| launch.argument(more));
     let mut member = launch.spawn();
-    let first = first.recv_timeout(PATIENCE);
-    first.unwrap_or_else(|_| panic!("timed out: it says nothing:\n{}", member.printed()))
+    let first = first.recv_timeout(DISCOVERY_TIMEOUT);
+    first.unwrap_or_else(|_| panic!("timed out: the member sent nothing:\n{}", member.printed()))
 }
 
 #[test]
-fn an_endpoint_without_a_scheme_is_reached_as_is_set() {
+fn an_endpoint_without_a_scheme_follows_the_transport_flag() {
     let _permit = scheduler::shared();
-    for program in programs_for("an_endpoint_without_a_scheme_is_reached_as_is_set") {
-        // HTTP/2 begins with "PRI", TLS with the kind of its record.
-        assert_eq!(first_word(&program, None), b'P');
+    for program in programs_for("an_endpoint_without_a_scheme_follows_the_transport_flag") {
+        // HTTP/2 starts with "PRI", and TLS with a record type.
+        assert_eq!(first_byte(&program, None), b'P');
         let by_tls = Some("--discovery-insecure-transport=false");
-        assert_eq!(first_word(&program, by_tls), 0x16);
+        assert_eq!(first_byte(&program, by_tls), 0x16);
     }
 }

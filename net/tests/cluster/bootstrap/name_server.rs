@@ -1,4 +1,4 @@
-//! A name server of this process, and programs that ask it instead of the system's.
+//! An in-process DNS server, and a wrapper that makes a program use it instead of the system's.
 
 use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use reeve_testing::notice;
 
-/// Every host of the records is here.
-const HERE: Ipv4Addr = Ipv4Addr::LOCALHOST;
+/// The address of every host in the records.
+const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-/// Answers for the hosts of some services until it is dropped.
+/// Serves SRV and address records until it is dropped.
 pub struct NameServer {
     address: Ipv4Addr,
     ends: Arc<AtomicBool>,
@@ -25,8 +25,8 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Serves `(service, host, port)`. None, with a printed reason, where it is not permitted; where nothing may be skipped
-    /// that is a failure.
+    /// Serves `(service, host, port)` records. Without the necessary privileges, prints a skip notice and returns `None`, or panics
+    /// if skipping is not allowed.
     pub fn start(test: &str, records: Vec<(String, String, u16)>) -> Option<NameServer> {
         let address = Ipv4Addr::new(127, 77, 0, 53);
         let bound = UdpSocket::bind((address, 53));
@@ -52,8 +52,8 @@ impl NameServer {
             let mut buffer = [0; 1500];
             while !until.load(Ordering::Relaxed) {
                 if let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                    let answer = answer(&buffer[..length], &records);
-                    let _ = socket.send_to(&answer, from);
+                    let response = response(&buffer[..length], &records);
+                    let _ = socket.send_to(&response, from);
                 }
             }
         });
@@ -64,7 +64,7 @@ impl NameServer {
         })
     }
 
-    /// A program that runs `program` with this name server in the place of the system's.
+    /// Writes a script that runs `program` with this DNS server.
     pub fn wrapped(&self, program: &Path, folder: &Path) -> PathBuf {
         let resolv = folder.join("resolv.conf");
         fs::write(&resolv, format!("nameserver {}\n", self.address)).expect("a file");
@@ -102,22 +102,22 @@ fn script(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("its mode");
 }
 
-fn answer(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
+fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
     let query = Packet::parse(query).expect("a question");
     let question = query.questions[0].clone();
-    let mut answer = Packet::new_reply(query.id());
-    answer.set_flags(PacketFlag::RECURSION_AVAILABLE);
+    let mut response = Packet::new_reply(query.id());
+    response.set_flags(PacketFlag::RECURSION_AVAILABLE);
     let is_asked = |name: &str| Name::new(name).expect("a name") == question.qname;
     let record = |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, 1, data);
     let mut is_known = false;
     for (service, host, port) in records {
         if is_asked(host) {
             is_known = true;
-            if question.qtype == QTYPE::TYPE(TYPE::A) && answer.answers.is_empty() {
+            if question.qtype == QTYPE::TYPE(TYPE::A) && response.responses.is_empty() {
                 let here = A {
-                    address: HERE.into(),
+                    address: HOST_ADDRESS.into(),
                 };
-                answer.answers.push(record(RData::A(here)));
+                response.responses.push(record(RData::A(here)));
             }
         }
         if is_asked(service) && question.qtype == QTYPE::TYPE(TYPE::SRV) {
@@ -128,12 +128,12 @@ fn answer(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
                 port: *port,
                 target: Name::new(host).expect("a name"),
             };
-            answer.answers.push(record(RData::SRV(srv)));
+            response.responses.push(record(RData::SRV(srv)));
         }
     }
     if !is_known {
-        *answer.rcode_mut() = RCODE::NameError;
+        *response.rcode_mut() = RCODE::NameError;
     }
-    answer.questions.push(question.clone());
-    answer.build_bytes_vec().expect("an answer")
+    response.questions.push(question.clone());
+    response.build_bytes_vec().expect("an answer")
 }

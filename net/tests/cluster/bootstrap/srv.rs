@@ -1,7 +1,7 @@
 //! `--discovery-srv`.
 
 use super::name_server::NameServer;
-use super::{lonely, ports_for, programs_for};
+use super::{ports_for, programs_for, without_initial_cluster};
 use crate::members::{Cluster, name};
 use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
 use reeve_testing::grpc::Client;
@@ -13,20 +13,22 @@ const DOMAIN: &str = "cluster.test";
 async fn listed(endpoint: &str) -> Vec<(String, Vec<String>)> {
     let mut client = Client::connect(endpoint).await;
     let request = MemberListRequest { linearizable: true };
-    let answer: MemberListResponse = client
+    let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
         .expect("the list of the members");
-    let members = answer.members.into_iter();
-    let mut listed: Vec<_> = members.map(|it| (it.name, it.peer_ur_ls)).collect();
+    let members = response.members.into_iter();
+    let mut listed: Vec<_> = members
+        .map(|member| (member.name, member.peer_ur_ls))
+        .collect();
     listed.sort();
     listed
 }
 
 #[test]
-fn members_find_each_other_by_the_records_of_a_domain() {
+fn members_bootstrap_from_srv_records() {
     let _permit = scheduler::shared();
-    let test = "members_find_each_other_by_the_records_of_a_domain";
+    let test = "members_bootstrap_from_srv_records";
     let at = ports_for(3);
     let host = |member: usize| format!("{}.{DOMAIN}", name(member));
     let service = format!("_etcd-server-blue._tcp.{DOMAIN}");
@@ -38,13 +40,13 @@ fn members_find_each_other_by_the_records_of_a_domain() {
     let mut ids = Vec::new();
     for program in programs_for(test) {
         let program = server.wrapped(&program, folder.path());
-        // One says where it is by its address, the others by their names.
+        // One member advertises its IP address, and the others their host names.
         let launches = (0..3).map(|member| {
             let host = match member {
                 0 => "127.0.0.1".to_owned(),
                 member => host(member),
             };
-            lonely(program.clone(), &name(member), at[member], &host)
+            without_initial_cluster(program.clone(), &name(member), at[member], &host)
                 .argument(format!("--discovery-srv={DOMAIN}"))
                 .argument("--discovery-srv-name=blue")
                 .argument("--initial-cluster-token=blue")
@@ -66,7 +68,7 @@ fn members_find_each_other_by_the_records_of_a_domain() {
             let mut client = Client::connect(&endpoints[leader]).await;
             client.put(b"met", b"yes").await.expect("a put");
         });
-        // The records are looked at once.
+        // The records are read only on the first start.
         cluster.kill(leader);
         cluster.leader_other_than(Some(leader));
         cluster.start_again(leader);
@@ -76,6 +78,6 @@ fn members_find_each_other_by_the_records_of_a_domain() {
 
 async fn cluster_id(endpoint: &str) -> u64 {
     let mut client = Client::connect(endpoint).await;
-    let answer = client.get(b"met").await.expect("a get");
-    answer.header.expect("a header").cluster_id
+    let response = client.get(b"met").await.expect("a get");
+    response.header.expect("a header").cluster_id
 }

@@ -1,4 +1,4 @@
-//! The alarm CORRUPT as clients raise and end it. Set `REEVE_BIN` to etcd, and the same holds.
+//! Raising and disarming the CORRUPT alarm through the API. These tests also pass with `REEVE_BIN` set to etcd.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,27 +7,27 @@ use std::time::Instant;
 use reeve_api::etcdserverpb::{AlarmMember, AlarmType, alarm_request::AlarmAction};
 use tonic::Code;
 
-use super::{PATIENCE, PAUSE, await_listed, change, listed, status};
+use super::{ALARM_TIMEOUT, PAUSE, await_listed, change, listed, status};
 use crate::members::{Plan, forms_clusters};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
 use reeve_testing::{run, scheduler};
 
-/// Nobody has this id; an alarm may be about anybody.
-const ACCUSED: u64 = 0xbad;
+/// No member has this ID. An alarm may name any ID.
+const UNKNOWN_MEMBER: u64 = 0xbad;
 
-/// What `/health` answers.
+/// The response of `/health`.
 fn health(endpoint: &str) -> String {
     let mut stream = TcpStream::connect(endpoint).expect("it listens");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("it is sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    response
 }
 
-/// A write is refused by every member, and reads are answered.
+/// Asserts that the member rejects writes and serves reads.
 async fn assert_read_only(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
     let refused = client.put(b"k", b"no").await.expect_err("it is refused");
@@ -35,17 +35,17 @@ async fn assert_read_only(endpoint: &str) {
     assert_eq!(refused.message(), "etcdserver: corrupt cluster");
     let read = client.get(b"k").await.expect("reads go on");
     assert_eq!(read.kvs[0].value, &b"v"[..]);
-    let told = status(endpoint).await;
-    let text = format!("memberID:{ACCUSED}");
+    let reported = status(endpoint).await;
+    let text = format!("memberID:{UNKNOWN_MEMBER}");
     let is_told = |error: &String| error.starts_with(&text) && error.contains("alarm:CORRUPT");
-    assert!(told.errors.iter().any(is_told), "{:?}", told.errors);
+    assert!(reported.errors.iter().any(is_told), "{:?}", reported.errors);
 }
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
-fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
+fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     let _permit = scheduler::shared();
-    let test = "an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed";
+    let test = "a_corrupt_alarm_blocks_writes_until_it_is_disarmed";
     let Some(oracle) = Oracle::find(test).filter(|_| forms_clusters(test)) else {
         return;
     };
@@ -60,21 +60,29 @@ fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
     };
     write(leader).expect("a put");
     let raised = AlarmMember {
-        member_id: ACCUSED,
+        member_id: UNKNOWN_MEMBER,
         alarm: AlarmType::Corrupt as i32,
     };
-    // All members have to have told what they understand before.
-    let end = Instant::now() + PATIENCE;
+    // This works only after all members have reported their command format.
+    let end = Instant::now() + ALARM_TIMEOUT;
     let follower = (leader + 1) % 3;
-    let told = loop {
-        match run(change(&endpoints[follower], AlarmAction::Activate, ACCUSED)) {
-            Ok(told) => break told,
+    let reported = loop {
+        match run(change(
+            &endpoints[follower],
+            AlarmAction::Activate,
+            UNKNOWN_MEMBER,
+        )) {
+            Ok(reported) => break reported,
             Err(refused) => assert!(Instant::now() < end, "{refused:?}"),
         }
         std::thread::sleep(PAUSE);
     };
-    assert_eq!(told, [raised]);
-    let again = run(change(&endpoints[leader], AlarmAction::Activate, ACCUSED));
+    assert_eq!(reported, [raised]);
+    let again = run(change(
+        &endpoints[leader],
+        AlarmAction::Activate,
+        UNKNOWN_MEMBER,
+    ));
     assert_eq!(again.expect("it is raised"), [raised]);
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
@@ -83,12 +91,12 @@ fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
             health.contains("503") && health.contains("ALARM CORRUPT"),
             "{health}"
         );
-        let told = run(listed(endpoint, AlarmType::Corrupt));
-        assert_eq!(told.expect("a list"), [ACCUSED]);
+        let reported = run(listed(endpoint, AlarmType::Corrupt));
+        assert_eq!(reported.expect("a list"), [UNKNOWN_MEMBER]);
         let other = run(listed(endpoint, AlarmType::Nospace));
         assert_eq!(other.expect("a list"), [0_u64; 0]);
     }
-    // It outlives all members.
+    // The alarm survives a restart of all members.
     for member in 0..3 {
         cluster.kill(member);
     }
@@ -96,11 +104,15 @@ fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
         cluster.spawn_again(member);
     }
     cluster.leader();
-    await_listed(&mut cluster, &[0, 1, 2], &[ACCUSED]);
+    await_listed(&mut cluster, &[0, 1, 2], &[UNKNOWN_MEMBER]);
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
     }
-    let other = run(change(&endpoints[0], AlarmAction::Deactivate, ACCUSED + 1));
+    let other = run(change(
+        &endpoints[0],
+        AlarmAction::Deactivate,
+        UNKNOWN_MEMBER + 1,
+    ));
     assert_eq!(other.expect("nothing to end"), []);
     let disarmed = Etcdctl {
         program: oracle.etcdctl(),
@@ -108,7 +120,7 @@ fn an_alarm_of_a_client_stops_all_writing_until_it_is_disarmed() {
     }
     .run(&["alarm".to_owned(), "disarm".to_owned()], "");
     let printed = String::from_utf8_lossy(&disarmed.stdout).replace("  ", " ");
-    let expected = format!("memberID:{ACCUSED} alarm:CORRUPT");
+    let expected = format!("memberID:{UNKNOWN_MEMBER} alarm:CORRUPT");
     let mut lines = printed.lines();
     let is_printed = lines.any(|line| line.trim() == expected);
     assert!(is_printed, "{disarmed:?}");

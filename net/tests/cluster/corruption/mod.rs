@@ -1,7 +1,7 @@
-//! A member whose state differs is found, named and fenced, while the others go on; and what the alarm CORRUPT does.
+//! Tests that a diverged member is detected, reported and fenced while the others keep serving, and tests the CORRUPT alarm.
 
 mod alarms;
-mod doctored;
+mod divergence;
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use crate::members::Cluster;
 use reeve_testing::grpc::Client;
 use reeve_testing::run;
 
-/// How long something may take that members do by themselves.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for members to raise or propagate an alarm.
+const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The members that an alarm of this type is about, as one member lists them.
+/// The IDs of the members with an alarm of this type, according to `endpoint`.
 async fn listed(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
     let mut client = Client::connect(endpoint).await;
     let request = AlarmRequest {
@@ -27,15 +27,19 @@ async fn listed(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
         alarm: alarm as i32,
         ..AlarmRequest::default()
     };
-    let answer: AlarmResponse = client.call(maintenance_methods::ALARM, &request).await?;
-    let is_right = |it: &AlarmMember| it.alarm == alarm as i32;
-    assert!(answer.alarms.iter().all(is_right), "{answer:?}");
-    let mut members: Vec<u64> = answer.alarms.iter().map(|it| it.member_id).collect();
+    let response: AlarmResponse = client.call(maintenance_methods::ALARM, &request).await?;
+    let is_right = |entry: &AlarmMember| entry.alarm == alarm as i32;
+    assert!(response.alarms.iter().all(is_right), "{response:?}");
+    let mut members: Vec<u64> = response
+        .alarms
+        .iter()
+        .map(|entry| entry.member_id)
+        .collect();
     members.sort_unstable();
     Ok(members)
 }
 
-/// Raises or ends the alarm CORRUPT for a member; what it is answered.
+/// Raises or disarms the CORRUPT alarm for a member, and returns the response.
 async fn change(
     endpoint: &str,
     action: AlarmAction,
@@ -47,8 +51,8 @@ async fn change(
         member_id,
         alarm: AlarmType::Corrupt as i32,
     };
-    let answer: AlarmResponse = client.call(maintenance_methods::ALARM, &request).await?;
-    Ok(answer.alarms)
+    let response: AlarmResponse = client.call(maintenance_methods::ALARM, &request).await?;
+    Ok(response.alarms)
 }
 
 async fn status(endpoint: &str) -> StatusResponse {
@@ -59,20 +63,20 @@ async fn status(endpoint: &str) -> StatusResponse {
         .expect("a status")
 }
 
-/// Waits until these members list these corrupt ones.
+/// Waits until each member in `asked` lists exactly the `expected` IDs as corrupt.
 fn await_listed(cluster: &mut Cluster, asked: &[usize], expected: &[u64]) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + ALARM_TIMEOUT;
     for member in asked {
         let endpoint = cluster.endpoints()[*member].clone();
         loop {
-            let told = run(listed(&endpoint, AlarmType::Corrupt));
-            if told.as_ref().is_ok_and(|told| told == expected) {
+            let reported = run(listed(&endpoint, AlarmType::Corrupt));
+            if reported.as_ref().is_ok_and(|reported| reported == expected) {
                 break;
             }
             let printed = cluster.printed();
             assert!(
                 Instant::now() < end,
-                "{told:?}, not {expected:?}\n{printed}"
+                "{reported:?}, not {expected:?}\n{printed}"
             );
             std::thread::sleep(PAUSE);
         }

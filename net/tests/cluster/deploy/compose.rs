@@ -1,5 +1,5 @@
-//! `deploy/compose.yaml`: each service's command runs on a host of its own that knows the others by the services' names, with
-//! the volume's folder where the command expects it.
+//! Tests `deploy/compose.yaml`. Each service's command runs in its own network namespace, where service names resolve and its
+//! volume is mounted at the expected path.
 
 use std::process::Stdio;
 
@@ -10,11 +10,11 @@ use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
 use crate::members::forms_clusters;
 use reeve_testing::scheduler;
 
-/// A service as the test needs it.
+/// The relevant parts of a Compose service.
 struct Service {
     name: String,
     command: Vec<String>,
-    /// Where its volume is mounted.
+    /// The mount point of its volume.
     mounted: String,
 }
 
@@ -57,7 +57,7 @@ fn the_compose_file_starts_three_members() {
     for (number, (service, host)) in services.iter().zip(&hosts).enumerate() {
         let volume = folder.path().join(&service.name);
         std::fs::create_dir(&volume).expect("a folder");
-        // Nobody else sees these mounts: `ip netns exec` gives its command a mount namespace of its own.
+        // These mounts are private, because `ip netns exec` creates a mount namespace.
         let script = r#"mount -t tmpfs none "$(dirname "$MOUNTED")" && mkdir "$MOUNTED" &&
             mount --bind "$VOLUME" "$MOUNTED" && exec "$@""#;
         let child = host
@@ -81,9 +81,9 @@ fn the_compose_file_starts_three_members() {
     }
 }
 
-/// What a container needs beside the command, without which the server would do without io_uring or not start.
+/// Checks the container options without which the server would fall back from io_uring or fail to start.
 #[test]
-fn the_compose_file_lets_io_uring_through() {
+fn the_compose_file_allows_io_uring() {
     let text = file("compose.yaml");
     assert!(text.contains("seccomp:./seccomp.json"), "{text}");
     assert!(text.contains("memlock: -1"), "{text}");

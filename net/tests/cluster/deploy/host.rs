@@ -1,4 +1,4 @@
-//! Hosts of a test's own: network namespaces (ip-netns(8)), joined by a bridge.
+//! Simulated hosts: network namespaces (ip-netns(8)) connected by a bridge.
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
@@ -11,26 +11,26 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use reeve_testing::notice;
 
-/// Where ip-netns(8) keeps what is special to a namespace, such as its `/etc/hosts`.
-const SPECIAL: &str = "/etc/netns";
+/// Where ip-netns(8) looks for per-namespace configuration, such as `/etc/hosts`.
+const NETNS_CONFIG: &str = "/etc/netns";
 
-/// Groups of hosts that this process has made: tests run side by side, and the names of namespaces are the machine's.
+/// Makes namespace names unique. Tests run concurrently, and the names are global to the machine.
 static GROUPS: AtomicU32 = AtomicU32::new(0);
 
-/// A host; it is removed at the end.
+/// A network namespace, which is removed on drop.
 pub struct Host {
     name: String,
 }
 
 impl Host {
-    /// A host with nothing but itself. None, with a printed reason, where that is not permitted.
+    /// Creates a host with only a loopback interface. Prints a skip notice and returns `None` if that is not permitted.
     pub fn alone(test: &str) -> Option<Host> {
         let mut hosts = Host::several(test, &[])?;
         hosts.pop()
     }
 
-    /// Hosts that reach each other by these names, and last one more that reaches them all. None, with a printed reason,
-    /// where that is not permitted.
+    /// Creates hosts that reach each other by these names, followed by one more that reaches them all. Prints a skip notice and
+    /// returns `None` if that is not permitted.
     pub fn several(test: &str, names: &[&str]) -> Option<Vec<Host>> {
         let (process, group) = (std::process::id(), GROUPS.fetch_add(1, Ordering::Relaxed));
         let hosts: Vec<Host> = (0..=names.len())
@@ -48,14 +48,14 @@ impl Host {
         Some(hosts)
     }
 
-    /// A command that runs on this host, by a shell.
+    /// A shell command that runs on this host.
     pub fn shell(&self, script: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name, "sh", "-c", script]);
         command
     }
 
-    /// Runs `work` on a thread that sees the network as this host does.
+    /// Runs `work` on a thread in this host's network namespace.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(format!("/run/netns/{}", self.name)).expect("the namespace");
         thread::scope(|scope| {
@@ -70,15 +70,15 @@ impl Host {
         })
     }
 
-    fn special(&self) -> PathBuf {
-        PathBuf::from(SPECIAL).join(&self.name)
+    fn config_dir(&self) -> PathBuf {
+        PathBuf::from(NETNS_CONFIG).join(&self.name)
     }
 }
 
 impl Drop for Host {
     fn drop(&mut self) {
         ip(&["netns", "del", &self.name]);
-        let _ = std::fs::remove_dir_all(self.special());
+        let _ = std::fs::remove_dir_all(self.config_dir());
     }
 }
 
@@ -87,7 +87,7 @@ pub fn address(number: usize) -> String {
     format!("10.213.0.{}", number + 1)
 }
 
-/// Gives each host a cable to the last one, where a bridge joins them.
+/// Connects each host by a veth pair to a bridge on the last host.
 fn join(hosts: &[Host], names: &[&str]) {
     let hub = &hosts[names.len()];
     let run = |host: &Host, arguments: &[&str]| {
@@ -125,8 +125,8 @@ fn join(hosts: &[Host], names: &[&str]) {
         run(host, &["link", "set", "eth0", "up"]);
         run(hub, &["link", "set", &port, "master", "bridge"]);
         run(hub, &["link", "set", &port, "up"]);
-        std::fs::create_dir_all(host.special()).expect("a folder");
-        std::fs::write(host.special().join("hosts"), &known).expect("a file");
+        std::fs::create_dir_all(host.config_dir()).expect("a folder");
+        std::fs::write(host.config_dir().join("hosts"), &known).expect("a file");
     }
 }
 

@@ -1,4 +1,5 @@
-//! `deploy/Dockerfile`: what `docker run` without any option starts, on a host of its own and under the engine's own profile.
+//! Tests `deploy/Dockerfile`: runs its default command in a network namespace, under a container engine's default seccomp
+//! restrictions.
 
 use std::process::{Command, Stdio};
 
@@ -39,7 +40,7 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
     host.within(|| {
         let child = under(&of_container_engines(), || command.spawn());
         let _processes = Processes(vec![child.expect("the server")]);
-        // Not the address that it advertises: a published port arrives at another one.
+        // Traffic to a published port arrives at a different address than the advertised one.
         assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
     });
     assert!(volume.path().join("data").is_dir(), "it has kept nothing");

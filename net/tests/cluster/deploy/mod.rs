@@ -1,6 +1,7 @@
-//! The files for operators below `deploy/`, carried out: the very command lines of the Procfile and of the compose file start
-//! three members, that of the image one, and the seccomp profile lets a member serve. No container engine is needed: network
-//! namespaces stand in for its network, and the profile is put into force by the kernel as an engine would have it.
+//! Tests the files in `deploy/` by running their exact command lines. The Procfile and the Compose file must start three members,
+//! the image's command one, and the seccomp profile must let a member serve.
+//!
+//! No container engine is needed: network namespaces replace its network, and the tests load the seccomp profile themselves.
 
 mod compose;
 mod host;
@@ -17,10 +18,10 @@ use crate::members::statuses;
 use reeve_testing::grpc::Client;
 use reeve_testing::{programs, run};
 
-/// How long three members may take until they serve.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for three members to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A file below `deploy/`.
+/// Reads a file in `deploy/`.
 fn file(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../deploy")
@@ -28,7 +29,7 @@ fn file(name: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A folder with the server under test, called `reeve` as the files call it.
+/// Creates a directory that contains the server under test as `reeve`, the name that the files use.
 fn folder_with_reeve(below: &Path) -> PathBuf {
     let folder = below.join("bin");
     std::fs::create_dir(&folder).expect("a folder");
@@ -36,13 +37,13 @@ fn folder_with_reeve(below: &Path) -> PathBuf {
     folder
 }
 
-/// `PATH` with that folder in front.
+/// Returns `PATH` with `folder` prepended.
 fn path_with(folder: &Path) -> String {
     let path = std::env::var("PATH").unwrap_or_default();
     format!("{}:{path}", folder.display())
 }
 
-/// Processes that are killed at the end.
+/// Processes that are killed on drop.
 #[derive(Default)]
 struct Processes(Vec<Child>);
 
@@ -55,10 +56,9 @@ impl Drop for Processes {
     }
 }
 
-/// Fails unless the members behind the endpoints form one cluster that serves: what is written through one is read through
-/// each.
+/// Asserts that the endpoints form one working cluster: a write through one can be read through all.
 fn assert_one_cluster(endpoints: &[String]) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + START_TIMEOUT;
     let clusters = loop {
         let statuses = run(statuses(endpoints));
         let led = |status: &Option<_>| {
@@ -95,8 +95,8 @@ fn assert_one_cluster(endpoints: &[String]) {
             client.put(b"key", value.as_bytes()).await.expect("a put");
             for endpoint in endpoints {
                 let mut client = Client::connect(endpoint).await;
-                let answer = client.get(b"key").await.expect("a get");
-                assert_eq!(answer.kvs[0].value, value.as_bytes(), "{endpoint}");
+                let response = client.get(b"key").await.expect("a get");
+                assert_eq!(response.kvs[0].value, value.as_bytes(), "{endpoint}");
             }
         }
     });

@@ -1,4 +1,4 @@
-//! `deploy/Procfile`: each line after the name is given to a shell, as process managers do.
+//! Tests `deploy/Procfile`: runs each command in a shell, as process managers do.
 
 use std::process::Stdio;
 
@@ -42,7 +42,7 @@ fn the_procfile_starts_three_members() {
     assert_eq!(endpoints.len(), 3, "{text}");
     host.within(|| assert_one_cluster(&endpoints));
     drop(processes);
-    // Each has its own data, called after it.
+    // Each member has a data directory named after it.
     for name in ["reeve1", "reeve2", "reeve3"] {
         let data = folder.path().join(format!("{name}.etcd"));
         assert!(data.is_dir(), "{} is missing", data.display());

@@ -1,4 +1,4 @@
-//! Puts a seccomp profile of the form that Docker and containerd read into force, as they would.
+//! Enforces a seccomp profile in the format that Docker and containerd use.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -11,7 +11,7 @@ pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
     let filters = filters(profile);
     thread::scope(|scope| {
         let confined = scope.spawn(|| {
-            // The kernel asks all filters; an error wins over a permission.
+            // The kernel runs all filters, and a denial takes precedence.
             for filter in &filters {
                 seccompiler::apply_filter(filter).expect("the kernel takes the filter");
             }
@@ -23,8 +23,7 @@ pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// A filter for each action other than the default that the profile names. Calls of one action pass the filters of the
-/// others.
+/// Builds one filter for each non-default action in the profile. Each filter allows the system calls that belong to the others.
 fn filters(profile: &Value) -> Vec<BpfProgram> {
     let default = action(&profile["defaultAction"], &profile["defaultErrnoRet"]);
     let mut by_action: BTreeMap<String, Vec<Value>> = BTreeMap::new();
@@ -35,7 +34,7 @@ fn filters(profile: &Value) -> Vec<BpfProgram> {
         if action == json!("allow") {
             allowed.extend(rules);
         } else {
-            // The list of what is allowed must not refuse it first with another error.
+            // The allow list must not reject these calls first with a different errno.
             allowed.extend(rules.clone());
             by_action
                 .entry(action.to_string())
@@ -59,7 +58,7 @@ fn action(name: &Value, errno: &Value) -> Value {
     }
 }
 
-/// The calls of one entry that exist on this machine's architecture.
+/// The rules for an entry's system calls that exist on this architecture.
 fn rules(entry: &Value) -> Vec<Value> {
     let arguments: Vec<Value> = entry["args"]
         .as_array()

@@ -1,5 +1,5 @@
-//! `deploy/seccomp.json`: with it a member serves on io_uring; without its lines on that, as under the profiles that container
-//! engines have by themselves, with threads for its disk.
+//! Tests `deploy/seccomp.json`. With it a member uses io_uring. Without its io_uring entries, as under the default profiles of
+//! container engines, the member falls back to the thread pool.
 
 use rustix::io::Errno;
 use serde_json::{Value, json};
@@ -15,8 +15,8 @@ fn profile() -> Value {
     serde_json::from_str(&file("seccomp.json")).expect("JSON")
 }
 
-/// The profile without what those forbid that Docker, containerd and Kubernetes have by themselves: io_uring, and to choose nodes
-/// of memory. All that is left they allow as well, and much else.
+/// The profile without the calls that Docker, containerd and Kubernetes forbid by default: io_uring and NUMA memory policies. Their
+/// defaults allow all remaining calls, and many more.
 pub(super) fn of_container_engines() -> Value {
     let mut profile = profile();
     let mut removed = 0;
@@ -40,24 +40,24 @@ fn a_member_serves_under_the_profile() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.put(b"key", b"value").await.expect("a put");
-        let answer = client.get(b"key").await.expect("a get");
-        assert_eq!(answer.kvs[0].value, b"value".as_slice());
+        let response = client.get(b"key").await.expect("a get");
+        assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
     server.terminate();
     server.assert_log_is_clean();
-    // A start with data does more than one without.
+    // A start with existing data makes more system calls than a first start.
     let launch = server.launch();
     let server = under(&profile(), || launch.start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let answer = client.get(b"key").await.expect("a get");
-        assert_eq!(answer.kvs[0].value, b"value".as_slice());
+        let response = client.get(b"key").await.expect("a get");
+        assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
 }
 
 #[test]
-fn the_profile_is_in_force() {
-    // Something that no member needs.
+fn the_profile_is_enforced() {
+    // Try a system call that no member needs.
     let output = under(&profile(), || {
         std::process::Command::new("unshare")
             .arg("--user")
@@ -70,9 +70,9 @@ fn the_profile_is_in_force() {
 }
 
 #[test]
-fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
+fn default_container_profiles_fall_back_to_the_thread_pool() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("under_the_profiles_of_container_engines_a_member_serves_with_threads") {
+    if !only_for_reeve("default_container_profiles_fall_back_to_the_thread_pool") {
         return;
     }
     let mut server = under(&of_container_engines(), || {
@@ -85,18 +85,20 @@ fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
     server.terminate();
     server.assert_log_is_clean();
     let log = server.stderr.finished();
-    let told: Vec<&str> = log
+    let warnings: Vec<&str> = log
         .lines()
         .filter(|line| line.contains("threads for its disk"))
         .collect();
-    assert_eq!(told.len(), 1, "{log}");
-    assert!(told[0].contains("io_uring is forbidden") && told[0].contains("may take longer"));
-    // Where io_uring is allowed the same data is served by it.
+    assert_eq!(warnings.len(), 1, "{log}");
+    assert!(
+        warnings[0].contains("io_uring is forbidden") && warnings[0].contains("may take longer")
+    );
+    // Where io_uring is allowed, the server uses it with the same data.
     let server = server.launch().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let answer = client.get(b"key").await.expect("a get");
-        assert_eq!(answer.kvs[0].value, b"value".as_slice());
+        let response = client.get(b"key").await.expect("a get");
+        assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
     assert!(
         !server
@@ -107,11 +109,11 @@ fn under_the_profiles_of_container_engines_a_member_serves_with_threads() {
     );
 }
 
-/// A sandbox that has a little of io_uring takes our flags for wrong ones.
+/// A sandbox with partial io_uring support rejects our setup flags as invalid.
 #[test]
-fn whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves() {
+fn any_io_uring_setup_error_falls_back_to_the_thread_pool() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves") {
+    if !only_for_reeve("any_io_uring_setup_error_falls_back_to_the_thread_pool") {
         return;
     }
     for errno in [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP].map(Errno::raw_os_error) {
@@ -132,9 +134,9 @@ fn whatever_a_sandbox_answers_in_place_of_a_ring_a_member_serves() {
 }
 
 #[test]
-fn who_wants_io_uring_alone_hears_at_the_start_that_a_profile_forbids_it() {
+fn requiring_io_uring_fails_at_startup_if_seccomp_forbids_it() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("who_wants_io_uring_alone_hears_at_the_start_that_a_profile_forbids_it") {
+    if !only_for_reeve("requiring_io_uring_fails_at_startup_if_seccomp_forbids_it") {
         return;
     }
     let launch = Launch::under_test().io("uring");

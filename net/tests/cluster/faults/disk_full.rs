@@ -1,5 +1,5 @@
-//! One member's disk runs full: the others go on, nothing that was acknowledged is lost, and once there is room the member
-//! has everything again.
+//! One member's disk fills up. The others keep serving, no acknowledged write is lost, and the member catches up once space is
+//! free.
 
 use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters, name};
@@ -12,22 +12,24 @@ use reeve_testing::{notice, run, scheduler};
 use super::{assert_writes, begin};
 
 const MEGABYTES: u64 = 500;
-/// What is left of them when the members serve.
+/// Free megabytes after the members have started.
 const LEFT: u64 = 96;
 const VALUE: usize = 256 << 10;
-/// One in so many values is looked at on each member; all are counted.
+/// One in this many values is read back from each member. All are counted.
 const SAMPLE: usize = 23;
 /// Attempts to write a large value before the test gives up.
 const ATTEMPTS: u64 = 4 * LEFT * (1 << 20) / VALUE as u64;
 
-/// Writes large values through the members with large disks until more than the small disk can hold is acknowledged.
+/// Writes large values through the other members until more has been acknowledged than the small disk can hold.
 async fn overfill(endpoints: &[String], member: usize) -> u64 {
     let value = incompressible(VALUE);
     let wanted = LEFT * (1 << 20) / VALUE as u64 + 100;
     let mut written = 0;
     for attempt in 0..ATTEMPTS {
         let through = (member + 1 + attempt as usize % 2) % 3;
-        let Ok(mut client) = Client::try_connect(&endpoints[through], super::PATIENCE).await else {
+        let Ok(mut client) =
+            Client::try_connect(&endpoints[through], super::RECOVERY_TIMEOUT).await
+        else {
             continue;
         };
         while written < wanted {
@@ -44,7 +46,7 @@ async fn overfill(endpoints: &[String], member: usize) -> u64 {
     panic!("only {written} of {wanted} large values were acknowledged");
 }
 
-fn a_disk_runs_full(test: &str, of_leader: bool) {
+fn fill_one_disk(test: &str, of_leader: bool) {
     let Some(disk) = SmallDisk::mount(test, MEGABYTES) else {
         return;
     };
@@ -53,7 +55,7 @@ fn a_disk_runs_full(test: &str, of_leader: bool) {
         0 => launch.data_dir(disk.path().join("data")),
         _ => launch,
     });
-    // The first member's disk is the small one, so it must lead or not, as is wanted.
+    // The first member has the small disk, so make it the leader or a follower as required.
     while (cluster.leader() == 0) != of_leader {
         let leader = cluster.leader();
         cluster.pause(leader);
@@ -64,18 +66,18 @@ fn a_disk_runs_full(test: &str, of_leader: bool) {
     let written = run(overfill(&cluster.endpoints(), 0));
     let workload = begin(&cluster, &mut random);
     assert_writes(&workload, &mut cluster, "with one full disk");
-    let lives = cluster.members[0].lives();
+    let is_running = cluster.members[0].is_running();
     notice(&format!(
         "{test}: {written} large values acknowledged, {} {}",
         name(0),
-        if lives { "lives on" } else { "has ended" }
+        if is_running { "lives on" } else { "has ended" }
     ));
     disk.grow();
-    if lives {
+    if is_running {
         cluster.kill(0);
     }
     cluster.start_again(0);
-    assert_writes(&workload, &mut cluster, "with room again");
+    assert_writes(&workload, &mut cluster, "with free space again");
     let history = workload.finish();
     run(large_values_are_everywhere(&cluster.endpoints(), written));
     assert_sound(test, &history, &cluster);
@@ -88,27 +90,27 @@ async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
         assert_eq!(count, written as i64, "on {endpoint}");
         for number in (0..written).step_by(SAMPLE) {
             let key = format!("large {number}");
-            let answer = client.get(key.as_bytes()).await.expect("a read");
-            let length = answer.kvs.first().map(|pair| pair.value.len());
+            let response = client.get(key.as_bytes()).await.expect("a read");
+            let length = response.kvs.first().map(|pair| pair.value.len());
             assert_eq!(length, Some(VALUE), "{key} on {endpoint}");
         }
     }
 }
 
 #[test]
-fn the_disk_of_a_follower_runs_full() {
+fn a_followers_disk_fills_up() {
     let _permit = scheduler::alone();
-    if !forms_clusters("the_disk_of_a_follower_runs_full") {
+    if !forms_clusters("a_followers_disk_fills_up") {
         return;
     }
-    a_disk_runs_full("the_disk_of_a_follower_runs_full", false);
+    fill_one_disk("a_followers_disk_fills_up", false);
 }
 
 #[test]
-fn the_disk_of_the_leader_runs_full() {
+fn the_leaders_disk_fills_up() {
     let _permit = scheduler::alone();
-    if !forms_clusters("the_disk_of_the_leader_runs_full") {
+    if !forms_clusters("the_leaders_disk_fills_up") {
         return;
     }
-    a_disk_runs_full("the_disk_of_the_leader_runs_full", true);
+    fill_one_disk("the_leaders_disk_fills_up", true);
 }

@@ -14,13 +14,13 @@ use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
 use reeve_testing::{notice, run, scheduler, setting};
 
-/// The election timeout of followers that must not need it.
+/// An election timeout so long that failover within a test cannot depend on it.
 const LONG_ELECTION: Duration = Duration::from_secs(40);
-/// Between two puts that probe for a new leader.
+/// The interval between puts that probe for a new leader.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Member 0 leads, and the others do not time out during a test.
-fn start_with_patient_followers(plan: Plan) -> Cluster {
+fn start_with_long_election_timeout(plan: Plan) -> Cluster {
     let mut cluster = plan.start_with(|member, launch| {
         let election = if member == 0 {
             3000
@@ -39,7 +39,7 @@ fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_time
     if !programs::only_for_reeve("a_put_that_was_forwarded_to_a_killed_leader_succeeds") {
         return;
     }
-    let mut cluster = start_with_patient_followers(Plan::new(3).directly());
+    let mut cluster = start_with_long_election_timeout(Plan::new(3).directly());
     run(async {
         let mut client = Client::connect(&cluster.members[1].endpoint()).await;
         cluster.pause(0);
@@ -58,7 +58,7 @@ fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_time
 #[test]
 fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
     let _permit = scheduler::shared();
-    let cluster = start_with_patient_followers(Plan::new(3).latency_ms(1));
+    let cluster = start_with_long_election_timeout(Plan::new(3).latency_ms(1));
     let endpoints = cluster.endpoints();
     run(async {
         let mut client = Client::connect(&endpoints[1]).await;
@@ -95,7 +95,7 @@ fn failover_keeps_histories_linearizable_with_latency_between_members() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Kills the leader. The time from the signal until a put that was sent afterwards succeeds.
+/// Kills the leader. Returns the time from the signal until a put sent after it succeeds.
 fn kill_leader(cluster: &mut Cluster) -> Duration {
     let leader = cluster.leader();
     let outage = run(async {
@@ -112,11 +112,14 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
             if let Ok(Some(Ok(Ok(_)))) = timeout(PROBE_INTERVAL, probes.join_next()).await {
                 return killed_at.elapsed();
             }
-            assert!(killed_at.elapsed() < super::PATIENCE, "no new leader");
+            assert!(
+                killed_at.elapsed() < super::RECOVERY_TIMEOUT,
+                "no new leader"
+            );
         }
     });
     cluster.start_again(leader);
-    // Every member is connected and has caught up again.
+    // Wait until every member has reconnected and caught up.
     std::thread::sleep(Duration::from_secs(3));
     outage
 }

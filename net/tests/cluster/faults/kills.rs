@@ -1,4 +1,4 @@
-//! Members that are killed (SIGKILL) and come back.
+//! Members are killed (SIGKILL) and restarted.
 
 use crate::history::{assert_sound, longest_outage};
 use crate::members::{Plan, forms_clusters, name};
@@ -7,8 +7,8 @@ use reeve_testing::{notice, rounds, scheduler, setting};
 
 use super::{assert_writes, begin, work_for_a_while};
 
-/// `REEVE_LEADER_KILLS` sets how often. With `REEVE_LONGEST_OUTAGE_MS`, clients that could not write for longer than that are a
-/// failure; the time is printed in any case.
+/// `REEVE_LEADER_KILLS` sets the number of kills. The longest write outage is printed, and fails the test if it exceeds
+/// `REEVE_LONGEST_OUTAGE_MS`.
 #[test]
 fn leaders_are_killed_one_after_the_other() {
     let _permit = scheduler::shared();
@@ -74,7 +74,7 @@ fn followers_are_killed_one_after_the_other() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// All members at once, as when a rack loses its power: nothing acknowledged is lost.
+/// As when a rack loses power. No acknowledged write may be lost.
 #[test]
 fn all_members_are_killed_at_once() {
     let _permit = scheduler::shared();

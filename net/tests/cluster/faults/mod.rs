@@ -1,9 +1,9 @@
-//! Faults of processes, of the network and of a disk, while clients work; afterwards everything they were told must hold.
+//! Process, network and disk faults under client load. Afterwards, the clients' history must be linearizable and complete.
 
-mod cuts;
 mod disk_full;
 mod failover;
 mod kills;
+mod partitions;
 mod pauses;
 mod slow_disks;
 
@@ -13,30 +13,30 @@ use crate::history::Workload;
 use crate::members::{Cluster, name};
 use reeve_testing::random::Random;
 
-/// Clients that work during the faults.
+/// The number of concurrent clients.
 const CLIENTS: usize = 12;
-/// How long it may take until writes are acknowledged again. A failure, not a measure: the longest time is printed.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for writes to resume. It detects hangs; the actual outage is printed.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts clients, and waits until they are at work.
+/// Starts the clients and waits for their first writes.
 pub fn begin(cluster: &Cluster, random: &mut Random) -> Workload {
     let workload = Workload::start(cluster.endpoints(), CLIENTS, random);
-    let works = workload.await_writes(20, PATIENCE);
+    let works = workload.await_writes(20, RECOVERY_TIMEOUT);
     assert!(works, "timed out: no writes are acknowledged");
     workload
 }
 
-/// Waits until writes are acknowledged, as they must be while a majority is well.
+/// Waits until writes are acknowledged, as they must be while a quorum is healthy.
 pub fn assert_writes(workload: &Workload, cluster: &mut Cluster, what: &str) {
-    if !workload.await_writes(20, PATIENCE) {
+    if !workload.await_writes(20, RECOVERY_TIMEOUT) {
         panic!(
-            "timed out: {what}: no writes in {PATIENCE:?}\n{}",
+            "timed out: {what}: no writes in {RECOVERY_TIMEOUT:?}\n{}",
             cluster.printed()
         );
     }
 }
 
-/// Gives the clients a while that depends on chance.
+/// Lets the clients run for a random time.
 fn work_for_a_while(random: &mut Random) {
     std::thread::sleep(Duration::from_millis(100 + random.below(500)));
 }

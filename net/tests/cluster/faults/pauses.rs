@@ -1,5 +1,5 @@
-//! Members that stand still for a while (SIGSTOP) and go on with what they believed before: a leader that has been replaced
-//! meanwhile must not answer from the past.
+//! Members are paused (SIGSTOP) and resume with outdated state. A leader that was replaced in the meantime must not serve stale
+//! reads.
 
 use std::thread;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn pause_length(random: &mut Random) -> Duration {
     Duration::from_millis(1500 + random.below(2000))
 }
 
-fn pause_again_and_again(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
+fn pause_repeatedly(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
     let mut random = Random::announced(test);
     let mut cluster = Plan::new(3).start();
     let workload = begin(&cluster, &mut random);
@@ -36,7 +36,7 @@ fn pause_again_and_again(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
         cluster.resume(member);
         assert_writes(&workload, &mut cluster, &format!("after pause {pause}"));
     }
-    cluster.assert_all_live();
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
 }
 
@@ -46,7 +46,7 @@ fn leaders_are_paused() {
     if !forms_clusters("leaders_are_paused") {
         return;
     }
-    pause_again_and_again("leaders_are_paused", Cluster::leader);
+    pause_repeatedly("leaders_are_paused", Cluster::leader);
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn followers_are_paused() {
     if !forms_clusters("followers_are_paused") {
         return;
     }
-    pause_again_and_again("followers_are_paused", Cluster::follower);
+    pause_repeatedly("followers_are_paused", Cluster::follower);
 }
 
-/// Too few members are left; when they go on, so do the clients.
+/// Writes stop without a quorum, and continue when the members resume.
 #[test]
 fn a_majority_is_paused() {
     let _permit = scheduler::shared();

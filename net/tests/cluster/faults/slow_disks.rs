@@ -1,4 +1,4 @@
-//! Disks that have become very slow without failing, as they do before they fail.
+//! Disks that become very slow without returning errors, as failing disks often do.
 
 use std::time::Instant;
 
@@ -8,16 +8,16 @@ use reeve_testing::random::Random;
 use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::{notice, scheduler};
 
-use super::{PATIENCE, assert_writes, begin, work_for_a_while};
+use super::{RECOVERY_TIMEOUT, assert_writes, begin, work_for_a_while};
 
-/// Writes a second of a disk that is all but dead: a flush takes a second.
+/// Write IOPS of an almost dead disk: an fsync takes one second.
 const NEARLY_DEAD: u64 = 1;
-/// Writes a second of a disk that is about a hundred times slower than one that takes 0.1 ms for each.
+/// Write IOPS of a disk that is about 100 times slower than one with 0.1 ms writes.
 const SLOW: u64 = 100;
 
 #[test]
-fn a_leader_whose_disk_is_slow_hands_over() {
-    let test = "a_leader_whose_disk_is_slow_hands_over";
+fn a_leader_with_a_slow_disk_transfers_leadership() {
+    let test = "a_leader_with_a_slow_disk_transfers_leadership";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
@@ -35,8 +35,12 @@ fn a_leader_whose_disk_is_slow_hands_over() {
     let hands_over = |line: &String| line.contains("leadership is handed over");
     let handed_over = cluster.members[leader]
         .stderr
-        .wait(PATIENCE, |lines| lines.iter().any(hands_over));
-    assert!(handed_over, "it does not:\n{}", cluster.printed());
+        .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(hands_over));
+    assert!(
+        handed_over,
+        "leadership was not transferred:\n{}",
+        cluster.printed()
+    );
     let next = cluster.leader_other_than(Some(leader));
     notice(&format!(
         "{test}: {} leads instead of {} after {:?}",
@@ -48,14 +52,14 @@ fn a_leader_whose_disk_is_slow_hands_over() {
     disk.release();
     drop(disk);
     assert_writes(&workload, &mut cluster, "with good disks again");
-    cluster.assert_all_live();
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// The others commit without it; it catches up when its disk is well. `perf/slow_follower` measures what it costs them.
+/// The others commit without the follower, which catches up when its disk recovers. `perf/slow_follower` measures the cost.
 #[test]
-fn a_follower_whose_disk_is_slow_holds_nobody_up() {
-    let test = "a_follower_whose_disk_is_slow_holds_nobody_up";
+fn a_follower_with_a_slow_disk_does_not_block_commits() {
+    let test = "a_follower_with_a_slow_disk_does_not_block_commits";
     let _permit = scheduler::alone();
     if !forms_clusters(test) {
         return;
@@ -80,7 +84,7 @@ fn a_follower_whose_disk_is_slow_holds_nobody_up() {
             );
         }
     }
-    assert_eq!(cluster.leader(), leader, "nobody had a reason to take over");
+    assert_eq!(cluster.leader(), leader, "the leader must not change");
     drop(disk);
     let history = workload.finish();
     notice(&format!(

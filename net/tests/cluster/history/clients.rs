@@ -1,4 +1,4 @@
-//! Clients at work.
+//! The clients that generate a history.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,20 +21,20 @@ use super::{Call, Found, KEY_PREFIX, Operation, Outcome};
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 
-/// How long a client waits for an answer before it turns to another member.
-const PATIENCE: Duration = Duration::from_secs(1);
-const CONNECT_PATIENCE: Duration = Duration::from_millis(300);
-/// Before the next attempt after a failure.
-const REST: Duration = Duration::from_millis(20);
-/// The most between two operations of a client, in milliseconds.
+/// How long a client waits for a response before it switches to another member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// The delay before a retry.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The longest pause between two operations of a client, in milliseconds.
 const PAUSE: u64 = 30;
-/// Keys that are in use at a time. New ones for each round keep the number of unknown outcomes per key small, on which the
-/// time of the check depends.
+/// The number of keys in use at a time. Each round uses new keys, which limits the unknown outcomes per key and so the checker's
+/// run time.
 const KEYS: u64 = 4;
-/// After so many operations a client goes back to the member that it came from.
-const HOMEWARD: u64 = 100;
+/// After this many operations, a client returns to its original member.
+const RETURN_AFTER: u64 = 100;
 
-/// Clients that work until they are told to end.
+/// Clients that run until they are stopped.
 pub struct Workload {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
@@ -52,7 +52,7 @@ struct Shared {
 }
 
 impl Workload {
-    /// Starts so many clients, spread over all members.
+    /// Starts the clients, spread over all members.
     pub fn start(endpoints: Vec<String>, clients: usize, random: &mut Random) -> Workload {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -86,7 +86,7 @@ impl Workload {
         }
     }
 
-    /// From now on the clients use other keys.
+    /// Switches the clients to new keys.
     pub fn next_round(&self) {
         self.shared.round.fetch_add(1, Ordering::Relaxed);
     }
@@ -96,10 +96,10 @@ impl Workload {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more writes are acknowledged; whether they were in time.
-    pub fn await_writes(&self, more: u64, patience: Duration) -> bool {
+    /// Waits until `more` additional writes are acknowledged. Returns `false` on timeout.
+    pub fn await_writes(&self, more: u64, max_wait: Duration) -> bool {
         let wanted = self.acknowledged() + more;
-        let end = Instant::now() + patience;
+        let end = Instant::now() + max_wait;
         while self.acknowledged() < wanted {
             if Instant::now() >= end {
                 return false;
@@ -109,7 +109,7 @@ impl Workload {
         true
     }
 
-    /// Ends the clients after their present operations; everything that they have done.
+    /// Stops the clients after their current operations, and returns the history.
     pub fn finish(self) -> Vec<Operation> {
         self.shared.stopped.store(true, Ordering::Relaxed);
         self.runtime.block_on(self.clients.join_all());
@@ -121,7 +121,7 @@ impl Workload {
 /// One client.
 struct Worker {
     number: usize,
-    /// The member that it asks now.
+    /// The member that this client currently uses.
     member: usize,
     client: Option<Client>,
     random: Random,
@@ -133,30 +133,30 @@ impl Worker {
         let mut operations = 0;
         while !self.shared.stopped.load(Ordering::Relaxed) {
             let Some(client) = self.connected().await else {
-                self.turn_to_another();
-                sleep(REST).await;
+                self.switch_to_another();
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             if !self.operate(client).await {
-                self.turn_to_another();
-                sleep(REST).await;
+                self.switch_to_another();
+                sleep(RETRY_DELAY).await;
             }
             operations += 1;
-            if operations % HOMEWARD == 0 {
-                self.turn_to(self.number % self.shared.endpoints.len());
+            if operations % RETURN_AFTER == 0 {
+                self.switch_to(self.number % self.shared.endpoints.len());
             }
             sleep(Duration::from_millis(self.random.below(PAUSE))).await;
         }
     }
 
-    fn turn_to(&mut self, member: usize) {
+    fn switch_to(&mut self, member: usize) {
         if self.member != member {
             self.member = member;
             self.client = None;
         }
     }
 
-    fn turn_to_another(&mut self) {
+    fn switch_to_another(&mut self) {
         self.client = None;
         self.member = (self.member + 1) % self.shared.endpoints.len();
     }
@@ -164,13 +164,13 @@ impl Worker {
     async fn connected(&mut self) -> Option<Client> {
         if self.client.is_none() {
             let endpoint = &self.shared.endpoints[self.member];
-            let connecting = Client::try_connect(endpoint, CONNECT_PATIENCE);
-            self.client = timeout(CONNECT_PATIENCE, connecting).await.ok()?.ok();
+            let connecting = Client::try_connect(endpoint, CONNECT_TIMEOUT);
+            self.client = timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok();
         }
         self.client.clone()
     }
 
-    /// One operation; whether it was answered.
+    /// Performs one operation. Returns whether it got a response.
     async fn operate(&mut self, mut client: Client) -> bool {
         let round = self.shared.round.load(Ordering::Relaxed);
         let key = format!("{KEY_PREFIX}{round} key {}", self.random.below(KEYS));
@@ -180,7 +180,7 @@ impl Worker {
             },
             40..70 => Call::Get,
             70..90 => {
-                // What to expect is read first, as clients do.
+                // Read the expected value first, as real clients do.
                 let Some(expected) = self.expected(&mut client, &key).await else {
                     return false;
                 };
@@ -204,14 +204,14 @@ impl Worker {
         format!("value {number}")
     }
 
-    /// Carries a call out and records it; the outcome, if it is known. A read without an answer has no effect and is left
-    /// out of the history.
+    /// Performs and records an operation, and returns its outcome if known. A read without a response has no effect, so it is not
+    /// recorded.
     async fn recorded(&mut self, client: &mut Client, key: String, call: Call) -> Option<Outcome> {
         let called = self.shared.began.elapsed();
-        let answer = timeout(PATIENCE, carry_out(client, &key, &call)).await;
+        let response = timeout(REQUEST_TIMEOUT, execute(client, &key, &call)).await;
         let returned = self.shared.began.elapsed();
-        let (outcome, revision) = match answer {
-            Ok(Ok(answer)) => answer,
+        let (outcome, revision) = match response {
+            Ok(Ok(response)) => response,
             _ if call == Call::Get => return None,
             _ => (Outcome::Unknown, 0),
         };
@@ -235,39 +235,43 @@ impl Worker {
     }
 }
 
-/// Makes the request; the outcome and the revision of the answer.
-async fn carry_out(client: &mut Client, key: &str, call: &Call) -> Result<(Outcome, i64), Status> {
+/// Sends the request. Returns the outcome and the revision of the response.
+async fn execute(client: &mut Client, key: &str, call: &Call) -> Result<(Outcome, i64), Status> {
     match call {
         Call::Put { value } => {
             let revision = client.put(key.as_bytes(), value.as_bytes()).await?;
             Ok((Outcome::Wrote, revision))
         }
         Call::Get => {
-            let answer = client.get(key.as_bytes()).await?;
-            Ok((found(answer.kvs.first()), revision(answer.header)))
+            let response = client.get(key.as_bytes()).await?;
+            Ok((found(response.kvs.first()), revision(response.header)))
         }
         Call::Swap { expected, value } => {
             let request = swap(key, expected.as_deref(), value);
-            let answer: TxnResponse = client.call(kv_methods::TXN, &request).await?;
-            let outcome = match answer.responses.first().and_then(|op| op.response.as_ref()) {
-                _ if answer.succeeded => Outcome::Wrote,
+            let response: TxnResponse = client.call(kv_methods::TXN, &request).await?;
+            let outcome = match response
+                .responses
+                .first()
+                .and_then(|op| op.response.as_ref())
+            {
+                _ if response.succeeded => Outcome::Wrote,
                 Some(Response::ResponseRange(range)) => found(range.kvs.first()),
                 other => panic!("a transaction answers {other:?}"),
             };
-            Ok((outcome, revision(answer.header)))
+            Ok((outcome, revision(response.header)))
         }
         Call::Delete => {
             let request = DeleteRangeRequest {
                 key: Bytes::copy_from_slice(key.as_bytes()),
                 ..DeleteRangeRequest::default()
             };
-            let answer: DeleteRangeResponse =
+            let response: DeleteRangeResponse =
                 client.call(kv_methods::DELETE_RANGE, &request).await?;
-            let outcome = match answer.deleted {
+            let outcome = match response.deleted {
                 0 => Outcome::Found(None),
                 _ => Outcome::Wrote,
             };
-            Ok((outcome, revision(answer.header)))
+            Ok((outcome, revision(response.header)))
         }
     }
 }

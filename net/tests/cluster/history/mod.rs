@@ -1,21 +1,20 @@
-//! What clients asked of a cluster and were told, while things happened to its members; and the checks of that.
+//! Records the requests and responses of clients during faults, and checks that history.
 //!
-//! Clients that are spread over all members put, read, delete and compare-and-swap a few keys, each write with a value of
-//! its own. A call whose answer did not come has an unknown outcome: it may have been carried out at any time since, or
-//! never. Three things are checked:
+//! Clients on all members put, get, delete and compare-and-swap a few keys. Every write has a unique value. A request without a
+//! response has an unknown outcome: it may take effect at any later time, or never. There are three checks:
 //!
-//! - what was answered is linearizable, key by key (`porcupine.rs`: a checker that others have made),
-//! - revisions grow in real time, over all keys (`revisions.rs`),
-//! - the cluster's own full history, as a watch from the first revision shows it on each member, has every acknowledged
-//!   write at the revision that was acknowledged, nothing that nobody wrote, and is the same on all (`recorded.rs`).
+//! - Each key's history is linearizable (`porcupine.rs`).
+//! - Revisions increase in real time, across all keys (`revisions.rs`).
+//! - A watch from the first revision returns the same events on every member. They include every acknowledged write at its
+//!   acknowledged revision, and nothing that no client wrote (`recorded.rs`).
 
 mod clients;
-mod doctored;
 mod operation;
 mod outage;
 mod porcupine;
 mod recorded;
 mod revisions;
+mod self_test;
 
 pub use clients::Workload;
 pub use operation::{Call, Found, Operation, Outcome};
@@ -24,10 +23,10 @@ pub use outage::longest_outage;
 use crate::members::Cluster;
 use reeve_testing::{notice, run};
 
-/// What the keys of the clients begin with.
+/// The prefix of the clients' keys.
 const KEY_PREFIX: &str = "round ";
 
-/// Checks everything that can be checked of a history, once the cluster is whole again; prints the counts.
+/// Runs all checks on a history and prints its counts. The cluster must be healthy again.
 pub fn assert_sound(test: &str, history: &[Operation], cluster: &Cluster) {
     let unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
     notice(&format!(

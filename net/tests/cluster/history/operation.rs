@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// What a client asked for. Every value is written once.
+/// A client's request. Every written value is unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Write a value.
     Put { value: String },
     /// Read.
     Get,
-    /// Write a value if the key holds `expected` (none: is absent), else read.
+    /// Write a value if the key holds `expected` (`None`: if it is absent), and otherwise read it.
     Swap {
         expected: Option<String>,
         value: String,
@@ -20,21 +20,21 @@ pub enum Call {
     Delete,
 }
 
-/// A pair as a read found it.
+/// The result of reading an existing key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub value: String,
     pub mod_revision: i64,
 }
 
-/// What a client was told.
+/// The result that a client observed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The key was written, or removed, at the revision of the answer.
+    /// The key was written or deleted, at the revision of the response.
     Wrote,
-    /// The key was not written; this was found.
+    /// The key was only read, with this result.
     Found(Option<Found>),
-    /// Nothing. What was asked for may have happened, may still happen, or may never happen.
+    /// There was no response. The request may have been applied, may be applied later, or may never be.
     Unknown,
 }
 
@@ -42,26 +42,26 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     pub client: usize,
-    /// The member that was asked.
+    /// The member that received the request.
     pub member: usize,
     pub key: String,
     pub call: Call,
-    /// Since the beginning of the history.
+    /// When the request was sent, relative to the start of the history.
     pub called: Duration,
-    /// When the client was told, or gave up.
+    /// When the response arrived or the client gave up.
     pub returned: Duration,
     pub outcome: Outcome,
-    /// The store's revision in the answer; for a write, its own. 0 if unknown.
+    /// The revision in the response header, which for a write is its own revision. 0 if unknown.
     pub revision: i64,
 }
 
 impl Operation {
-    /// Whether it has changed something for certain.
+    /// Whether the operation definitely changed the key.
     pub fn wrote(&self) -> bool {
         self.outcome == Outcome::Wrote
     }
 
-    /// The value that it may have written; none for reads and deletions.
+    /// The value that the operation may have written. `None` for reads and deletes.
     pub fn value(&self) -> Option<&str> {
         match &self.call {
             Call::Put { value } | Call::Swap { value, .. } => Some(value),
@@ -69,7 +69,7 @@ impl Operation {
         }
     }
 
-    /// As the checker reads it: times in nanoseconds, an absent value as null.
+    /// The checker's input format: times in nanoseconds, and null for an absent value.
     pub fn to_json(&self) -> Value {
         let (call, value, expected) = match &self.call {
             Call::Put { value } => ("put", Some(value), None),

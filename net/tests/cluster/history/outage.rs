@@ -1,10 +1,10 @@
-//! How long clients could not write.
+//! Measures write outages.
 
 use std::time::Duration;
 
 use super::Operation;
 
-/// The longest time between two acknowledged writes that follow each other, by all clients together.
+/// The longest gap between consecutive acknowledged writes, across all clients.
 pub fn longest_outage(history: &[Operation]) -> Duration {
     let wrote = history.iter().filter(|operation| operation.wrote());
     let mut returned: Vec<Duration> = wrote.map(|operation| operation.returned).collect();

@@ -1,5 +1,5 @@
-//! Linearizability, judged by porcupine (Athalye 2017; the algorithm is that of Horn and Kroening, "Faster linearizability
-//! checking via P-compositionality", 2015). `checker/main.go` holds the model of a key.
+//! Checks linearizability with Porcupine (Athalye 2017; the algorithm is from Horn and Kroening, "Faster linearizability checking
+//! via P-compositionality", 2015). `checker/main.go` holds the model of a key.
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
@@ -9,8 +9,7 @@ use std::process::Command;
 use super::Operation;
 use reeve_testing::notice;
 
-/// The program that `checker/build` makes; without it the check is skipped, which is printed. With
-/// `REEVE_REQUIRE_ORACLE=1` that is a failure instead.
+/// The program that `checker/build` builds. If it is missing, prints a skip notice, or panics if `REEVE_REQUIRE_ORACLE` is set.
 fn program(test: &str) -> Option<PathBuf> {
     let program = match std::env::var("REEVE_PORCUPINE") {
         Ok(path) => PathBuf::from(path),
@@ -27,7 +26,7 @@ fn program(test: &str) -> Option<PathBuf> {
     None
 }
 
-/// The verdict on a history; none if there is no checker. What the checker says of a bad one names the operations.
+/// Checks a history. Returns `None` if the checker is not built. An error names the offending operations.
 pub fn check(test: &str, history: &[Operation]) -> Option<Result<(), String>> {
     let program = program(test)?;
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
@@ -46,7 +45,7 @@ pub fn check(test: &str, history: &[Operation]) -> Option<Result<(), String>> {
         notice(&format!("{test}: {}", report.trim_end()));
         return Some(Ok(()));
     }
-    // Keep what can be looked at.
+    // Keep the history for debugging.
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}.history.json"));
     let _ = std::fs::copy(&path, &kept);
     let errors = String::from_utf8_lossy(&output.stderr);

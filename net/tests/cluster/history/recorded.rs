@@ -1,4 +1,4 @@
-//! The full history of the cluster as it tells it itself, by a watch from the first revision, on each of its members.
+//! Compares the clients' history with the events that a watch from the first revision returns on each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,17 +14,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{Call, KEY_PREFIX, Operation};
 use reeve_testing::grpc::{Client, decode};
 
-/// How long a member may take to show its history.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Time limit for a member to deliver all events.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A key that is written after all others.
 const LAST_KEY: &str = "round z";
 
-/// A change as a watch shows it.
+/// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     key: String,
-    /// None if the key was removed.
+    /// `None` for a delete.
     value: Option<String>,
 }
 
@@ -40,18 +40,18 @@ impl Change {
 /// All changes, by revision.
 pub type Changes = BTreeMap<i64, Change>;
 
-/// Compares the histories of all members with each other and with what clients know; the number of changes.
+/// Compares the members' events with each other and with the clients' history. Returns the number of events.
 pub async fn check(history: &[Operation], endpoints: &[String]) -> Result<usize, String> {
-    // All members have shown everything when they have shown this.
+    // This last write marks the end of each member's events.
     let mut client = Client::connect(&endpoints[0]).await;
     let last = client.put(LAST_KEY.as_bytes(), b"").await;
     let revision = last.map_err(|status| format!("{}: {status}", endpoints[0]))?;
     let mut first: Option<Changes> = None;
     for endpoint in endpoints {
-        let changes = tokio::time::timeout(PATIENCE, changes(endpoint, revision))
+        let changes = tokio::time::timeout(WATCH_TIMEOUT, changes(endpoint, revision))
             .await
             .map_err(|_| {
-                format!("{endpoint} has not shown revision {revision} in {PATIENCE:?}")
+                format!("{endpoint} has not shown revision {revision} in {WATCH_TIMEOUT:?}")
             })??;
         let Some(first) = &first else {
             compare(history, &changes)?;
@@ -73,7 +73,7 @@ fn difference(one: &Changes, other: &Changes) -> Option<String> {
     Some(format!("at revision {revision} {other:?} and {one:?}"))
 }
 
-/// Everything acknowledged must be there, and nothing that nobody asked for.
+/// Checks that the events include every acknowledged write, and nothing that no client requested.
 pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
     for operation in history.iter().filter(|operation| operation.wrote()) {
         let expected = Change {
@@ -97,7 +97,7 @@ pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
         let pair = (change.key.as_str(), change.value.as_deref());
         if !asked.contains(&pair) {
             return Err(format!(
-                "nobody asked for {change:?} at revision {revision}"
+                "no client requested {change:?} at revision {revision}"
             ));
         }
         if change.value.is_some() && !written.insert(pair) {
@@ -107,7 +107,7 @@ pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
     Ok(())
 }
 
-/// All changes of the clients' keys that a member shows before a revision, which is of the last key.
+/// All events for the clients' keys that a member delivers before `revision`, which is that of the last key.
 async fn changes(endpoint: &str, revision: i64) -> Result<Changes, String> {
     let mut changes = Changes::new();
     let mut client = Client::connect(endpoint).await;
@@ -126,21 +126,21 @@ async fn changes(endpoint: &str, revision: i64) -> Result<Changes, String> {
     let (requests, receiver) = channel(1);
     let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
     sent.map_err(|error| error.to_string())?;
-    let answers = client.stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver));
-    let mut answers = answers
+    let responses = client.stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver));
+    let mut responses = responses
         .await
         .map_err(|status| format!("{endpoint}: {status}"))?;
     loop {
-        let message = answers.message().await;
+        let message = responses.message().await;
         let message = message.map_err(|status| format!("{endpoint}: {status}"))?;
         let message = message.ok_or_else(|| format!("{endpoint} ends the watch"))?;
-        let answer: WatchResponse = decode(watch_methods::WATCH, message);
-        if answer.canceled {
-            return Err(format!("{endpoint} cancels the watch: {answer:?}"));
+        let response: WatchResponse = decode(watch_methods::WATCH, message);
+        if response.canceled {
+            return Err(format!("{endpoint} cancels the watch: {response:?}"));
         }
-        for event in answer.events {
+        for event in response.events {
             let removed = event.r#type() == EventType::Delete;
-            let pair = event.kv.ok_or("an event without a pair")?;
+            let pair = event.kv.ok_or("an event without a key-value")?;
             if pair.key == LAST_KEY && pair.mod_revision == revision {
                 return Ok(changes);
             }

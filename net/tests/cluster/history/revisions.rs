@@ -1,11 +1,11 @@
-//! Revisions grow in real time: an operation that begins after another has ended sees the store at the other's revision or
-//! a later one, and a write is at a revision of its own.
+//! Checks that revisions increase in real time: an operation that starts after another has finished sees the same or a later
+//! revision, and every write has a unique revision.
 
 use std::collections::BTreeMap;
 
 use super::{Operation, Outcome};
 
-/// The first operation that breaks the rule, in words.
+/// Returns a description of the first violation.
 pub fn check(history: &[Operation]) -> Result<(), String> {
     let known: Vec<&Operation> = history
         .iter()
@@ -31,7 +31,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
         };
         if behind {
             return Err(format!(
-                "the store went back: {operation:?} was called after {highest:?} had been answered"
+                "the revision decreased: {operation:?} was called after {highest:?} had been answered"
             ));
         }
     }

@@ -1,10 +1,10 @@
-//! New members: learners that are promoted, and those that take the place of a dead one.
+//! Adding members: promoting learners and replacing dead members.
 
 use reeve_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, RangeRequest, RangeResponse, cluster_methods, kv_methods,
 };
 
-use super::{PATIENCE, add, call, enlarge, id_of, list, newcomer, promote, remove};
+use super::{CHANGE_TIMEOUT, add, call, enlarge, id_of, list, new_member, promote, remove};
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Plan, forms_clusters, name, url};
@@ -12,10 +12,10 @@ use reeve_testing::programs::{only_for_reeve, under_test_is_reeve};
 use reeve_testing::random::Random;
 use reeve_testing::{run, scheduler};
 
-/// A learner joins, answers what learners answer, is promoted, dies, comes back, and leads.
+/// A learner joins, serves what learners may serve, is promoted, is killed and restarted, and becomes the leader.
 #[test]
-fn a_learner_joins_and_in_the_end_leads() {
-    let test = "a_learner_joins_and_in_the_end_leads";
+fn a_learner_joins_is_promoted_and_becomes_leader() {
+    let test = "a_learner_joins_is_promoted_and_becomes_leader";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
@@ -23,14 +23,14 @@ fn a_learner_joins_and_in_the_end_leads() {
     let mut random = Random::announced(test);
     let mut cluster = Plan::new(3).directly().start();
     let workload = begin(&cluster, &mut random);
-    let launch = newcomer(&cluster, 3);
+    let launch = new_member(&cluster, 3);
     let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.listens_for_peers_on(), true);
+    let added = add(&asked, launch.peer_listen_port(), true);
     assert!(added.is_learner, "{added:?}");
     let place = cluster.adopt(launch);
     let learner = cluster.members[place].endpoint();
     assert_eq!(list(&asked).len(), 4);
-    run(learner_answers(&learner));
+    run(assert_learner_responses(&learner));
     promote(&asked, added.id);
     assert!(list(&learner).iter().all(|member| !member.is_learner));
     assert_writes(&workload, &mut cluster, "with four voters");
@@ -42,16 +42,16 @@ fn a_learner_joins_and_in_the_end_leads() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Reads of its own state are all that a learner answers.
-async fn learner_answers(endpoint: &str) {
+/// A learner serves only serializable reads.
+async fn assert_learner_responses(endpoint: &str) {
     let mut client = reeve_testing::grpc::Client::connect(endpoint).await;
     let serializable = RangeRequest {
         key: "any".into(),
         serializable: true,
         ..RangeRequest::default()
     };
-    let answer: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &serializable).await;
-    assert!(answer.is_ok(), "{answer:?}");
+    let response: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &serializable).await;
+    assert!(response.is_ok(), "{response:?}");
     let refused = client.get(b"any").await.expect_err("a linearizable read");
     assert_eq!(
         refused.message(),
@@ -65,23 +65,23 @@ async fn learner_answers(endpoint: &str) {
 }
 
 #[test]
-fn who_is_to_join_and_would_found_a_cluster_is_told_what_is_missing() {
+fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let _permit = scheduler::shared();
     if !forms_clusters("who_is_to_join") || !only_for_reeve("who_is_to_join") {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
-    let launch = newcomer(&cluster, 3);
+    let launch = new_member(&cluster, 3);
     let asked = cluster.members[0].endpoint();
-    add(&asked, launch.listens_for_peers_on(), true);
-    // The last one counts.
+    add(&asked, launch.peer_listen_port(), true);
+    // The last occurrence of a flag wins.
     let founding = launch.clone().argument("--initial-cluster-state=new");
     let refused = founding.refused().stderr;
     let wanted = "--initial-cluster-state=existing and the list";
     assert!(refused.contains(wanted), "{refused}");
     assert!(!launch.folder().exists(), "something was left behind");
-    // Somebody is missing in its list.
-    let mut membership = launch.told();
+    // Its `--initial-cluster` lacks a member.
+    let mut membership = launch.cluster_config();
     let (first, rest) = membership.initial_cluster.split_once(',').expect("a list");
     let first = first.to_string();
     membership.initial_cluster = rest.to_string();
@@ -92,7 +92,7 @@ fn who_is_to_join_and_would_found_a_cluster_is_told_what_is_missing() {
     assert_eq!(list(&asked).len(), 4);
 }
 
-/// A member whose disk is gone is removed, and another takes its place at once as a voter.
+/// A member that has lost its disk is removed, and its replacement joins directly as a voter.
 #[test]
 fn a_dead_member_is_replaced() {
     let test = "a_dead_member_is_replaced";
@@ -108,9 +108,9 @@ fn a_dead_member_is_replaced() {
     assert_writes(&workload, &mut cluster, "with one member dead");
     let gone = cluster.members.remove(dead);
     let asked = cluster.members[0].endpoint();
-    let launch = newcomer(&cluster, 3);
+    let launch = new_member(&cluster, 3);
     let request = MemberAddRequest {
-        peer_ur_ls: vec![url(launch.listens_for_peers_on())],
+        peer_ur_ls: vec![url(launch.peer_listen_port())],
         is_learner: false,
     };
     let refused = run(call::<MemberAddResponse>(
@@ -121,12 +121,13 @@ fn a_dead_member_is_replaced() {
     let refused = refused.expect_err("three of four would have to be connected");
     assert!(refused.message().contains("unhealthy cluster"), "{refused}");
     if under_test_is_reeve() {
-        let told = |line: &String| line.contains("a member counts as connected after five seconds");
-        let told = |lines: &[String]| lines.iter().any(told);
-        assert!(cluster.members[0].stderr.wait(PATIENCE, told));
+        let is_logged =
+            |line: &String| line.contains("a member counts as connected after five seconds");
+        let is_logged = |lines: &[String]| lines.iter().any(is_logged);
+        assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_logged));
     }
     remove(&asked, id_of(&list(&asked), gone.name()));
-    let added = add(&asked, launch.listens_for_peers_on(), false);
+    let added = add(&asked, launch.peer_listen_port(), false);
     assert!(!added.is_learner, "{added:?}");
     let place = cluster.adopt(launch);
     assert_writes(&workload, &mut cluster, "with the member that came instead");
@@ -137,7 +138,7 @@ fn a_dead_member_is_replaced() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Two of three members are replaced under load, the leader first; what was removed ends by itself and stays out.
+/// Two of three members are replaced under load, each while it is the leader. Removed members exit and cannot rejoin.
 #[test]
 fn members_are_replaced_one_by_one() {
     let test = "members_are_replaced_one_by_one";
@@ -152,7 +153,7 @@ fn members_are_replaced_one_by_one() {
         workload.next_round();
         enlarge(&mut cluster, number);
         assert_writes(&workload, &mut cluster, "with one more");
-        // The first member stays: the clients know no others than the first three.
+        // The first member stays, because the clients know only the original three endpoints.
         let old = 1;
         cluster.lead(old);
         let asked = cluster.members[0].endpoint();

@@ -1,4 +1,4 @@
-//! Members that leave: a leader that is stopped by an operator, and those that are removed.
+//! Members that leave: a leader that is shut down, and members that are removed.
 
 use std::pin::pin;
 use std::sync::mpsc;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::{PATIENCE, PAUSE, id_of, list, remove};
+use super::{CHANGE_TIMEOUT, PAUSE, id_of, list, remove};
 use crate::faults::{assert_writes, begin};
 use crate::history::{assert_sound, longest_outage};
 use crate::members::{Plan, forms_clusters, name, statuses};
@@ -18,8 +18,8 @@ use reeve_testing::random::Random;
 use reeve_testing::{notice, run, scheduler};
 
 #[test]
-fn a_leader_that_is_stopped_hands_over() {
-    let test = "a_leader_that_is_stopped_hands_over";
+fn a_stopping_leader_transfers_leadership() {
+    let test = "a_stopping_leader_transfers_leadership";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
@@ -50,10 +50,10 @@ fn a_leader_that_is_stopped_hands_over() {
     ));
 }
 
-/// Requests wait in vain without a majority, and the stop waits for them.
+/// Without a quorum, requests cannot complete, and shutdown waits for them.
 #[test]
-fn who_is_stopped_without_a_majority_says_what_it_waits_for() {
-    let test = "who_is_stopped_without_a_majority_says_what_it_waits_for";
+fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
+    let test = "shutdown_without_a_quorum_logs_that_it_waits_for_requests";
     let _permit = scheduler::shared();
     if !only_for_reeve(test) || !forms_clusters(test) {
         return;
@@ -74,19 +74,20 @@ fn who_is_stopped_without_a_majority_says_what_it_waits_for() {
     assert!(printed.contains(wanted), "{printed}");
 }
 
-/// Whoever asks a member to remove itself is answered, be it the leader or not; then the member ends.
+/// A member that is asked to remove itself responds before it exits, whether or not it is the leader.
 #[test]
-fn members_remove_themselves_when_they_are_asked() {
-    let test = "members_remove_themselves_when_they_are_asked";
+fn members_can_remove_themselves() {
+    let test = "members_can_remove_themselves";
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
         return;
     }
     let mut cluster = Plan::new(4).directly().start();
     for leads in [false, true, false] {
-        let member = match leads {
-            true => cluster.leader(),
-            false => cluster.follower(),
+        let member = if leads {
+            cluster.leader()
+        } else {
+            cluster.follower()
         };
         let endpoint = cluster.members[member].endpoint();
         let id = id_of(&list(&endpoint), cluster.members[member].name());
@@ -98,10 +99,11 @@ fn members_remove_themselves_when_they_are_asked() {
     }
 }
 
-/// Who waits for a leader at a member that learns late that it was removed is told so, and can go to another one.
+/// When a member learns late that it was removed, requests that are waiting for a leader fail, so their clients can try another
+/// member.
 #[test]
-fn who_waits_at_a_member_that_was_removed_is_told() {
-    let test = "who_waits_at_a_member_that_was_removed_is_told";
+fn pending_requests_fail_when_their_member_is_removed() {
+    let test = "pending_requests_fail_when_their_member_is_removed";
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -113,28 +115,28 @@ fn who_waits_at_a_member_that_was_removed_is_told() {
     let id = id_of(&list(&asked), cluster.members[member].name());
     cluster.network().isolate(member, Rule::Held);
     remove(&asked, id);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + CHANGE_TIMEOUT;
     let knows_a_leader = || {
         let status = run(statuses(std::slice::from_ref(&endpoint))).remove(0);
         status.is_none_or(|status| status.leader != 0)
     };
     while knows_a_leader() {
-        assert!(Instant::now() < end, "it still follows somebody");
+        assert!(Instant::now() < end, "the member still has a leader");
         thread::sleep(PAUSE);
     }
     let (asks, asked) = mpsc::channel();
     let waiting = thread::spawn(move || {
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            asks.send(()).expect("somebody waits for it");
+            asks.send(()).expect("the receiver is alive");
             client.put(b"key", b"value").await
         })
     });
     asked.recv().expect("it connects");
     thread::sleep(Duration::from_millis(500));
     cluster.network().heal();
-    let told = waiting.join().expect("a client");
-    let refusal = told.expect_err("nobody leads there");
+    let result = waiting.join().expect("a client");
+    let refusal = result.expect_err("there is no leader");
     assert_eq!(refusal.message(), "etcdserver: server stopped");
     let end = cluster.members.remove(member).refusal();
     assert_eq!(end.code, Some(0), "{}", end.stderr);

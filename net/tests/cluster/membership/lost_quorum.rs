@@ -1,4 +1,4 @@
-//! Two of three members are lost for good: what is left becomes a cluster of its own.
+//! Two of three members are lost permanently, and the third continues with `--force-new-cluster`.
 
 use super::{enlarge, list};
 use crate::faults::{assert_writes, begin};
@@ -22,7 +22,7 @@ fn a_lost_quorum_is_recovered() {
     assert_writes(&workload, &mut cluster, "at first");
     let history = workload.finish();
     let survivor = cluster.follower();
-    // A linearizable read: whatever was acknowledged is on this member now.
+    // After a linearizable read, this member has every acknowledged write.
     run(async {
         let mut client = Client::connect(&cluster.members[survivor].endpoint()).await;
         client.get(b"any").await.expect("a read");
@@ -32,19 +32,19 @@ fn a_lost_quorum_is_recovered() {
     }
     let mut survivor = cluster.members.swap_remove(survivor);
     let lost = std::mem::take(&mut cluster.members);
-    let lonely = survivor.launch();
-    survivor = lonely.clone().argument("--force-new-cluster").start();
+    let launch = survivor.launch();
+    survivor = launch.clone().argument("--force-new-cluster").start();
     assert_eq!(list(&survivor.endpoint()).len(), 1);
     survivor.terminate();
     // The flag is for one start only.
-    cluster.members.push(lonely.start());
+    cluster.members.push(launch.start());
     assert_sound(test, &history, &cluster);
     for number in 3..5 {
         enlarge(&mut cluster, number);
     }
     let endpoint = cluster.members[0].endpoint();
     assert_eq!(list(&endpoint).len(), 3);
-    // Those that were lost have no part in it any more, should they come back.
+    // If the lost members return, they are no longer part of the cluster.
     let returned = lost.into_iter().map(|server| server.launch().spawn());
     let returned: Vec<Server> = returned.collect();
     let workload = begin(&cluster, &mut random);
@@ -52,7 +52,7 @@ fn a_lost_quorum_is_recovered() {
     cluster.kill(leader);
     assert_writes(&workload, &mut cluster, "with the leader killed");
     cluster.start_again(leader);
-    // The history of these clients begins in the midst of the cluster's: only that they were answered is checked.
+    // This history starts in the middle of the cluster's, so the test checks only that the clients got responses.
     drop(workload.finish());
     for mut server in returned {
         let end = server.refusal();
@@ -63,9 +63,9 @@ fn a_lost_quorum_is_recovered() {
 
 /// A unit file starts its member with the same flags each time.
 #[test]
-fn the_flag_left_in_place_loses_nothing() {
+fn a_leftover_force_new_cluster_flag_loses_no_data() {
     let _permit = scheduler::shared();
-    if !forms_clusters("the_flag_left_in_place_loses_nothing") {
+    if !forms_clusters("a_leftover_force_new_cluster_flag_loses_no_data") {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
@@ -76,7 +76,7 @@ fn the_flag_left_in_place_loses_nothing() {
     assert!(refused.contains("without the flag"), "{refused}");
     cluster.start_again(0);
     assert_eq!(list(&cluster.members[0].endpoint()).len(), 3);
-    // Now the others are lost indeed.
+    // Now the other members really are lost.
     (0..3).for_each(|member| cluster.kill(member));
     cluster.members.truncate(1);
     cluster.members[0] = flagged.start();

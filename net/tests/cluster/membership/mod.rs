@@ -1,8 +1,8 @@
-//! Members that come, go, lag far behind, or are all that is left: with real processes, while clients work.
+//! Membership changes, snapshot transfers and quorum loss, with real processes under client load.
 
 mod addresses;
-mod behind;
 mod joining;
+mod lagging;
 mod leaving;
 mod lost_quorum;
 mod snapshot_count;
@@ -24,37 +24,37 @@ use reeve_testing::ports;
 use reeve_testing::run;
 use reeve_testing::server::Launch;
 
-/// How long a change may take that has to wait for others. A failure, not a measure.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for a change that depends on other members. It only detects hangs.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What etcd and reeve say while a learner has not caught up.
+/// The error from etcd and Reeve while a learner has not caught up.
 const LEARNER_NOT_READY: &str = "can only promote a learner member which is in sync with leader";
-/// What they say while the cluster is not well enough for a change.
+/// The errors while the cluster is not healthy enough for a membership change.
 const UNHEALTHY: [&str; 2] = ["unhealthy cluster", "re-configuration failed"];
 
-/// Adds a member with this peer URL, asking `endpoint`.
+/// Adds a member with this peer port through `endpoint`.
 pub fn add(endpoint: &str, peer_port: u16, learner: bool) -> Member {
     let request = MemberAddRequest {
         peer_ur_ls: vec![url(peer_port)],
         is_learner: learner,
     };
-    let answer: MemberAddResponse =
-        patiently("add", endpoint, cluster_methods::MEMBER_ADD, &request);
-    answer.member.expect("the new member")
+    let response: MemberAddResponse =
+        retry_while_unhealthy("add", endpoint, cluster_methods::MEMBER_ADD, &request);
+    response.member.expect("the new member")
 }
 
-/// Removes a member, asking `endpoint`.
+/// Removes a member through `endpoint`.
 fn remove(endpoint: &str, id: u64) {
     let request = MemberRemoveRequest { id };
     let _: MemberRemoveResponse =
-        patiently("remove", endpoint, cluster_methods::MEMBER_REMOVE, &request);
+        retry_while_unhealthy("remove", endpoint, cluster_methods::MEMBER_REMOVE, &request);
 }
 
 /// Promotes a learner as soon as it has caught up.
 fn promote(endpoint: &str, id: u64) {
     let request = MemberPromoteRequest { id };
-    let _: MemberPromoteResponse = patiently(
+    let _: MemberPromoteResponse = retry_while_unhealthy(
         "promote",
         endpoint,
         cluster_methods::MEMBER_PROMOTE,
@@ -62,57 +62,57 @@ fn promote(endpoint: &str, id: u64) {
     );
 }
 
-/// All members as `endpoint` knows them after a quorum has confirmed it, by name.
+/// A linearizable member list from `endpoint`, sorted by name.
 pub fn list(endpoint: &str) -> Vec<Member> {
     let request = MemberListRequest { linearizable: true };
-    let answer: MemberListResponse =
-        patiently("list", endpoint, cluster_methods::MEMBER_LIST, &request);
-    let mut members = answer.members;
+    let response: MemberListResponse =
+        retry_while_unhealthy("list", endpoint, cluster_methods::MEMBER_LIST, &request);
+    let mut members = response.members;
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
 }
 
-/// Asks again while a change has to wait for the cluster; any other refusal is a failure.
-fn patiently<Answer: prost::Message + Default>(
+/// Retries a membership change while the cluster is not ready for it. Any other error fails the test.
+fn retry_while_unhealthy<R: prost::Message + Default>(
     what: &str,
     endpoint: &str,
     path: &str,
     request: &impl prost::Message,
-) -> Answer {
-    let end = Instant::now() + PATIENCE;
+) -> R {
+    let end = Instant::now() + CHANGE_TIMEOUT;
     loop {
         let refusal = match run(call(endpoint, path, request)) {
-            Ok(answer) => return answer,
+            Ok(response) => return response,
             Err(refusal) => refusal,
         };
         let text = refusal.message();
         let waits =
-            text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|it| text.contains(it));
+            text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
         assert!(waits, "{what}: {refusal}");
         assert!(Instant::now() < end, "{what}: still {refusal}");
         thread::sleep(PAUSE);
     }
 }
 
-async fn call<Answer: prost::Message + Default>(
+async fn call<R: prost::Message + Default>(
     endpoint: &str,
     path: &str,
     request: &impl prost::Message,
-) -> Result<Answer, Status> {
+) -> Result<R, Status> {
     let mut client = Client::connect(endpoint).await;
     client.call(path, request).await
 }
 
-/// How one more member is started, on any ports.
-pub fn newcomer(cluster: &Cluster, number: usize) -> Launch {
-    members::newcomer(cluster, &name(number), ports::free(), ports::free())
+/// The launch of an additional member, on free ports.
+pub fn new_member(cluster: &Cluster, number: usize) -> Launch {
+    members::new_member(cluster, &name(number), ports::free(), ports::free())
 }
 
-/// Adds a member as a learner, starts it, and promotes it; its id and its place in the cluster.
+/// Adds a learner, starts it and promotes it. Returns its ID and its index in the cluster.
 fn enlarge(cluster: &mut Cluster, number: usize) -> (u64, usize) {
-    let launch = newcomer(cluster, number);
+    let launch = new_member(cluster, number);
     let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.listens_for_peers_on(), true);
+    let added = add(&asked, launch.peer_listen_port(), true);
     let place = cluster.adopt(launch);
     promote(&asked, added.id);
     (added.id, place)

@@ -1,5 +1,5 @@
-//! A cluster goes over to the next release member by member, without a stop. The next release is this one, told to say that
-//! it reads a higher format of commands (`net/src/bootstrap/command_format.rs`).
+//! A rolling upgrade to the next release without downtime. This build simulates that release by reporting a higher command format
+//! (`net/src/bootstrap/command_format.rs`).
 
 use std::thread;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use reeve_testing::{notice, scheduler};
 
 const FORMAT: &str = "REEVE_COMMAND_FORMAT";
 
-/// Long enough for the leader to see what all members read, and for a checkpoint that holds it.
-const SETTLING: Duration = Duration::from_secs(3);
+/// Long enough for the leader to learn every member's command format, and for a checkpoint to record the result.
+const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 
-/// What this release reads.
+/// The command format of this release.
 fn this() -> String {
     COMMAND_FORMAT.to_string()
 }
@@ -55,7 +55,7 @@ fn a_cluster_is_upgraded_member_by_member() {
         &mut cluster,
         "with one member of the next release",
     );
-    // As long as one member is older, any can go back.
+    // Any member can be rolled back as long as one member still runs the old release.
     upgrade(&mut cluster, second);
     cluster.members[first].terminate();
     cluster.members[first] = cluster.members[first]
@@ -68,9 +68,9 @@ fn a_cluster_is_upgraded_member_by_member() {
     assert_writes(&workload, &mut cluster, "led by the next release");
     upgrade(&mut cluster, leader);
     assert_writes(&workload, &mut cluster, "with all of the next release");
-    thread::sleep(SETTLING);
-    cluster.assert_all_live();
-    // From here on an older one must not take part: it could not read what the others may write.
+    thread::sleep(UPGRADE_DELAY);
+    cluster.assert_all_running();
+    // From now on the old release must refuse to start, because it could not decode new commands.
     cluster.members[second].terminate();
     let older = cluster.members[second]
         .launch()

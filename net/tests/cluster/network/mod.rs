@@ -1,12 +1,12 @@
-//! The network between the members: each is reached by the others through a port of its own here, and what flows from one
-//! member to another can be held back, slowed down or cut, for each direction.
+//! A TCP proxy between the members. Each member is reached through its own proxy port, and the traffic in each direction can be
+//! held, delayed or cut.
 //!
-//! Who has opened a connection is found by asking the kernel whose socket it is, so nothing is expected of the servers and
-//! of what they say to each other.
+//! The proxy identifies the source of a connection by asking the kernel which process owns the socket, so it works with any server
+//! and peer protocol.
 
 mod owner;
 mod pump;
-mod tape;
+mod recorder;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,23 +17,23 @@ use tokio::sync::watch;
 
 use reeve_testing::ports;
 
-use tape::Recorder;
+use recorder::Recorder;
 
-/// What happens to the bytes from one member to another.
+/// How the proxy treats the traffic from one member to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rule {
-    /// They pass.
+    /// Forwards it.
     #[default]
     Open,
-    /// They pass after this time, in order.
+    /// Forwards it in order, after this delay.
     Slow(Duration),
-    /// They wait until the rule changes, like those of a network that loses all packets and then recovers: TCP repeats them.
+    /// Holds it until the rule changes. This resembles total packet loss followed by TCP retransmission.
     Held,
-    /// The connections between the two end, and new ones are closed at once. This holds for both directions.
+    /// Closes existing and new connections between the two members, in both directions.
     Cut,
 }
 
-/// The rules, by `from * members + to`.
+/// The rules, indexed by `from * members + to`.
 #[derive(Clone)]
 struct Rules {
     members: usize,
@@ -45,12 +45,12 @@ struct Rules {
 }
 
 impl Rules {
-    fn get(&self, way: Way) -> Rule {
-        // Connections of the tests themselves know no rule.
-        let Some(from) = way.from else {
+    fn get(&self, direction: Direction) -> Rule {
+        // No rule applies to connections from the tests themselves.
+        let Some(from) = direction.from else {
             return Rule::Open;
         };
-        let Some(to) = way.to else {
+        let Some(to) = direction.to else {
             return Rule::Open;
         };
         match self.rules[from * self.members + to] {
@@ -59,45 +59,45 @@ impl Rules {
         }
     }
 
-    fn resets(&self, way: Way) -> u64 {
-        let ends = way.from.into_iter().chain(way.to);
+    fn resets(&self, direction: Direction) -> u64 {
+        let ends = direction.from.into_iter().chain(direction.to);
         ends.map(|member| self.resets[member]).sum()
     }
 
-    fn is_cut(&self, way: Way) -> bool {
-        self.get(way) == Rule::Cut || self.get(way.back()) == Rule::Cut
+    fn is_cut(&self, direction: Direction) -> bool {
+        self.get(direction) == Rule::Cut || self.get(direction.back()) == Rule::Cut
     }
 }
 
-/// A direction between two members; none stands for somebody else.
+/// A direction between two members. `None` is a process that is not a member.
 #[derive(Clone, Copy, Debug)]
-struct Way {
+struct Direction {
     from: Option<usize>,
     to: Option<usize>,
 }
 
-impl Way {
-    fn back(self) -> Way {
-        Way {
+impl Direction {
+    fn back(self) -> Direction {
+        Direction {
             from: self.to,
             to: self.from,
         }
     }
 }
 
-/// The proxy; it ends when it is dropped.
+/// The proxy, which stops when it is dropped.
 pub struct Network {
     rules: watch::Sender<Rules>,
     processes: Arc<Mutex<Vec<Option<u32>>>>,
     ports: Vec<u16>,
     recorder: Recorder,
-    /// Where the proxy runs.
+    /// The runtime of the proxy's tasks.
     _runtime: tokio::runtime::Runtime,
 }
 
 const ATTEMPTS: usize = 20;
 
-/// Listens on a free port. One may be taken by somebody else between being found and being used.
+/// Listens on a free port. Retries, because another process may take the port first.
 async fn listen() -> (u16, TcpListener) {
     for _ in 0..ATTEMPTS {
         let port = ports::free();
@@ -128,14 +128,14 @@ impl Network {
         let mut ports = Vec::new();
         for (member, target) in listening.iter().enumerate() {
             let (port, listener) = runtime.block_on(listen());
-            let door = Door {
+            let proxy = MemberProxy {
                 member,
                 target: SocketAddr::from(([127, 0, 0, 1], *target)),
                 rules: followed.clone(),
                 processes: Arc::clone(&processes),
                 recorder: recorder.clone(),
             };
-            runtime.spawn(door.serve(listener));
+            runtime.spawn(proxy.serve(listener));
             ports.push(port);
         }
         Network {
@@ -147,17 +147,17 @@ impl Network {
         }
     }
 
-    /// The port under which the others reach a member.
+    /// The proxy port through which the others reach a member.
     pub fn port(&self, member: usize) -> u16 {
         self.ports[member]
     }
 
-    /// What keeps what the members say, once it is started.
+    /// The recorder of peer traffic. It is inactive until started.
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 
-    /// Tells the network which process a member is now.
+    /// Registers the current process ID of a member.
     pub fn set_process(&self, member: usize, process: u32) {
         let processes = self.processes.lock();
         let mut processes = processes.unwrap_or_else(PoisonError::into_inner);
@@ -190,15 +190,15 @@ impl Network {
         self.rules.send_modify(|rules| rules.resets[member] += 1);
     }
 
-    /// Everything passes again.
+    /// Resets all rules to [`Rule::Open`].
     pub fn heal(&self) {
         self.rules.send_modify(|rules| rules.rules.fill(Rule::Open));
     }
 }
 
-/// Where one member is reached.
+/// The proxy port of one member.
 #[derive(Clone)]
-struct Door {
+struct MemberProxy {
     member: usize,
     target: SocketAddr,
     rules: watch::Receiver<Rules>,
@@ -206,29 +206,29 @@ struct Door {
     recorder: Recorder,
 }
 
-impl Door {
+impl MemberProxy {
     async fn serve(self, listener: TcpListener) {
         while let Ok((stream, from)) = listener.accept().await {
             tokio::spawn(self.clone().pass(stream, from));
         }
     }
 
-    /// The life of one connection.
+    /// Proxies one connection until it closes.
     async fn pass(mut self, near: TcpStream, from: SocketAddr) {
         let processes = || {
             let processes = self.processes.lock();
             processes.unwrap_or_else(PoisonError::into_inner).clone()
         };
-        let way = Way {
+        let direction = Direction {
             from: owner::find(from.port(), processes).await,
             to: Some(self.member),
         };
         let mut rules = self.rules.clone();
-        let resets = rules.borrow().resets(way);
+        let resets = rules.borrow().resets(direction);
         let carried = async {
-            // Not even a connection comes about while one direction is held.
-            for way in [way, way.back()] {
-                let open = |rules: &Rules| rules.get(way) != Rule::Held;
+            // While either direction is held, not even a TCP handshake could complete.
+            for direction in [direction, direction.back()] {
+                let open = |rules: &Rules| rules.get(direction) != Rule::Held;
                 if self.rules.wait_for(open).await.is_err() {
                     return;
                 }
@@ -236,12 +236,12 @@ impl Door {
             let Ok(far) = TcpStream::connect(self.target).await else {
                 return;
             };
-            let tape = self.recorder.tape(self.member);
-            pump::both_ways(near, far, way, &self.rules, tape).await;
+            let recording = self.recorder.recording(self.member);
+            pump::both_directions(near, far, direction, &self.rules, recording).await;
         };
         tokio::select! {
             () = carried => {}
-            _ = rules.wait_for(|rules| rules.is_cut(way) || rules.resets(way) != resets) => {}
+            _ = rules.wait_for(|rules| rules.is_cut(direction) || rules.resets(direction) != resets) => {}
         }
     }
 }

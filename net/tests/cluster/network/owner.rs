@@ -1,17 +1,17 @@
-//! Whose socket a connection comes from, as the kernel tells it (proc(5): /proc/net/tcp, /proc/PID/fd).
+//! Finds the process that opened a connection, using /proc/net/tcp and /proc/PID/fd (proc(5)).
 
 use std::fs;
 use std::time::Duration;
 
-/// A member's process is known a moment after its start.
+/// A member's process ID is registered shortly after it starts, so the lookup is retried.
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The index of the process that owns the local end of a connection from `port`, if it is one of them.
 pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option<usize> {
-    // The table of all sockets is slow to read where tests have left thousands: the other connections must not wait for that.
+    // Reading the socket table is slow when tests have left thousands of sockets, and must not block other connections.
     let inode = tokio::task::spawn_blocking(move || inode(port)).await;
-    // Without one it is gone already, and so is the need to know.
+    // Without an inode, the connection is already closed.
     let inode = inode.ok()??;
     for _ in 0..ATTEMPTS {
         let owns = |process: &Option<u32>| process.is_some_and(|process| owns(process, &inode));

@@ -1,4 +1,4 @@
-//! Carries the bytes of one connection by the rules of its two directions.
+//! Forwards the bytes of one connection according to the rules for its two directions.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -6,60 +6,60 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::tape::Tape;
-use super::{Rule, Rules, Way};
+use super::recorder::Recording;
+use super::{Direction, Rule, Rules};
 
-/// Chunks that are on their way in one direction; more wait in the sender.
+/// The chunks in flight per direction. Beyond that, the sender is blocked.
 const CHUNKS: usize = 64;
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Runs until both directions have ended, or one has broken.
-pub async fn both_ways(
+/// Runs until both directions have closed or one has failed.
+pub async fn both_directions(
     near: TcpStream,
     far: TcpStream,
-    way: Way,
+    direction: Direction,
     rules: &watch::Receiver<Rules>,
-    tape: Option<Tape>,
+    recording: Option<Recording>,
 ) {
     let _ = near.set_nodelay(true);
     let _ = far.set_nodelay(true);
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
-    let there = one_way(near_read, far_write, way, rules.clone(), tape);
-    let back = one_way(far_read, near_write, way.back(), rules.clone(), None);
+    let there = one_direction(near_read, far_write, direction, rules.clone(), recording);
+    let back = one_direction(far_read, near_write, direction.back(), rules.clone(), None);
     let _ = tokio::try_join!(there, back);
 }
 
-/// Bytes and when they may leave; no bytes stand for the end.
+/// Bytes and the time at which to forward them. An empty chunk marks the end of the stream.
 type Chunk = (Instant, Vec<u8>);
 
-async fn one_way(
+async fn one_direction(
     from: OwnedReadHalf,
     to: OwnedWriteHalf,
-    way: Way,
+    direction: Direction,
     rules: watch::Receiver<Rules>,
-    tape: Option<Tape>,
+    recording: Option<Recording>,
 ) -> std::io::Result<()> {
     let (sender, receiver) = mpsc::channel(CHUNKS);
-    let reading = read(from, sender, way, rules.clone(), tape);
-    let writing = write(to, receiver, way, rules);
+    let reading = read(from, sender, direction, rules.clone(), recording);
+    let writing = write(to, receiver, direction, rules);
     tokio::try_join!(reading, writing).map(|_| ())
 }
 
 async fn read(
     mut from: OwnedReadHalf,
     sender: mpsc::Sender<Chunk>,
-    way: Way,
+    direction: Direction,
     rules: watch::Receiver<Rules>,
-    tape: Option<Tape>,
+    recording: Option<Recording>,
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let length = from.read(&mut buffer).await?;
-        if let Some(tape) = &tape {
-            tape.push(&buffer[..length]);
+        if let Some(recording) = &recording {
+            recording.push(&buffer[..length]);
         }
-        let delay = match rules.borrow().get(way) {
+        let delay = match rules.borrow().get(direction) {
             Rule::Slow(delay) => delay,
             _ => std::time::Duration::ZERO,
         };
@@ -73,12 +73,12 @@ async fn read(
 async fn write(
     mut to: OwnedWriteHalf,
     mut receiver: mpsc::Receiver<Chunk>,
-    way: Way,
+    direction: Direction,
     mut rules: watch::Receiver<Rules>,
 ) -> std::io::Result<()> {
     while let Some((when, bytes)) = receiver.recv().await {
         sleep_until(when).await;
-        let open = |rules: &Rules| rules.get(way) != Rule::Held;
+        let open = |rules: &Rules| rules.get(direction) != Rule::Held;
         if rules.wait_for(open).await.is_err() {
             break;
         }

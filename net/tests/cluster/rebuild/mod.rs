@@ -1,9 +1,9 @@
-//! A member whose disk is damaged stops, says so, and is rebuilt from the others by one command.
+//! A member with corrupt data stops with a clear error, and `reeve rebuild` restores it from the other members.
 
-mod again;
-mod places;
+mod directories;
 mod reads;
-mod secured;
+mod retries;
+mod tls;
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,30 +16,30 @@ use reeve_api::etcdserverpb::{
 
 use crate::members::{Cluster, Plan};
 use reeve_testing::grpc::Client;
-use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::server::EXIT_CORRUPT;
 use reeve_testing::{programs, run, scheduler};
 
 const KEYS: u32 = 150;
 
-/// How long a rebuilt member may take until it has its vote.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for a rebuilt member to be promoted to voter.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn members(endpoint: &str) -> Vec<Member> {
     let mut client = Client::connect(endpoint).await;
     let request = MemberListRequest { linearizable: true };
-    let answer: MemberListResponse = client
+    let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
         .expect("the list of the members");
-    answer.members
+    response.members
 }
 
 async fn hash(endpoint: &str, revision: i64) -> Option<u32> {
     let mut client = Client::connect(endpoint).await;
     let request = HashKvRequest { revision };
-    let answer: Result<HashKvResponse, _> =
+    let response: Result<HashKvResponse, _> =
         client.call(maintenance_methods::HASH_KV, &request).await;
-    answer.ok().map(|answer| answer.hash)
+    response.ok().map(|response| response.hash)
 }
 
 pub async fn write(endpoint: &str, from: u32) -> i64 {
@@ -53,8 +53,8 @@ pub async fn write(endpoint: &str, from: u32) -> i64 {
     revision
 }
 
-/// Turns a byte in each of the file's pages or blocks that hold something.
-fn damage(file: &PathBuf) {
+/// Flips a byte in every used page or block of the file.
+fn corrupt(file: &PathBuf) {
     let mut bytes = fs::read(file).expect("the file is readable");
     let mut turned = 0;
     for block in bytes.chunks_mut(4096) {
@@ -63,30 +63,30 @@ fn damage(file: &PathBuf) {
             turned += 1;
         }
     }
-    assert!(turned > 1, "{}: nothing to damage", file.display());
+    assert!(turned > 1, "{}: nothing to corrupt", file.display());
     fs::write(file, bytes).expect("the file is writable");
 }
 
-/// The id of a member, as another one knows it.
+/// The ID of `member`, according to the member at index `asked`.
 fn id_of(cluster: &Cluster, asked: usize, member: usize) -> u64 {
     let name = crate::members::name(member);
     let listed = run(members(&cluster.endpoints()[asked]));
-    let found = listed.iter().find(|it| it.name == name);
+    let found = listed.iter().find(|entry| entry.name == name);
     found
         .unwrap_or_else(|| panic!("no {name} in {listed:?}"))
         .id
 }
 
-/// The id that waits for its first start.
+/// The ID of the member that has been added but has not started.
 fn waiting(cluster: &Cluster, asked: usize) -> u64 {
     let listed = run(members(&cluster.endpoints()[asked]));
-    let found = listed.iter().find(|it| it.name.is_empty());
-    let found = found.unwrap_or_else(|| panic!("nobody waits in {listed:?}"));
+    let found = listed.iter().find(|entry| entry.name.is_empty());
+    let found = found.unwrap_or_else(|| panic!("no unstarted member in {listed:?}"));
     assert!(found.is_learner, "{listed:?}");
     found.id
 }
 
-/// Rebuilds a member that does not run.
+/// Rebuilds a stopped member.
 fn rebuild(cluster: &Cluster, member: usize) {
     let done = cluster.members[member]
         .launch()
@@ -98,13 +98,13 @@ fn rebuild(cluster: &Cluster, member: usize) {
 /// Waits until the cluster has three voters, none of them with the id `old`.
 pub fn await_three_voters(cluster: &mut Cluster, asked: usize, old: u64) {
     let endpoint = cluster.endpoints()[asked].clone();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + PROMOTION_TIMEOUT;
     loop {
         let members = run(members(&endpoint));
         let voters = members
             .iter()
-            .filter(|it| !it.is_learner && !it.name.is_empty());
-        if voters.count() == 3 && members.iter().all(|it| it.id != old) {
+            .filter(|entry| !entry.is_learner && !entry.name.is_empty());
+        if voters.count() == 3 && members.iter().all(|entry| entry.id != old) {
             return;
         }
         assert!(Instant::now() < end, "{members:?}\n{}", cluster.printed());
@@ -113,34 +113,34 @@ pub fn await_three_voters(cluster: &mut Cluster, asked: usize, old: u64) {
 }
 
 #[test]
-fn a_damaged_member_is_rebuilt_by_one_command() {
+fn a_corrupt_member_is_rebuilt_by_one_command() {
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve("a_damaged_member_is_rebuilt_by_one_command") {
+    if !programs::only_for_reeve("a_corrupt_member_is_rebuilt_by_one_command") {
         return;
     }
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();
-    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (corrupted, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    let data = cluster.members[damaged].data_dir().to_path_buf();
-    damage(&data.join("member/reeve.pages"));
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    let data = cluster.members[corrupted].data_dir().to_path_buf();
+    corrupt(&data.join("member/reeve.pages"));
 
-    let refusal = cluster.members[damaged].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in ["reeve.pages", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    let refusal = cluster.members[corrupted].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for error in ["reeve.pages", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(error), "{}", refusal.stderr);
     }
 
-    // The others go on meanwhile.
+    // The other members keep serving.
     let revision = run(write(&endpoints[leader], KEYS));
-    rebuild(&cluster, damaged);
-    cluster.start_again(damaged);
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
     for endpoint in &endpoints {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + PROMOTION_TIMEOUT;
         let expected = run(hash(&endpoints[leader], revision));
         assert!(expected.is_some(), "no hash of {revision}");
         while run(hash(endpoint, revision)) != expected {
@@ -155,13 +155,13 @@ fn a_damaged_member_is_rebuilt_by_one_command() {
     let kept = |name: &&std::ffi::OsString| name.to_string_lossy().starts_with("member.damaged-");
     assert_eq!(aside.iter().filter(kept).count(), 1, "{aside:?}");
 
-    // Its vote counts: with another member gone, the cluster goes on, also after a restart of the rebuilt one.
+    // The rebuilt member is a voter: the cluster survives the loss of another member, even after the rebuilt one restarts.
     cluster.kill(other);
-    run(write(&endpoints[damaged], 2 * KEYS));
+    run(write(&endpoints[corrupted], 2 * KEYS));
     cluster.start_again(other);
-    cluster.members[damaged].terminate();
-    cluster.start_again(damaged);
-    run(write(&endpoints[damaged], 3 * KEYS));
+    cluster.members[corrupted].terminate();
+    cluster.start_again(corrupted);
+    run(write(&endpoints[corrupted], 3 * KEYS));
 }
 
 #[test]
@@ -177,15 +177,15 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     run(write(&endpoints[leader], 0));
     let old = id_of(&cluster, leader, fenced);
     cluster.members[fenced].terminate();
-    // The mark that a member leaves when it is found to differ.
+    // Write the marker that a fenced member leaves.
     let data = cluster.members[fenced].data_dir().to_path_buf();
     fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("a mark");
     let refusal = cluster.members[fenced].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in ["reeve.fenced: it differs", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for error in ["reeve.fenced: it differs", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(error), "{}", refusal.stderr);
     }
-    // Members whose states agree were left in peace meanwhile.
+    // The corruption check has not reported the consistent members.
     let lines = |cluster: &Cluster| cluster.members[leader].stderr.so_far().concat();
     assert!(!lines(&cluster).contains("differ"), "{}", lines(&cluster));
     rebuild(&cluster, fenced);
@@ -194,9 +194,9 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
 }
 
 #[test]
-fn a_rebuild_is_refused_where_it_could_do_harm() {
+fn unsafe_rebuilds_are_refused() {
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve("a_rebuild_is_refused_where_it_could_do_harm") {
+    if !programs::only_for_reeve("unsafe_rebuilds_are_refused") {
         return;
     }
     let mut cluster = Plan::new(3).start();
@@ -207,19 +207,19 @@ fn a_rebuild_is_refused_where_it_could_do_harm() {
         assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
         refusal.stderr
     };
-    // It runs.
-    let told = refused(&mut cluster, 0);
-    assert!(told.contains("is locked by another process"), "{told}");
-    // Nobody else does.
+    // The member is still running.
+    let error = refused(&mut cluster, 0);
+    assert!(error.contains("is locked by another process"), "{error}");
+    // No other member is running.
     for member in 0..3 {
         cluster.kill(member);
     }
-    let told = refused(&mut cluster, 0);
-    assert!(told.contains("no other member can be asked"), "{told}");
-    // Its data is where it was.
+    let error = refused(&mut cluster, 0);
+    assert!(error.contains("no other member can be asked"), "{error}");
+    // The data is untouched.
     for member in 0..3 {
         cluster.spawn_again(member);
     }
     cluster.leader();
-    cluster.assert_all_live();
+    cluster.assert_all_running();
 }

@@ -1,4 +1,4 @@
-//! Damage that nobody meets until something is read.
+//! Corruption that is detected only when a read reaches it.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -9,15 +9,15 @@ use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 use super::{await_three_voters, id_of, rebuild};
 use crate::members::Plan;
 use reeve_testing::grpc::Client;
-use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::server::EXIT_CORRUPT;
 use reeve_testing::{programs, run, scheduler};
 
-/// More than a start checks as a whole (64 MiB).
+/// More than the 64 MiB that startup verifies in full.
 const VALUES: usize = 76;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// Two of the first, so that nothing that is applied at a start is near them.
-const DAMAGED: [usize; 2] = [3, 5];
+/// Two early values, so that WAL replay at startup does not touch their pages.
+const CORRUPTED: [usize; 2] = [3, 5];
 
 fn key(number: usize) -> String {
     format!("key {number:04}")
@@ -31,12 +31,16 @@ fn value(number: usize) -> Vec<u8> {
     text(number).into_iter().cycle().take(VALUE_BYTES).collect()
 }
 
-/// Turns a byte in the middle of a value, which the file must hold.
-fn damage(file: &Path, number: usize) {
+/// Flips a byte in the middle of a value, which must be in the file.
+fn corrupt(file: &Path, number: usize) {
     let bytes = fs::read(file).expect("the file is readable");
     let pattern = text(number);
     let middles = bytes.chunks_exact(4096).map(|block| &block[2048..2100]);
-    let holds = |middle: &[u8]| middle.windows(pattern.len()).any(|it| it == pattern);
+    let holds = |middle: &[u8]| {
+        middle
+            .windows(pattern.len())
+            .any(|window| window == pattern)
+    };
     let held: Vec<usize> = middles
         .enumerate()
         .filter(|(_, middle)| holds(middle))
@@ -50,7 +54,7 @@ fn damage(file: &Path, number: usize) {
     file.write_all_at(&turned, place as u64).expect("a write");
 }
 
-/// Reads a key of this member alone.
+/// A serializable read of one key from this member.
 async fn read(endpoint: &str, number: usize) -> Option<Vec<u8>> {
     let mut client = Client::connect(endpoint).await;
     let request = RangeRequest {
@@ -58,13 +62,13 @@ async fn read(endpoint: &str, number: usize) -> Option<Vec<u8>> {
         serializable: true,
         ..RangeRequest::default()
     };
-    let answer: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &request).await;
-    answer.ok().map(|answer| answer.kvs[0].value.to_vec())
+    let response: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &request).await;
+    response.ok().map(|response| response.kvs[0].value.to_vec())
 }
 
 #[test]
-fn a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt() {
-    let test = "a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt";
+fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
+    let test = "a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
@@ -87,23 +91,26 @@ fn a_member_that_meets_damage_in_a_read_stops_and_is_rebuilt() {
         }
     });
     let file = cluster.members[1].data_dir().join("member/reeve.pages");
-    // The first value is damaged while the member rests, the second one while it runs.
-    for (number, runs) in DAMAGED.into_iter().zip([false, true]) {
+    // The first value is corrupted while the member is stopped, and the second while it runs.
+    for (number, runs) in CORRUPTED.into_iter().zip([false, true]) {
         let old = id_of(&cluster, 0, 1);
         cluster.members[1].terminate();
         if !runs {
-            damage(&file, number);
+            corrupt(&file, number);
         }
         cluster.start_again(1);
         if runs {
-            damage(&file, number);
+            corrupt(&file, number);
         }
-        // What is whole it answers; the damaged value it does not, and then nothing at all.
+        // The member serves intact values. A read of the corrupt one fails and stops the member.
         assert_eq!(run(read(&endpoints[1], 0)), Some(value(0)));
         assert_eq!(run(read(&endpoints[1], number)), None);
         let end = cluster.members[1].refusal();
-        assert_eq!(end.code, DATA_DAMAGED, "{}", end.stderr);
-        let ended = end.stderr.lines().find(|it| it.contains("cannot go on"));
+        assert_eq!(end.code, EXIT_CORRUPT, "{}", end.stderr);
+        let ended = end
+            .stderr
+            .lines()
+            .find(|line| line.contains("cannot go on"));
         let ended = ended.unwrap_or_else(|| panic!("{}", end.stderr));
         for told in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
             assert!(ended.contains(told), "{ended}");

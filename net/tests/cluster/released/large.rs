@@ -12,7 +12,7 @@ use reeve_api::etcdserverpb::{
     kv_methods, maintenance_methods,
 };
 
-use super::past::{compact, delete, put};
+use super::workload::{compact, delete, put};
 use reeve_testing::grpc::Client;
 
 /// The prefix of the keys that make the store large.

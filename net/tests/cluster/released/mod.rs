@@ -1,11 +1,11 @@
-//! What a release wrote opens for ever, and its members run beside this build.
+//! Compatibility with earlier releases: their data must always open, and their members must work in a cluster with this build.
 //!
-//! A folder with the name of a release's commit holds data directories that it has left, packed, with what its servers
-//! answered about them. `released/build` builds such a release, `released/record` makes the folder.
+//! Each directory named after a release's commit holds archived data directories and the dumps that the release produced for them.
+//! `released/build` builds such a release, and `released/record` creates the directory.
 
-mod answers;
+mod dump;
 mod large;
-mod past;
+mod workload;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -24,21 +24,21 @@ use reeve_testing::{notice, programs, run, scheduler};
 
 /// Each release with its fixtures. The first one had no separate layout for large stores.
 const RELEASES: [(&str, &[(&str, usize)]); 2] =
-    [("694e89e", KEPT.split_at(3).0), ("c491ea5", &KEPT)];
+    [("694e89e", FIXTURES.split_at(3).0), ("c491ea5", &FIXTURES)];
 
 /// Fixtures and their member counts: a stopped member, a killed one, three of which one was stopped and two were killed, and a
 /// killed member with the layout of a large store.
-const KEPT: [(&str, usize); 4] = [("stopped", 1), ("killed", 1), ("three", 3), ("large", 1)];
+const FIXTURES: [(&str, usize); 4] = [("stopped", 1), ("killed", 1), ("three", 3), ("large", 1)];
 
-/// The peer ports of the members whose data is kept, which they know each other by. Nobody else gets these: they lie between
-/// those that tests take and those that the kernel gives out.
+/// The first peer port of the fixtures' members, which is stored in their data. These ports lie between the range that tests use
+/// and the ephemeral range.
 const PEER_PORT: u16 = 30_100;
 
-fn kept_in() -> PathBuf {
+fn fixtures_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/released")
 }
 
-/// How the members begin, or go on, whose data lies in a folder.
+/// The launches of the members whose data directories are in `folder`.
 fn launches(program: &Path, folder: &Path, members: usize) -> Vec<Launch> {
     let port = |member: usize| PEER_PORT + 10 * members as u16 + member as u16;
     let listed = (0..members).map(|member| format!("{}={}", name(member), url(port(member))));
@@ -61,17 +61,21 @@ fn temporary() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
 }
 
-/// The first line in which two texts differ.
+/// Asserts that two texts are equal, and reports the first line that differs.
 fn assert_same(found: &str, expected: &str, what: &str) {
     let mut lines = found.lines().zip(expected.lines());
     let differing = lines.find(|(found, expected)| found != expected);
     assert_eq!(differing, None, "{what}");
-    assert_eq!(found.len(), expected.len(), "{what}: one tells more");
+    assert_eq!(
+        found.len(),
+        expected.len(),
+        "{what}: the line counts differ"
+    );
 }
 
 #[test]
-fn what_a_release_wrote_opens_whole() {
-    let test = "what_a_release_wrote_opens_whole";
+fn data_from_earlier_releases_opens_intact() {
+    let test = "data_from_earlier_releases_opens_intact";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
@@ -79,29 +83,29 @@ fn what_a_release_wrote_opens_whole() {
     for (release, fixtures) in RELEASES {
         for &(kept, members) in fixtures {
             let folder = temporary();
-            let packed = kept_in().join(release).join(format!("{kept}.tar.gz"));
+            let packed = fixtures_dir().join(release).join(format!("{kept}.tar.gz"));
             let packed = File::open(&packed).expect("data that is kept");
             let unpacked = tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path());
             unpacked.expect("it is whole");
-            let answers = kept_in().join(release).join(format!("{kept}.answers"));
-            let mut expected = fs::read_to_string(answers).expect("answers that are kept");
+            let responses = fixtures_dir().join(release).join(format!("{kept}.answers"));
+            let mut expected = fs::read_to_string(responses).expect("answers that are kept");
             assert!(kept != "large" || large::has_layout(&folder.path().join(name(0))));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
             let mut cluster = Cluster::start(program, launches, None);
-            // As the release left it, as this build left it, and after this build has written to it.
+            // Open the data as the release left it, as this build left it, and after this build has written to it.
             for time in ["first", "second", "third"] {
                 for endpoint in cluster.endpoints() {
                     let what = format!("{release}, {kept}, {time} start");
-                    assert_same(&run(answers::ask(&endpoint)), &expected, &what);
+                    assert_same(&run(dump::state(&endpoint)), &expected, &what);
                 }
                 if time == "third" {
                     break;
                 }
                 if time == "second" {
                     let first = cluster.endpoints().remove(0);
-                    run(past::resume(&first));
-                    expected = run(answers::ask(&first));
+                    run(workload::resume(&first));
+                    expected = run(dump::state(&first));
                 }
                 for member in 0..members {
                     cluster.members[member].terminate();
@@ -115,14 +119,14 @@ fn what_a_release_wrote_opens_whole() {
     }
 }
 
-/// Makes what is kept of a release: called by `released/record`, with the release as the server under test.
+/// Creates a release's fixtures. `released/record` runs this with the release as the server under test.
 #[test]
 fn record() {
     let Some(folder) = std::env::var_os("REEVE_RECORD") else {
         return;
     };
     let folder = PathBuf::from(folder);
-    for (kept, members) in KEPT {
+    for (kept, members) in FIXTURES {
         let program = programs::under_test();
         let launches = launches(&program, &folder.join(kept), members);
         let mut cluster = Cluster::start(program, launches, None);
@@ -133,14 +137,14 @@ fn record() {
                 cluster.members[0].data_dir(),
             ));
         }
-        run(past::happen(&first));
-        let answers: Vec<String> = cluster
+        run(workload::populate(&first));
+        let responses: Vec<String> = cluster
             .endpoints()
             .iter()
-            .map(|endpoint| run(answers::ask(endpoint)))
+            .map(|endpoint| run(dump::state(endpoint)))
             .collect();
-        assert!(answers.iter().all(|answer| *answer == answers[0]));
-        fs::write(folder.join(format!("{kept}.answers")), &answers[0]).expect("a file");
+        assert!(responses.iter().all(|response| *response == responses[0]));
+        fs::write(folder.join(format!("{kept}.answers")), &responses[0]).expect("a file");
         for member in 0..members {
             if matches!(kept, "stopped" | "three") && member == 0 {
                 cluster.members[member].terminate();
@@ -151,10 +155,10 @@ fn record() {
     }
 }
 
-/// Long enough for the leader to see what all members read.
-const SETTLING: Duration = Duration::from_secs(3);
+/// Long enough for the leader to learn every member's command format.
+const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 
-/// Members of a release, one after the other replaced by this build, while clients work.
+/// Replaces the members of an earlier release with this build one at a time, under client load.
 #[test]
 fn a_release_is_upgraded_member_by_member() {
     let test = "a_release_is_upgraded_member_by_member";
@@ -193,7 +197,7 @@ fn upgrade(test: &str, older: PathBuf) {
     assert_writes(&workload, &mut cluster, "led by the release");
     cluster.lead(first);
     assert_writes(&workload, &mut cluster, "led by this build");
-    // As long as one member is older, any can go back.
+    // Any member can be rolled back as long as one member still runs the old release.
     replace(&mut cluster, first, &older);
     assert_writes(&workload, &mut cluster, "after one has gone back");
     for member in [first, second, leader] {
@@ -201,7 +205,7 @@ fn upgrade(test: &str, older: PathBuf) {
         assert_writes(&workload, &mut cluster, "after one more");
         cluster.lead(member);
     }
-    thread::sleep(SETTLING);
-    cluster.assert_all_live();
+    thread::sleep(UPGRADE_DELAY);
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
 }

@@ -1,52 +1,49 @@
-//! etcdctl sessions with clusters of three and five members, one of which is killed in between and comes back; and the
-//! commands that show and change the cluster itself. The form of the scripts is that of `end_to_end/session`; a cluster knows
-//! these steps besides:
+//! Compares etcdctl sessions on clusters of three and five members: with a member killed and restarted, and with the status and
+//! membership commands. [`reeve_testing::session`] describes the script format. Clusters add these steps:
 //!
 //! ```text
-//! % kill          kills the member whose turn it is, and waits for the others to agree on a leader
-//! % start         starts it again
+//! % kill          kills this run's victim, and waits for the others to agree on a leader
+//! % start         restarts it
 //! % lead 2        makes the second member the leader
-//! % join m4       starts a member with this name on the spare ports, which has been added before
-//! % gone 3        waits until the third member has ended by itself; those after it move up
-//! % gone last     the same of the member that came last
-//! % ask 4         from here on commands ask the fourth member alone
-//! % ask first     from here on they ask those that were there in the beginning
+//! % join m4       starts a previously added member with this name on the spare ports
+//! % gone 3        waits until the third member has exited; later members move up
+//! % gone last     the same for the newest member
+//! % ask 4         sends later commands only to the fourth member
+//! % ask first     sends later commands to the initial members
 //! ```
 //!
-//! `{SPARE}` is the port on which a member that joins listens for the others, `{SECOND}` that of the second member.
+//! `{SPARE}` is the peer port of a joining member, and `{SECOND}` that of the second member.
 //!
-//! Both sides run on the same ports, one after the other, so that etcd and the server under test give their members the same
-//! identifiers.
+//! Both sides run on the same ports, one after the other, so that etcd and the server under test derive the same member IDs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::members::{Cluster, Plan, forms_clusters, newcomer};
+use crate::members::{Cluster, Plan, forms_clusters, new_member};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
-use reeve_testing::{ports, rounds, scheduler};
-
 use reeve_testing::session::mask::Mask;
 use reeve_testing::session::run::{self, Subject, Transcript};
 use reeve_testing::session::script::Script;
+use reeve_testing::{ports, rounds, scheduler};
 
-/// A cluster under a script.
-struct Stage {
+/// A cluster that a script controls.
+struct ScriptedCluster {
     cluster: Cluster,
-    /// Where a member that joins listens for clients and for members.
+    /// The client and peer ports of a joining member.
     spare: (u16, u16),
-    /// Where the second member listens for the others.
+    /// The peer port of the second member.
     second: u16,
     /// The member that `% kill` kills.
     victim: usize,
-    /// Whom commands ask.
+    /// The endpoints that commands currently use.
     asked: String,
-    /// All members that were there in the beginning.
+    /// The endpoints of the initial members.
     first: String,
 }
 
-impl Subject for Stage {
+impl Subject for ScriptedCluster {
     fn endpoints(&self) -> String {
         self.asked.clone()
     }
@@ -65,7 +62,7 @@ impl Subject for Stage {
         BTreeMap::from(named)
     }
 
-    fn strike(&mut self, what: &str) {
+    fn perform(&mut self, what: &str) {
         match what.split_once(' ').unwrap_or((what, "")) {
             ("kill", "") => {
                 self.cluster.kill(self.victim);
@@ -73,7 +70,7 @@ impl Subject for Stage {
             }
             ("join", name) => {
                 let (client, peer) = self.spare;
-                let launch = newcomer(&self.cluster, name, client, peer);
+                let launch = new_member(&self.cluster, name, client, peer);
                 self.cluster.adopt(launch);
             }
             ("gone", number) => {
@@ -94,12 +91,12 @@ impl Subject for Stage {
                 let number: usize = number.parse().expect("the number of a member");
                 self.cluster.lead(number - 1);
             }
-            _ => panic!("nothing called {what} can be done to a cluster"),
+            _ => panic!("unknown step for a cluster: {what}"),
         }
     }
 
-    fn assert_lives(&mut self) {
-        self.cluster.assert_all_live();
+    fn assert_running(&mut self) {
+        self.cluster.assert_all_running();
     }
 }
 
@@ -131,7 +128,7 @@ fn script(name: &str) -> Script {
     Script::read(&folder.join(format!("{name}.session")))
 }
 
-fn assert_alike(name: &str, expected: &Transcript, actual: &Transcript) {
+fn assert_same(name: &str, expected: &Transcript, actual: &Transcript) {
     let mistakes = &expected.mistakes;
     assert!(
         mistakes.is_empty(),
@@ -147,7 +144,7 @@ fn assert_alike(name: &str, expected: &Transcript, actual: &Transcript) {
     );
 }
 
-/// The members that are killed, each in a run of its own: any of them, or every one where there is time.
+/// The members to kill, one per run: a random one, or all of them if `REEVE_THOROUGH` is set.
 fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
     let first = Random::announced(test).below(members);
     let runs = rounds("REEVE_VICTIMS", 1, members);
@@ -168,7 +165,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     let play = |program: PathBuf, victim: usize| {
         let cluster = ports.start(program);
         let first = cluster.endpoints().join(",");
-        let stage = Stage {
+        let scripted = ScriptedCluster {
             cluster,
             spare: ports.spare,
             second: ports.members[1].1,
@@ -176,16 +173,16 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
             asked: first.clone(),
             first,
         };
-        run::run(&script, stage, oracle.etcdctl())
+        run::run(&script, scripted, oracle.etcdctl())
     };
     let mut expected = play(oracle.etcd(), 0);
     for victim in victims {
         let actual = play(programs::under_test(), victim);
         if !expected.differences(&actual).is_empty() {
-            // Etcd is not the same each time either: a member that is removed may end before it answers.
+            // etcd is not deterministic either: a removed member may exit before it responds.
             expected = play(oracle.etcd(), 0);
         }
-        assert_alike(
+        assert_same(
             &format!("{test}, member {} killed", victim + 1),
             &expected,
             &actual,
@@ -206,37 +203,37 @@ fn five_members_one_killed() {
 }
 
 #[test]
-fn users_of_a_cluster() {
-    let test = "users_of_a_cluster";
+fn authentication_in_a_cluster() {
+    let test = "authentication_in_a_cluster";
     compare(test, "authorization", 3, victims(test, 3));
 }
 
 #[test]
-fn the_cluster_shows_itself() {
-    compare("the_cluster_shows_itself", "members", 3, [0]);
+fn status_of_three_members() {
+    compare("status_of_three_members", "members", 3, [0]);
 }
 
 #[test]
-fn members_come_and_go() {
-    compare("members_come_and_go", "changes", 3, [0]);
+fn membership_changes_with_three_members() {
+    compare("membership_changes_with_three_members", "changes", 3, [0]);
 }
 
 #[test]
-fn five_members_show_themselves() {
-    compare("five_members_show_themselves", "members", 5, [0]);
+fn status_of_five_members() {
+    compare("status_of_five_members", "members", 5, [0]);
 }
 
 #[test]
-fn members_come_to_five_and_go() {
-    compare("members_come_to_five_and_go", "changes", 5, [0]);
+fn membership_changes_with_five_members() {
+    compare("membership_changes_with_five_members", "changes", 5, [0]);
 }
 
 #[test]
-fn a_learner_alone() {
-    compare("a_learner_alone", "learner", 3, [0]);
+fn requests_to_a_learner() {
+    compare("requests_to_a_learner", "learner", 3, [0]);
 }
 
 #[test]
-fn changes_that_are_refused() {
-    compare("changes_that_are_refused", "refusals", 3, [0]);
+fn rejected_membership_changes() {
+    compare("rejected_membership_changes", "refusals", 3, [0]);
 }

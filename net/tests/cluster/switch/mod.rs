@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::http1::Http;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::server::{Launch, Server};
@@ -26,7 +26,7 @@ fn oracle(test: &str) -> Option<Oracle> {
     Oracle::find(test).filter(|_| programs::only_for_reeve(test))
 }
 
-fn try_ctl(oracle: &Oracle, server: &Server, command: &str) -> Answer {
+fn try_ctl(oracle: &Oracle, server: &Server, command: &str) -> CommandOutput {
     let etcdctl = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: server.endpoint(),
@@ -38,10 +38,10 @@ fn try_ctl(oracle: &Oracle, server: &Server, command: &str) -> Answer {
 }
 
 fn ctl(oracle: &Oracle, server: &Server, command: &str) -> String {
-    let answer = try_ctl(oracle, server, command);
-    let stderr = String::from_utf8_lossy(&answer.stderr);
-    assert_eq!(answer.code, Some(0), "{command}: {stderr}");
-    String::from_utf8(answer.stdout).expect("text")
+    let response = try_ctl(oracle, server, command);
+    let stderr = String::from_utf8_lossy(&response.stderr);
+    assert_eq!(response.code, Some(0), "{command}: {stderr}");
+    String::from_utf8(response.stdout).expect("text")
 }
 
 /// Runs a tool. Returns whether it succeeded, and all that it printed.
@@ -85,7 +85,7 @@ fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 fn status_of(endpoint: &str, path: &str) -> u16 {
-    Http::connect(endpoint).ask("GET", path, &[], "").status
+    Http::connect(endpoint).request("GET", path, &[], "").status
 }
 
 fn assert_etcd_refuses(oracle: &Oracle, launch: Launch) {

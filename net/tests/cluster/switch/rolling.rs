@@ -93,8 +93,7 @@ fn advance(cluster: &Cluster, member: usize, stages: &[Stage]) -> u64 {
 fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let test = "switch::three";
     let _permit = scheduler::shared();
-    let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::beside_the_tests("reeveutl"))
-    else {
+    let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::built_program("reeveutl")) else {
         return;
     };
     let (etcd, reeve) = (oracle.etcd(), programs::under_test());
@@ -107,7 +106,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let mut cluster = etcd_cluster(&oracle, 3);
     let workload = start_load(&cluster, &mut Random::announced(test));
 
-    // In standby, the member forwards clients, and putting etcd back is free.
+    // In standby, the member forwards clients, and etcd can be put back without a rollback.
     replace(&mut cluster, 0, &reeve);
     await_log(&cluster.members[0], FORWARDING);
     assert_writes(&workload, &mut cluster, "with one member in standby");
@@ -246,13 +245,13 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     for member in 0..3 {
         cluster.kill(member);
         let launch = cluster.members[member].launch();
-        let (data, told) = (launch.folder(), launch.told());
+        let (data, config) = (launch.folder(), launch.cluster_config());
         std::fs::remove_dir_all(data.join("member")).expect("a directory");
         let flags = [
             data_flag(data),
-            format!("--name={}", told.name),
-            format!("--initial-cluster={}", told.initial_cluster),
-            format!("--initial-advertise-peer-urls={}", told.peer_url),
+            format!("--name={}", config.name),
+            format!("--initial-cluster={}", config.initial_cluster),
+            format!("--initial-advertise-peer-urls={}", config.peer_url),
         ];
         let mut arguments = vec!["snapshot", "restore", &snapshot];
         arguments.extend(flags.iter().map(String::as_str));

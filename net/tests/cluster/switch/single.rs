@@ -17,10 +17,10 @@ use reeve_testing::server::{Launch, Server};
 const ROOT: &str = "--user=root:secret";
 
 fn reeveutl() -> Option<PathBuf> {
-    programs::beside_the_tests("reeveutl")
+    programs::built_program("reeveutl")
 }
 
-/// Everything that a client can see. etcd and Reeve list leases in different orders, so there is one.
+/// Everything that a client can see. There is only one lease, because etcd and Reeve list leases in different orders.
 fn state(oracle: &Oracle, server: &Server) -> Vec<String> {
     let commands = [
         "get a --from-key -w fields",

@@ -1,6 +1,6 @@
-//! Every method with every kind of caller says what etcd says.
+//! Calls every method as every kind of caller, and compares the results with etcd's.
 
-use super::{Guarded, run, said};
+use super::{AuthServer, describe, run};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{
@@ -18,7 +18,7 @@ fn bytes(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// One request for each method, and more where the rights depend on it. None of them changes anything that others see.
+/// One request per method, or several if the required permissions depend on the request. None has side effects on the others.
 #[allow(clippy::too_many_lines, reason = "a row for each method")]
 fn requests() -> Vec<(&'static str, Bytes)> {
     let key = || Bytes::from_static(b"b");
@@ -186,28 +186,31 @@ fn requests() -> Vec<(&'static str, Bytes)> {
     all
 }
 
-/// What a stream says first, or how it ends.
+/// The first response on a stream, or its final status.
 async fn first(client: &mut Client, path: &str, request: Bytes) -> String {
     let (send, requests) = tokio::sync::mpsc::channel(1);
     send.send(request).await.expect("the stream takes it");
     if path == kv_methods::RANGE_STREAM {
-        // etcd waits for the end of the requests, though there is only one.
+        // etcd waits for the end of the request stream, even with only one request.
         drop(send);
     }
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let answer = async {
-        let mut answers = client.stream_raw(path, requests).await?;
-        answers.message().await
+    let response = async {
+        let mut responses = client.stream_raw(path, requests).await?;
+        responses.message().await
     };
-    match tokio::time::timeout(Duration::from_secs(20), answer).await {
+    match tokio::time::timeout(Duration::from_secs(20), response).await {
         Err(_) => "nothing".to_owned(),
         Ok(Ok(None)) => "the end".to_owned(),
-        Ok(Ok(Some(answer))) if path == watch_methods::WATCH => {
-            let answer = pb::WatchResponse::decode(answer).expect("an answer");
-            format!("canceled: {}, {}", answer.canceled, answer.cancel_reason)
+        Ok(Ok(Some(response))) if path == watch_methods::WATCH => {
+            let response = pb::WatchResponse::decode(response).expect("an answer");
+            format!(
+                "canceled: {}, {}",
+                response.canceled, response.cancel_reason
+            )
         }
         Ok(Ok(Some(_))) => "an answer".to_owned(),
-        Ok(Err(status)) => said(&status),
+        Ok(Err(status)) => describe(&status),
     }
 }
 
@@ -225,27 +228,27 @@ fn watch(key: &'static [u8], range_end: &'static [u8], start_revision: i64) -> B
 }
 
 async fn everything(launch: Launch) -> BTreeMap<String, String> {
-    let guarded = Guarded::start(launch, &[(0, "a", "b")]).await;
-    let stranger = guarded.nobody.clone().with("token", "abcdefghijklmnop.1");
-    let garbled = guarded.nobody.clone().with("authorization", "Bearer x.y.z");
+    let auth = AuthServer::start(launch, &[(0, "a", "b")]).await;
+    let stranger = auth.anonymous.clone().with("token", "abcdefghijklmnop.1");
+    let garbled = auth.anonymous.clone().with("authorization", "Bearer x.y.z");
     let callers = [
-        ("nobody", guarded.nobody.clone()),
+        ("nobody", auth.anonymous.clone()),
         ("stranger", stranger),
         ("garbled", garbled),
-        ("ann", guarded.ann.clone()),
-        ("root", guarded.root.clone()),
+        ("ann", auth.ann.clone()),
+        ("root", auth.root.clone()),
     ];
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     for (name, mut client) in callers {
         for (number, (path, request)) in requests().into_iter().enumerate() {
             if name == "root" && path == cluster_methods::MEMBER_ADD {
                 continue;
             }
-            let answer = match client.call_raw(path, request).await {
+            let response = match client.call_raw(path, request).await {
                 Ok(_) => "an answer".to_owned(),
-                Err(status) => said(&status),
+                Err(status) => describe(&status),
             };
-            answers.insert(format!("{path} {number} as {name}"), answer);
+            responses.insert(format!("{path} {number} as {name}"), response);
         }
         let range = pb::RangeRequest {
             key: Bytes::from_static(b"b"),
@@ -265,17 +268,17 @@ async fn everything(launch: Launch) -> BTreeMap<String, String> {
         .into_iter()
         .enumerate()
         {
-            let answer = first(&mut client, path, request).await;
-            answers.insert(format!("{path} stream {number} as {name}"), answer);
+            let response = first(&mut client, path, request).await;
+            responses.insert(format!("{path} stream {number} as {name}"), response);
         }
     }
-    answers
+    responses
 }
 
 #[test]
-fn every_method_says_what_etcd_says() {
+fn every_method_is_authorized_as_in_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("every_method_says_what_etcd_says") else {
+    let Some(oracle) = Oracle::find("every_method_is_authorized_as_in_etcd") else {
         return;
     };
     let expected = run(everything(Launch::program(oracle.etcd())));

@@ -1,7 +1,6 @@
-//! Authorization as clients meet it, call by call: every method with every kind of caller beside etcd, tokens, passwords, and
-//! the holes that etcd has had, each by its number.
+//! Authentication and authorization through the API: every method compared with etcd, tokens, passwords, and etcd's past CVEs.
 
-mod holes;
+mod cves;
 mod methods;
 mod tokens;
 
@@ -12,11 +11,11 @@ use reeve_testing::grpc::Client;
 use reeve_testing::server::{Launch, Server};
 use tonic::Status;
 
-/// The password of everybody in these tests.
+/// The password of every test user.
 const PASSWORD: &str = "secret";
 
-/// What a call that is refused says.
-fn said(status: &Status) -> String {
+/// Formats an error's code and message.
+fn describe(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
@@ -30,8 +29,8 @@ async fn change<A: prost::Message + Default>(
     path: &str,
     request: impl prost::Message,
 ) -> A {
-    let answer = client.call(path, &request).await;
-    answer.unwrap_or_else(|status| panic!("{path}: {}", said(&status)))
+    let response = client.call(path, &request).await;
+    response.unwrap_or_else(|status| panic!("{path}: {}", describe(&status)))
 }
 
 async fn add_user(client: &mut Client, name: &str, no_password: bool) {
@@ -53,7 +52,7 @@ async fn grant_role(client: &mut Client, user: &str, role: &str) {
     let _: pb::AuthUserGrantRoleResponse = change(client, path, request).await;
 }
 
-/// Gives the role `role` a permission; 0 is reading, 1 writing, 2 both.
+/// Grants a permission to the role `role`. `perm_type` is 0 for read, 1 for write and 2 for both.
 async fn grant(client: &mut Client, perm_type: i32, key: &str, range_end: &str) {
     let request = pb::AuthRoleGrantPermissionRequest {
         name: "role".to_owned(),
@@ -72,50 +71,53 @@ async fn log_in(client: &mut Client, name: &str, password: &str) -> Result<Strin
         name: name.to_owned(),
         password: password.to_owned(),
     };
-    let answer = client.call(auth_methods::AUTHENTICATE, &request).await;
-    answer.map(|answer: pb::AuthenticateResponse| answer.token)
+    let response = client.call(auth_methods::AUTHENTICATE, &request).await;
+    response.map(|response: pb::AuthenticateResponse| response.token)
 }
 
-/// A server on which `ann` has the role `role`, which may do this; and everybody has to log in.
-struct Guarded {
+/// A server with auth enabled, on which the user `ann` has the role `role` with the given permissions.
+struct AuthServer {
     server: Server,
-    /// A connection without a name.
-    nobody: Client,
+    /// A connection without a token.
+    anonymous: Client,
     ann: Client,
     root: Client,
 }
 
-impl Guarded {
-    async fn start(launch: Launch, rights: &[(i32, &str, &str)]) -> Guarded {
+impl AuthServer {
+    async fn start(launch: Launch, permissions: &[(i32, &str, &str)]) -> AuthServer {
         let server = launch.start();
-        let mut nobody = Client::connect(&server.endpoint()).await;
+        let mut anonymous = Client::connect(&server.endpoint()).await;
         for (user, no_password) in [("root", false), ("ann", false), ("cid", true)] {
-            add_user(&mut nobody, user, no_password).await;
+            add_user(&mut anonymous, user, no_password).await;
         }
         let role = pb::AuthRoleAddRequest {
             name: "role".to_owned(),
         };
-        let _: pb::AuthRoleAddResponse = change(&mut nobody, auth_methods::ROLE_ADD, role).await;
-        for (kind, key, range_end) in rights {
-            grant(&mut nobody, *kind, key, range_end).await;
+        let _: pb::AuthRoleAddResponse = change(&mut anonymous, auth_methods::ROLE_ADD, role).await;
+        for (kind, key, range_end) in permissions {
+            grant(&mut anonymous, *kind, key, range_end).await;
         }
-        grant_role(&mut nobody, "ann", "role").await;
-        grant_role(&mut nobody, "root", "root").await;
+        grant_role(&mut anonymous, "ann", "role").await;
+        grant_role(&mut anonymous, "root", "root").await;
         for key in ["a", "b", "c"] {
-            nobody.put(key.as_bytes(), b"value").await.expect("a write");
+            anonymous
+                .put(key.as_bytes(), b"value")
+                .await
+                .expect("a write");
         }
         let enable = pb::AuthEnableRequest {};
         let path = auth_methods::AUTH_ENABLE;
-        let _: pb::AuthEnableResponse = change(&mut nobody, path, enable).await;
+        let _: pb::AuthEnableResponse = change(&mut anonymous, path, enable).await;
         let mut with_token = async |name| {
-            let token = log_in(&mut nobody, name, PASSWORD).await;
-            let token = token.unwrap_or_else(|status| panic!("{name}: {}", said(&status)));
-            nobody.clone().with("token", token)
+            let token = log_in(&mut anonymous, name, PASSWORD).await;
+            let token = token.unwrap_or_else(|status| panic!("{name}: {}", describe(&status)));
+            anonymous.clone().with("token", token)
         };
-        Guarded {
+        AuthServer {
             ann: with_token("ann").await,
             root: with_token("root").await,
-            nobody,
+            anonymous,
             server,
         }
     }

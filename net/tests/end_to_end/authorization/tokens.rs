@@ -1,6 +1,6 @@
-//! Logging in, and what tokens are good for.
+//! Logins and token validity.
 
-use super::{Guarded, PASSWORD, change, log_in, run, said};
+use super::{AuthServer, PASSWORD, change, describe, log_in, run};
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 const INVALID: &str = "Unauthenticated: etcdserver: invalid auth token";
 
 #[test]
-fn who_logs_in_without_authorization_is_told_so() {
+fn login_fails_while_auth_is_disabled() {
     let _permit = scheduler::shared();
     run(async {
         let server = Launch::under_test().start();
         let mut client = Client::connect(&server.endpoint()).await;
         let refused = log_in(&mut client, "root", PASSWORD).await;
-        let told = "FailedPrecondition: etcdserver: authentication is not enabled";
-        assert_eq!(said(&refused.expect_err("nobody logs in")), told);
-        // A token of another time does no harm.
+        let expected = "FailedPrecondition: etcdserver: authentication is not enabled";
+        assert_eq!(describe(&refused.expect_err("auth is disabled")), expected);
+        // A leftover token is ignored while auth is disabled.
         client
             .with("token", "abc.7")
             .get(b"a")
@@ -29,14 +29,14 @@ fn who_logs_in_without_authorization_is_told_so() {
 }
 
 #[test]
-fn a_token_is_taken_wherever_etcd_takes_it() {
+fn tokens_are_accepted_wherever_etcd_accepts_them() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
-        let token = log_in(&mut guarded.nobody, "ann", PASSWORD)
+        let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
+        let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
             .expect("a token");
-        let with = |name, value: String| guarded.nobody.clone().with(name, value);
+        let with = |name, value: String| auth.anonymous.clone().with(name, value);
         for mut client in [
             with("token", token.clone()),
             with("authorization", token.clone()),
@@ -52,92 +52,96 @@ fn a_token_is_taken_wherever_etcd_takes_it() {
             with("token", format!("bearer {token}")),
         ] {
             assert_eq!(
-                said(&client.get(b"a").await.expect_err("a wrong token")),
+                describe(&client.get(b"a").await.expect_err("a wrong token")),
                 INVALID
             );
         }
-        // Who somebody is comes before how large a request is, unless nobody says anything.
+        // An invalid token is reported before an oversized request, but a missing token is not.
         let value = vec![b'v'; 1_600_000];
         let too_large = "InvalidArgument: etcdserver: request is too large";
         let wrong = with("token", "nonsense".to_owned());
-        for (mut client, told) in [(wrong, INVALID), (guarded.nobody.clone(), too_large)] {
+        for (mut client, expected) in [(wrong, INVALID), (auth.anonymous.clone(), too_large)] {
             let refused = client.put(b"a", &value).await;
-            assert_eq!(said(&refused.expect_err("it is refused")), told);
+            assert_eq!(describe(&refused.expect_err("it is refused")), expected);
         }
     });
 }
 
 #[test]
-fn a_new_password_ends_the_old_tokens() {
+fn a_password_change_invalidates_tokens() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
-        guarded.ann.get(b"a").await.expect("ann may read this");
+        let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
+        auth.ann.get(b"a").await.expect("ann may read this");
         let request = pb::AuthUserChangePasswordRequest {
             name: "ann".to_owned(),
             password: "other".to_owned(),
             ..Default::default()
         };
         let path = auth_methods::USER_CHANGE_PASSWORD;
-        let _: pb::AuthUserChangePasswordResponse = change(&mut guarded.root, path, request).await;
+        let _: pb::AuthUserChangePasswordResponse = change(&mut auth.root, path, request).await;
         assert_eq!(
-            said(&guarded.ann.get(b"a").await.expect_err("it has ended")),
+            describe(&auth.ann.get(b"a").await.expect_err("it has ended")),
             INVALID
         );
-        assert!(log_in(&mut guarded.nobody, "ann", PASSWORD).await.is_err());
-        assert!(log_in(&mut guarded.nobody, "ann", "other").await.is_ok());
+        assert!(log_in(&mut auth.anonymous, "ann", PASSWORD).await.is_err());
+        assert!(log_in(&mut auth.anonymous, "ann", "other").await.is_ok());
     });
 }
 
 #[test]
-fn a_user_who_is_deleted_is_out() {
+fn deleting_a_user_invalidates_tokens() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("a_user_who_is_deleted_is_out").map(|oracle| oracle.etcd());
+    let oracle = Oracle::find("deleting_a_user_invalidates_tokens").map(|oracle| oracle.etcd());
     let etcd = oracle.map(Launch::program);
     run(async {
         for launch in etcd.into_iter().chain([Launch::under_test()]) {
-            let mut guarded = Guarded::start(launch, &[(2, "a", "")]).await;
-            guarded.ann.get(b"a").await.expect("ann may read this");
+            let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
+            auth.ann.get(b"a").await.expect("ann may read this");
             let name = "ann".to_owned();
             let request = pb::AuthUserDeleteRequest { name };
             let path = auth_methods::USER_DELETE;
-            let _: pb::AuthUserDeleteResponse = change(&mut guarded.root, path, request).await;
-            let refused = guarded.ann.get(b"a").await.expect_err("she is gone");
-            assert_eq!(said(&refused), INVALID);
-            // Somebody else of that name has nothing of hers.
-            super::add_user(&mut guarded.root, "ann", false).await;
-            let refused = guarded.ann.get(b"a").await.expect_err("it was another one");
-            assert_eq!(said(&refused), INVALID);
+            let _: pb::AuthUserDeleteResponse = change(&mut auth.root, path, request).await;
+            let refused = auth.ann.get(b"a").await.expect_err("the user was deleted");
+            assert_eq!(describe(&refused), INVALID);
+            // A new user with the same name does not inherit the old token.
+            super::add_user(&mut auth.root, "ann", false).await;
+            let refused = auth
+                .ann
+                .get(b"a")
+                .await
+                .expect_err("the token belongs to the deleted user");
+            assert_eq!(describe(&refused), INVALID);
         }
     });
 }
 
 #[test]
-fn wrong_passwords_by_the_thousand_delay_nobody_else() {
+fn a_flood_of_failed_logins_does_not_delay_other_clients() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &[(2, "a", "")]).await;
+        let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
         let begun = Instant::now();
         let tries = (0..2000).map(|number| {
-            let mut client = guarded.nobody.clone();
+            let mut client = auth.anonymous.clone();
             tokio::spawn(async move {
                 let refused = log_in(&mut client, "ann", &format!("wrong {number}")).await;
-                said(&refused.expect_err("the password is wrong"))
+                describe(&refused.expect_err("the password is wrong"))
             })
         });
         let tries: Vec<_> = tries.collect();
         let mut times = Vec::new();
         for _ in 0..50 {
             let asked = Instant::now();
-            guarded.ann.get(b"a").await.expect("an answer");
+            auth.ann.get(b"a").await.expect("an answer");
             times.push(asked.elapsed());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // The clients of this test share the processors with the server.
+        // The test's clients compete with the server for CPU.
         times.sort_unstable();
         assert!(times[25] < Duration::from_millis(500), "{times:?}");
         let asked = Instant::now();
-        log_in(&mut guarded.nobody, "root", PASSWORD)
+        log_in(&mut auth.anonymous, "root", PASSWORD)
             .await
             .expect("another user logs in");
         assert!(
@@ -146,10 +150,10 @@ fn wrong_passwords_by_the_thousand_delay_nobody_else() {
             asked.elapsed()
         );
         for one in tries {
-            let said = one.await.expect("an answer");
-            let is_known =
-                said.contains("authentication failed") || said.contains("too many requests");
-            assert!(is_known, "{said}");
+            let describe = one.await.expect("an answer");
+            let is_known = describe.contains("authentication failed")
+                || describe.contains("too many requests");
+            assert!(is_known, "{describe}");
         }
         assert!(
             begun.elapsed() < Duration::from_secs(180),
@@ -159,7 +163,7 @@ fn wrong_passwords_by_the_thousand_delay_nobody_else() {
     });
 }
 
-/// A server whose tokens are signed with a secret of the cluster.
+/// Configures a server to sign JWTs with a shared secret.
 fn signing(folder: &std::path::Path, program: Launch) -> Launch {
     let key = folder.join("key");
     std::fs::write(&key, "a secret of the cluster, and not a short one").expect("a file");
@@ -171,13 +175,13 @@ fn signing(folder: &std::path::Path, program: Launch) -> Launch {
 }
 
 #[test]
-fn a_changed_secret_is_taken_without_a_restart() {
+fn the_jwt_secret_is_reloaded_without_a_restart() {
     let _permit = scheduler::shared();
     let folder = tempfile::tempdir().expect("a folder");
     run(async {
         let launch = signing(folder.path(), Launch::under_test());
-        let mut guarded = Guarded::start(launch, &[(2, "a", "")]).await;
-        guarded.ann.get(b"a").await.expect("ann may read this");
+        let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
+        auth.ann.get(b"a").await.expect("ann may read this");
         std::fs::write(
             folder.path().join("key"),
             "another one, and as long as that",
@@ -185,16 +189,16 @@ fn a_changed_secret_is_taken_without_a_restart() {
         .expect("it is written");
         let end = Instant::now() + Duration::from_secs(20);
         let refused = loop {
-            match guarded.ann.get(b"a").await {
+            match auth.ann.get(b"a").await {
                 Err(refused) => break refused,
                 Ok(_) => assert!(Instant::now() < end, "the old secret is still good"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };
-        assert_eq!(said(&refused), INVALID);
-        let token = log_in(&mut guarded.nobody, "ann", PASSWORD).await;
-        let mut ann = guarded
-            .nobody
+        assert_eq!(describe(&refused), INVALID);
+        let token = log_in(&mut auth.anonymous, "ann", PASSWORD).await;
+        let mut ann = auth
+            .anonymous
             .clone()
             .with("token", token.expect("a token"));
         ann.get(b"a").await.expect("ann may read this again");
@@ -202,7 +206,7 @@ fn a_changed_secret_is_taken_without_a_restart() {
 }
 
 #[test]
-fn signed_tokens_are_good_at_etcd_and_the_other_way_round() {
+fn jwts_are_interchangeable_with_etcd() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("signed_tokens_are_good_at_etcd") else {
         return;
@@ -212,36 +216,39 @@ fn signed_tokens_are_good_at_etcd_and_the_other_way_round() {
         let mut sides = Vec::new();
         for program in [Launch::program(oracle.etcd()), Launch::under_test()] {
             let launch = signing(folder.path(), program);
-            sides.push(Guarded::start(launch, &[(2, "a", "")]).await);
+            sides.push(AuthServer::start(launch, &[(2, "a", "")]).await);
         }
         let mut tokens = Vec::new();
         for side in &mut sides {
             tokens.push(
-                log_in(&mut side.nobody, "ann", PASSWORD)
+                log_in(&mut side.anonymous, "ann", PASSWORD)
                     .await
                     .expect("a token"),
             );
         }
         for side in &sides {
             for token in &tokens {
-                let mut ann = side.nobody.clone().with("token", token.clone());
+                let mut ann = side.anonymous.clone().with("token", token.clone());
                 ann.get(b"a").await.expect("ann may read this");
                 let refused = ann.get(b"b").await.expect_err("but not that");
                 assert_eq!(
-                    said(&refused),
+                    describe(&refused),
                     "PermissionDenied: etcdserver: permission denied"
                 );
                 let forged = format!("{token}x");
-                let mut forger = side.nobody.clone().with("token", forged);
-                assert_eq!(said(&forger.get(b"a").await.expect_err("forged")), INVALID);
+                let mut forger = side.anonymous.clone().with("token", forged);
+                assert_eq!(
+                    describe(&forger.get(b"a").await.expect_err("forged")),
+                    INVALID
+                );
             }
         }
-        // Users have changed: whoever goes by what was is told to log in again.
+        // After a change to users, tokens with the old auth revision are rejected.
         for side in &mut sides {
             super::add_user(&mut side.root, "eve", false).await;
             let refused = side.ann.get(b"a").await.expect_err("it is old");
             assert_eq!(
-                said(&refused),
+                describe(&refused),
                 "InvalidArgument: etcdserver: revision of auth store is old"
             );
         }

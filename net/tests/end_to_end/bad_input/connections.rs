@@ -1,8 +1,8 @@
-//! More connections than anybody needs, busy and mute ones.
+//! Thousands of active and idle connections.
 
 use std::time::Duration;
 
-use reeve_testing::background_client::Honest;
+use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::{Connection, PREFACE};
 use reeve_testing::process::{allow_many_files, limit_files, resident_bytes};
@@ -10,14 +10,14 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, ports, rounds, run, scheduler};
 
-/// What a connection may cost the server (reliability goals, D16).
+/// The allowed server memory per connection.
 const BYTES_EACH: u64 = 256 << 10;
 
 /// The longest that another client may wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
 
 /// How many connections this process may open.
-fn possible() -> u64 {
+fn connection_limit() -> u64 {
     let files = allow_many_files();
     let wanted = rounds("REEVE_CONNECTIONS", 1000, 3000);
     let count = wanted.min(files.saturating_sub(200));
@@ -30,11 +30,11 @@ fn possible() -> u64 {
 }
 
 #[test]
-fn thousands_of_connections_that_call() {
+fn thousands_of_active_connections() {
     let _permit = scheduler::alone();
-    let count = possible();
+    let count = connection_limit();
     let mut server = Launch::under_test().start();
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
     run(async {
         let mut clients = Vec::new();
@@ -53,17 +53,17 @@ fn thousands_of_connections_that_call() {
             "{count} connections cost {grown} bytes"
         );
     });
-    let seen = honest.finish();
+    let seen = background.finish();
     assert!(seen.slowest < LONGEST_WAIT, "{seen:?}");
-    assert!(server.lives());
+    assert!(server.is_running());
     server.assert_log_is_clean();
 }
 
-/// Clients see only that nobody answers, so the log has to tell. It passes when others go.
+/// Clients only see a hang, so the log has to explain it. The server recovers when other connections close.
 #[test]
-fn who_has_no_files_left_for_connections_says_so() {
+fn running_out_of_file_descriptors_is_logged() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("who_has_no_files_left_for_connections_says_so") {
+    if !only_for_reeve("running_out_of_file_descriptors_is_logged") {
         return;
     }
     let server = Launch::under_test().start();
@@ -71,10 +71,11 @@ fn who_has_no_files_left_for_connections_says_so() {
     let connections: Vec<_> = (0..20)
         .map(|_| Connection::bare(&server.endpoint()))
         .collect();
-    let told = |line: &String| line.contains("connections are not accepted until others end");
-    let told = |lines: &[String]| lines.iter().any(told);
-    let is_told = server.stderr.wait(LONGEST_WAIT, told);
-    assert!(is_told, "{:?}", server.stderr.so_far());
+    let has_warning =
+        |line: &String| line.contains("connections are not accepted until others end");
+    let has_warning = |lines: &[String]| lines.iter().any(has_warning);
+    let is_logged = server.stderr.wait(LONGEST_WAIT, has_warning);
+    assert!(is_logged, "{:?}", server.stderr.so_far());
     drop(connections);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -83,9 +84,9 @@ fn who_has_no_files_left_for_connections_says_so() {
 }
 
 #[test]
-fn thousands_of_connections_that_say_nothing() {
+fn thousands_of_idle_connections() {
     let _permit = scheduler::alone();
-    let count = possible();
+    let count = connection_limit();
     let (plain, secure) = (ports::free(), ports::free());
     let urls = format!("http://127.0.0.1:{plain},https://127.0.0.1:{secure}");
     let mut server = Launch::under_test()
@@ -93,12 +94,12 @@ fn thousands_of_connections_that_say_nothing() {
         .argument(format!("--listen-client-urls={urls}"))
         .argument("--auto-tls")
         .start();
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
     let mut mute = Vec::new();
     for number in 0..count {
-        // Some say nothing, some stop within the preface or after it, some within the greeting of TLS.
-        let (port, said) = match number % 5 {
+        // Some send nothing. Others stop within or after the HTTP/2 preface, or within the TLS handshake.
+        let (port, prefix) = match number % 5 {
             0 => (plain, &b""[..]),
             1 => (plain, &PREFACE[..10]),
             2 => (plain, PREFACE),
@@ -106,23 +107,23 @@ fn thousands_of_connections_that_say_nothing() {
             _ => (secure, &b"\x16\x03\x01\x02\x00\x01"[..]),
         };
         let mut connection = Connection::bare(&format!("127.0.0.1:{port}"));
-        connection.send(said);
+        connection.send(prefix);
         mute.push(connection);
     }
-    // Connections are accepted in their order: when a later one is served, all have been.
+    // Connections are accepted in order, so once a later one is served, all have been accepted.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.get(b"key").await.expect("a get");
     });
     let grown = resident_bytes(server.pid()).saturating_sub(before);
-    let seen = honest.finish();
+    let seen = background.finish();
     assert!(
         grown <= count * BYTES_EACH,
         "{count} connections cost {grown} bytes"
     );
     assert!(seen.slowest < LONGEST_WAIT, "{seen:?}");
     drop(mute);
-    let again = Honest::start(server.endpoint());
+    let again = BackgroundClient::start(server.endpoint());
     again.finish();
-    assert!(server.lives());
+    assert!(server.is_running());
 }

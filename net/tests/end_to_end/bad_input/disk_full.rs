@@ -1,5 +1,4 @@
-//! A disk that runs full: writes are refused with etcd's error, reads go on, and nothing that was acknowledged is lost,
-//! neither then nor after a kill.
+//! The disk fills up. Writes fail with etcd's error, reads continue, and no acknowledged write is lost, even after a kill.
 
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
@@ -11,10 +10,10 @@ use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
 const MEGABYTES: u64 = 600;
-/// What is left of them when the server serves.
+/// Free megabytes after the server has started.
 const LEFT: u64 = 160;
 const VALUE: usize = 1 << 20;
-/// Values that are written at the same time: more than the room that is left when the disk turns out to be full.
+/// The number of concurrent puts. Together they exceed the space that is left when the first one fails.
 const AT_ONCE: u64 = 60;
 
 fn key(number: u64) -> Vec<u8> {
@@ -25,8 +24,8 @@ fn value(number: u64) -> Vec<u8> {
     Random::new(number).bytes(VALUE)
 }
 
-/// Writes until the server refuses all; the revisions of what it has acknowledged, by the numbers of the keys. After the first
-/// refusal there may be room for some more: log and page file can ask for the last of it at once, and both be refused.
+/// Writes until all puts fail, and returns the acknowledged revisions by key number. Some puts may succeed after the first failure,
+/// because the WAL and the page file can request the last free space at once and both be denied.
 async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
     let mut revisions = BTreeMap::new();
     for first in (0..3 * LEFT).step_by(AT_ONCE as usize) {
@@ -65,8 +64,8 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
 async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
     let mut client = Client::connect(&server.endpoint()).await;
     for (number, revision) in revisions {
-        let answer = client.get(&key(*number)).await.expect("reads go on");
-        let [pair] = answer.kvs.as_slice() else {
+        let response = client.get(&key(*number)).await.expect("reads go on");
+        let [pair] = response.kvs.as_slice() else {
             panic!("value {number} is missing");
         };
         assert_eq!(pair.mod_revision, *revision);
@@ -77,7 +76,7 @@ async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
 #[test]
 fn disk_full() {
     let _permit = scheduler::shared();
-    // etcd ends when its disk is full.
+    // etcd exits when its disk is full.
     if !only_for_reeve("disk_full") {
         return;
     }
@@ -91,7 +90,7 @@ fn disk_full() {
     let revisions = run(async {
         let revisions = fill(&server.endpoint()).await;
         let mut client = Client::connect(&server.endpoint()).await;
-        // It stays so, and reads go on.
+        // Writes keep failing, and reads keep working.
         client
             .put(b"one more", &value(0))
             .await

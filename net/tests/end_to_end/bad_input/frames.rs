@@ -1,9 +1,9 @@
-//! HTTP/2 that breaks the rules, in form or in amount. Each attack ends with its connection closed or refused; the server
-//! goes on, another client is served all the while, and the memory that the attack costs stays small.
+//! Malformed and abusive HTTP/2. Each attack must be rejected or have its connection closed, while the server keeps serving another
+//! client and uses little extra memory.
 
 use std::time::Duration;
 
-use reeve_testing::background_client::Honest;
+use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::http2::*;
 use reeve_testing::process::resident_bytes;
 use reeve_testing::programs::only_for_reeve;
@@ -11,9 +11,9 @@ use reeve_testing::random::Random;
 use reeve_testing::scheduler;
 use reeve_testing::server::{Launch, Server};
 
-/// How long the server may take to close a connection that has broken the rules.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(30);
-/// How much the memory may grow over all attacks (reliability goals, D16).
+/// Time limit for the server to close a connection after a protocol violation.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The allowed memory growth over all attacks.
 const MEMORY: u64 = 64 << 20;
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -24,7 +24,7 @@ type Sending = fn(&mut Connection);
 /// One attack over one connection.
 struct Attack {
     name: &'static str,
-    /// Whether the rules demand that the connection ends; else it may go on.
+    /// Whether the server must close the connection.
     fatal: bool,
     run: Sending,
 }
@@ -169,7 +169,7 @@ const ATTACKS: &[Attack] = &[
         name: "many small references to one large header",
         fatal: false,
         run: |connection| {
-            // A literal that enters the table, then its index again and again (the HPACK bomb).
+            // A literal that is added to the dynamic table, followed by many references to it (HPACK bomb).
             let mut block = call_headers(RANGE);
             block.extend_from_slice(&[0x40, 1, b'x', 127, 0x81, 0x1e]);
             block.extend(std::iter::repeat_n(b'x', 127 + 0x81 - 128 + 0x1e * 128));
@@ -191,7 +191,7 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a flood of pings whose answers nobody reads",
+        name: "a flood of pings whose responses are not read",
         fatal: false,
         run: |connection| {
             let pings = frame(PING, 0, 0, b"12345678").repeat(1000);
@@ -199,7 +199,7 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a flood of settings whose answers nobody reads",
+        name: "a flood of settings whose responses are not read",
         fatal: false,
         run: |connection| {
             let settings = frame(SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 100]).repeat(1000);
@@ -254,10 +254,10 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "100 calls whose answers nobody reads",
+        name: "100 calls whose responses are not read",
         fatal: false,
         run: |connection| {
-            // A window of zero bytes for every answer; the key holds a megabyte.
+            // Set the initial window to zero. The key's value is a megabyte.
             connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));
             for stream in (1..200).step_by(2) {
                 connection.send(&frame(HEADERS, END_HEADERS, stream, &call_headers(RANGE)));
@@ -268,7 +268,7 @@ const ATTACKS: &[Attack] = &[
     },
 ];
 
-/// Attacks that are no HTTP/2 at all.
+/// Attacks that are not HTTP/2 at all.
 const GARBAGE: &[(&str, Sending)] = &[
     ("random bytes", |connection| {
         let bytes = Random::new(1).bytes(1 << 20);
@@ -287,7 +287,7 @@ const GARBAGE: &[(&str, Sending)] = &[
         let more = vec![b'x'; 1 << 16];
         (0..1024).all(|_| connection.send(&more));
     }),
-    ("HTTP/1.1 headers without number", |connection| {
+    ("HTTP/1.1 headers without limit", |connection| {
         connection.send(b"GET /health HTTP/1.1\r\nHost: localhost\r\n");
         let more = b"X-Filler: x\r\n".repeat(1000);
         (0..5000).all(|_| connection.send(&more));
@@ -295,7 +295,7 @@ const GARBAGE: &[(&str, Sending)] = &[
     ("HTTP/1.1 to nowhere", |connection| {
         connection.send(b"BREW /pot HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     }),
-    ("a TLS greeting", |connection| {
+    ("a TLS handshake", |connection| {
         connection.send(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]);
         connection.send(&[7; 505]);
     }),
@@ -314,31 +314,31 @@ fn server_with_a_large_value() -> Server {
 }
 
 #[test]
-fn wrong_frames() {
+fn invalid_frames() {
     let _permit = scheduler::shared();
-    // etcd lets some of these connections live.
-    if !only_for_reeve("wrong_frames") {
+    // etcd keeps some of these connections open.
+    if !only_for_reeve("invalid_frames") {
         return;
     }
     let mut server = server_with_a_large_value();
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
     let mut wrong = Vec::new();
     let mut left_open = Vec::new();
     for attack in ATTACKS {
         let mut connection = Connection::open(&server.endpoint());
         (attack.run)(&mut connection);
-        let patience = if attack.fatal {
-            CLOSE_PATIENCE
+        let timeout = if attack.fatal {
+            CLOSE_TIMEOUT
         } else {
             Duration::from_millis(300)
         };
-        let end = connection.drain(patience);
+        let end = connection.drain(timeout);
         if attack.fatal && end == End::Open {
-            wrong.push(format!("{}: the connection goes on", attack.name));
+            wrong.push(format!("{}: the connection is still open", attack.name));
         }
         assert!(
-            server.lives(),
+            server.is_running(),
             "{} ended the server:\n{}",
             attack.name,
             server.printed()
@@ -350,10 +350,10 @@ fn wrong_frames() {
                 attack.name
             ));
         }
-        // Connections that may go on do so until the end.
+        // Connections that may stay open are held until the end of the test.
         left_open.push(connection);
     }
-    let seen = honest.finish();
+    let seen = background.finish();
     if seen.slowest > Duration::from_secs(20) {
         wrong.push(format!("another client waited: {seen:?}"));
     }
@@ -366,24 +366,24 @@ fn wrong_frames() {
 }
 
 #[test]
-fn what_is_no_http_at_all() {
+fn garbage_instead_of_http2() {
     let _permit = scheduler::shared();
-    // etcd lets some of these connections live.
-    if !only_for_reeve("what_is_no_http_at_all") {
+    // etcd keeps some of these connections open.
+    if !only_for_reeve("garbage_instead_of_http2") {
         return;
     }
     let mut server = Launch::under_test().start();
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
     let mut wrong = Vec::new();
     for (name, attack) in GARBAGE {
         let mut connection = Connection::bare(&server.endpoint());
         attack(&mut connection);
-        if connection.drain(CLOSE_PATIENCE) == End::Open {
-            wrong.push(format!("{name}: the connection goes on"));
+        if connection.drain(CLOSE_TIMEOUT) == End::Open {
+            wrong.push(format!("{name}: the connection is still open"));
         }
         assert!(
-            server.lives(),
+            server.is_running(),
             "{name} ended the server:\n{}",
             server.printed()
         );
@@ -392,7 +392,7 @@ fn what_is_no_http_at_all() {
             wrong.push(format!("{name}: memory has grown by {grown} bytes"));
         }
     }
-    honest.finish();
+    background.finish();
     assert!(
         wrong.is_empty(),
         "{}\n{}",

@@ -1,6 +1,6 @@
-//! Requests over everything: a range over, and a delete of, many keys. Memory stays bounded and others are served.
+//! A range and a delete over many keys. Memory must stay bounded, and other clients must still be served.
 //!
-//! `REEVE_LARGE_KEYS` sets the number of keys; with a million a server that is alone on its machine still answers in time.
+//! `REEVE_LARGE_KEYS` sets the number of keys. On an otherwise idle machine, the test passes with a million.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 
-use reeve_testing::background_client::Honest;
+use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::grpc::Client;
 use reeve_testing::process::peak_resident_bytes;
 use reeve_testing::programs::under_test_is_reeve;
@@ -22,7 +22,7 @@ const BATCH: u64 = 128;
 const WRITERS: u64 = 8;
 /// The longest that another client may wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
-/// Clients that read everything at once.
+/// The number of clients that read all keys concurrently.
 const READERS: u64 = 4;
 
 fn key(number: u64) -> Bytes {
@@ -67,7 +67,7 @@ fn everything() -> RangeRequest {
 }
 
 #[test]
-fn a_range_over_and_a_delete_of_many_keys() {
+fn range_and_delete_of_many_keys() {
     let _permit = scheduler::alone();
     let keys = rounds("REEVE_LARGE_KEYS", 100_000, 300_000);
     let mut server = Launch::under_test()
@@ -76,32 +76,32 @@ fn a_range_over_and_a_delete_of_many_keys() {
     run(load(server.endpoint(), keys));
     let loaded = peak_resident_bytes(server.pid());
 
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     run(read_everything(server.endpoint(), keys));
-    let reading = honest.finish();
+    let reading = background.finish();
     let peak = peak_resident_bytes(server.pid());
-    let answer = keys * (VALUE as u64 + 40);
+    let response = keys * (VALUE as u64 + 40);
     assert!(
-        !under_test_is_reeve() || peak <= loaded.max(answer) + 2 * READERS * answer,
-        "{READERS} ranges of {answer} bytes raised the memory from {loaded} to {peak}"
+        !under_test_is_reeve() || peak <= loaded.max(response) + 2 * READERS * response,
+        "{READERS} ranges of {response} bytes raised the memory from {loaded} to {peak}"
     );
 
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     run(delete_everything(server.endpoint(), keys));
-    let deleting = honest.finish();
+    let deleting = background.finish();
     let after = peak_resident_bytes(server.pid());
-    assert!(server.lives());
+    assert!(server.is_running());
     notice(&format!(
         "large: {keys} keys; memory loaded {loaded}, after {READERS} full ranges {peak}, after the delete {after}; another client waited at most {:?} during the ranges, {:?} during the delete",
         reading.slowest, deleting.slowest
     ));
     assert!(reading.slowest < LONGEST_WAIT && deleting.slowest < LONGEST_WAIT);
-    let is_told = |line: &String| {
+    let is_warning = |line: &String| {
         line.contains("apply request took too long")
             && line.contains(r#"delete_range:<key:\"large/"#)
     };
-    let told = |lines: &[String]| lines.iter().any(is_told);
-    assert!(server.stderr.wait(Duration::from_secs(10), told));
+    let has_warning = |lines: &[String]| lines.iter().any(is_warning);
+    assert!(server.stderr.wait(Duration::from_secs(10), has_warning));
     server.assert_log_is_clean();
 }
 
@@ -110,17 +110,17 @@ async fn read_everything(endpoint: String, keys: u64) {
     for _ in 0..READERS {
         let mut client = Client::connect(&endpoint).await;
         readers.spawn(async move {
-            let answer: RangeResponse = client
+            let response: RangeResponse = client
                 .call(kv_methods::RANGE, &everything())
                 .await
                 .expect("a range");
-            assert_eq!(answer.count as u64, keys);
+            assert_eq!(response.count as u64, keys);
             assert!(
                 (0..)
-                    .zip(&answer.kvs)
+                    .zip(&response.kvs)
                     .all(|(number, pair)| pair.key == key(number))
             );
-            assert_eq!(answer.kvs.len() as u64, keys);
+            assert_eq!(response.kvs.len() as u64, keys);
         });
     }
     readers.join_all().await;
@@ -133,15 +133,15 @@ async fn delete_everything(endpoint: String, keys: u64) {
         range_end: everything().range_end,
         prev_kv: false,
     };
-    let answer: DeleteRangeResponse = client
+    let response: DeleteRangeResponse = client
         .call(kv_methods::DELETE_RANGE, &request)
         .await
         .expect("a delete");
-    assert_eq!(answer.deleted as u64, keys);
+    assert_eq!(response.deleted as u64, keys);
     let RangeRequest { key, range_end, .. } = everything();
     assert_eq!(client.count(&key, &range_end).await.expect("a count"), 0);
     let before = RangeRequest {
-        revision: answer.header.expect("a header").revision - 1,
+        revision: response.header.expect("a header").revision - 1,
         count_only: true,
         ..everything()
     };

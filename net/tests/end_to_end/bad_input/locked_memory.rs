@@ -1,4 +1,4 @@
-//! Members of one user share what it may lock of memory: one that finds too little left says so and ends.
+//! All processes of a user share one locked memory limit. A server that exceeds it must exit with a clear error.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,15 +7,15 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, programs, scheduler};
 
-/// So many KiB a user may lock: enough for the rings of one server with two reactors.
+/// The limit, which is enough for the io_uring rings of one server with two reactors.
 const LIMIT_KIB: u32 = 560;
-/// Servers of that user. At the latest the last one finds nothing left.
+/// The number of servers to start. The last one, or an earlier one, exceeds the limit.
 const SERVERS: usize = 8;
 
 #[test]
-fn who_finds_no_memory_to_lock_says_so_and_ends() {
+fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
     let _permit = scheduler::shared();
-    let test = "who_finds_no_memory_to_lock_says_so_and_ends";
+    let test = "exceeding_the_memlock_limit_is_a_clear_startup_error";
     if !only_for_reeve(test) {
         return;
     }
@@ -38,7 +38,7 @@ fn who_finds_no_memory_to_lock_says_so_and_ends() {
     let mut serving = Vec::new();
     for number in 0..SERVERS {
         let data = place.path().join(number.to_string());
-        // A user of its own, so that nobody else has locked anything.
+        // Use a dedicated user, so that no other process counts against the limit.
         let launch = Launch::program(limited.clone())
             .data_dir(data)
             .user(64_321)

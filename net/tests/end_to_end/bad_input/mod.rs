@@ -1,16 +1,16 @@
-//! Bad input, and what it gets: a refusal that says why, etcd's error, or a closed connection; never a panic, never a
-//! change of what is stored, never much memory, and other clients go on.
+//! Bad input must cause a clear rejection, etcd's error or a closed connection. It must never cause a panic, change stored data,
+//! use much memory or block other clients.
 
-mod answers;
+mod bit_rot;
 mod connections;
-mod damage;
+mod corruption;
 mod disk_full;
 mod frames;
+mod invalid_requests;
 mod large;
 mod locked_memory;
-mod mute;
-mod refusals;
-mod rot;
+mod slow_readers;
 mod slow_watch;
+mod startup;
 
-pub use refusals::contents;
+pub use startup::contents;

@@ -1,5 +1,5 @@
-//! A client that stops reading its watch: the server must not keep what it cannot send, and when the client reads again it
-//! gets every event, in order.
+//! A client stops reading its watch. The server must not buffer what it cannot send, and must deliver every event in order when the
+//! client resumes.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use reeve_testing::background_client::Honest;
+use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::grpc::{Client, decode};
 use reeve_testing::process::resident_bytes;
 use reeve_testing::server::{Launch, Server};
@@ -22,7 +22,7 @@ const MEMORY: u64 = 64 << 20;
 const WATCHES: usize = 4;
 
 struct Watch {
-    answers: Streaming<Bytes>,
+    responses: Streaming<Bytes>,
     /// Keeps the stream open.
     _requests: Sender<Bytes>,
 }
@@ -39,13 +39,13 @@ impl Watch {
         let (requests, receiver) = channel(1);
         let create = Bytes::from(create.encode_to_vec());
         requests.send(create).await.expect("the stream is new");
-        let mut answers = client
+        let mut responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
             .expect("a watch opens");
-        answers.message().await.expect("a watch opens");
+        responses.message().await.expect("a watch opens");
         Watch {
-            answers,
+            responses,
             _requests: requests,
         }
     }
@@ -54,11 +54,17 @@ impl Watch {
     async fn read(&mut self) {
         let mut version = 0;
         while version < PUTS {
-            let answer = self.answers.message().await.expect("the watch goes on");
-            let answer: WatchResponse =
-                decode(watch_methods::WATCH, answer.expect("the watch goes on"));
-            assert!(!answer.canceled, "{}", answer.cancel_reason);
-            for event in answer.events {
+            let response = self
+                .responses
+                .message()
+                .await
+                .expect("the watch stays open");
+            let response: WatchResponse = decode(
+                watch_methods::WATCH,
+                response.expect("the watch stays open"),
+            );
+            assert!(!response.canceled, "{}", response.cancel_reason);
+            for event in response.events {
                 version += 1;
                 assert_eq!(event.kv.expect("a pair").version, version);
             }
@@ -66,7 +72,7 @@ impl Watch {
     }
 }
 
-/// Writes many large values over one key; the memory that the server uses then.
+/// Overwrites one key with many large values, and returns the server's memory use.
 async fn write(server: &Server) -> u64 {
     let mut writer = Client::connect(&server.endpoint()).await;
     for number in 0..PUTS {
@@ -78,18 +84,18 @@ async fn write(server: &Server) -> u64 {
 }
 
 #[test]
-fn a_watch_that_nobody_reads() {
+fn an_unread_watch_uses_bounded_memory_and_loses_no_event() {
     let _permit = scheduler::alone();
     let without = {
         let server = Launch::under_test().small_checkpoints().start();
         run(write(&server))
     };
     let mut server = Launch::under_test().small_checkpoints().start();
-    let honest = Honest::start(server.endpoint());
+    let background = BackgroundClient::start(server.endpoint());
     run(async {
         let mut watches = Vec::new();
         for _ in 0..WATCHES {
-            // Each on a connection of its own, whose window fills up.
+            // Each watch has its own connection, whose flow-control window fills up.
             let mut client = Client::connect(&server.endpoint()).await;
             watches.push(Watch::open(&mut client).await);
         }
@@ -102,7 +108,7 @@ fn a_watch_that_nobody_reads() {
             watch.read().await;
         }
     });
-    honest.finish();
-    assert!(server.lives());
+    background.finish();
+    assert!(server.is_running());
     server.assert_log_is_clean();
 }

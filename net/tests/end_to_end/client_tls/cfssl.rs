@@ -1,16 +1,16 @@
-//! Certificates as cfssl makes them, in the way of etcd's manual: see `cfssl/make`.
+//! Certificates generated with cfssl as etcd's documentation describes. See `cfssl/make`.
 
 use std::path::Path;
 
 use rustls::version::{TLS12, TLS13};
 
-use super::defaults::{chain, is_let_in};
+use super::defaults::{chain, is_accepted};
 use super::{flag, start};
 use reeve_testing::certificates::Files;
 use reeve_testing::programs::under_test;
 
 #[test]
-fn certificates_of_cfssl_are_taken() {
+fn cfssl_certificates_are_accepted() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/client_tls/cfssl");
     let [server, client] = ["server", "client"].map(|name| Files {
         certificate: folder.join(format!("{name}.pem")),
@@ -25,9 +25,9 @@ fn certificates_of_cfssl_are_taken() {
     let running = start(under_test(), &server, &arguments);
     let believed = chain(&authority).remove(0);
     for (version, is_spoken) in [(&TLS12, false), (&TLS13, true)] {
-        // A server's certificate is not one for clients.
+        // A server certificate is not valid for client authentication.
         let tried = [&client, &server]
-            .map(|files| is_let_in(&running.endpoint(), &believed, files, version));
+            .map(|files| is_accepted(&running.endpoint(), &believed, files, version));
         assert_eq!(
             tried,
             [is_spoken, false],

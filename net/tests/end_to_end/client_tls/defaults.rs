@@ -1,5 +1,5 @@
-//! Certificates as openssl makes them unless it is told more: of version 1 (`openssl x509 -req`), or fit to vouch for others
-//! (`openssl req -x509 -CA`). Whom etcd lets in with one, and whom it does not.
+//! Certificates that openssl generates by default: X.509 version 1 (`openssl x509 -req`), or with `CA:TRUE` (`openssl req -x509
+//! -CA`). Reeve must accept and reject the same ones as etcd.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,27 +15,27 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
 
-use super::{Scene, flag, openssl, put, servers, shows, start};
+use super::{Fixture, certificate_flags, flag, openssl, put, servers, start};
 use reeve_testing::certificates::{Authority, Files};
 use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 
-/// The number that is revoked.
+/// The revoked serial number.
 const REVOKED: u32 = 22;
 
 /// What `openssl req -x509 -CA` writes into a certificate.
-pub const VOUCHES: &str = "subjectKeyIdentifier=hash\nbasicConstraints=critical,CA:TRUE\n";
+pub const CA_EXTENSIONS: &str = "subjectKeyIdentifier=hash\nbasicConstraints=critical,CA:TRUE\n";
 
-/// A request to openssl.
-pub struct Made<'a> {
+/// The parameters of a certificate that openssl issues.
+pub struct CertificateRequest<'a> {
     pub by: &'a Files,
     pub days: i32,
     pub serial: u32,
     pub extensions: &'a str,
 }
 
-impl Made<'_> {
-    /// Has the certificate made, with a new key, for somebody of this name; its version is 1 unless there are extensions.
+impl CertificateRequest<'_> {
+    /// Issues a certificate with a new key and this common name. It has version 1 unless there are extensions.
     pub fn make(&self, folder: &Path, name: &str) -> Files {
         let at = |ending: &str| folder.join(format!("{name}.{ending}"));
         let files = Files {
@@ -67,21 +67,21 @@ impl Made<'_> {
 
 pub fn chain(path: &Path) -> Vec<CertificateDer<'static>> {
     let found = CertificateDer::pem_file_iter(path).expect("a file");
-    found.map(|it| it.expect("a certificate")).collect()
+    found.map(|item| item.expect("a certificate")).collect()
 }
 
-/// Whether somebody is answered at this place who shows this certificate, and signs with this key.
-pub fn is_let_in(
+/// Whether the endpoint accepts a client with this certificate and key.
+pub fn is_accepted(
     endpoint: &str,
     believed: &CertificateDer<'static>,
     shown: &Files,
     version: &'static SupportedProtocolVersion,
 ) -> bool {
-    ask(endpoint, believed, shown, version).starts_with(b"HTTP/1.1 200")
+    fetch(endpoint, believed, shown, version).starts_with(b"HTTP/1.1 200")
 }
 
-/// What he hears when he asks how the server is; nothing if he is not let in.
-pub fn ask(
+/// Requests `/health` with this certificate. The result is empty if the client is rejected.
+pub fn fetch(
     endpoint: &str,
     believed: &CertificateDer<'static>,
     shown: &Files,
@@ -101,18 +101,18 @@ pub fn ask(
     let name = ServerName::try_from("127.0.0.1").expect("a name");
     let mut session = ClientConnection::new(Arc::new(config), name).expect("a session");
     let mut socket = TcpStream::connect(endpoint).expect("the server listens");
-    let patience = Some(Duration::from_secs(20));
-    socket.set_read_timeout(patience).expect("a timeout");
+    let timeout = Some(Duration::from_secs(20));
+    socket.set_read_timeout(timeout).expect("a timeout");
     let mut stream = rustls::Stream::new(&mut session, &mut socket);
-    // Whoever is refused may hear of it at any time from here on.
+    // A rejection can surface at any point from here on.
     let asked = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let _ = stream.write_all(asked.as_bytes());
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    answer
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    response
 }
 
-/// The same certificate with another signature.
+/// A copy of the certificate with an invalid signature.
 fn forged(of: &Files, folder: &Path, name: &str) -> Files {
     let mut bytes = chain(&of.certificate).remove(0).to_vec();
     *bytes.last_mut().expect("a signature") ^= 1;
@@ -126,21 +126,21 @@ fn forged(of: &Files, folder: &Path, name: &str) -> Files {
     }
 }
 
-/// Who comes, with what, and whether he is let in.
-fn comers(scene: &Scene) -> Vec<(String, Files, bool)> {
-    let folder = scene.path();
-    let ours = scene.authority.itself(folder);
+/// The test clients: name, certificate, and whether it is accepted.
+fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
+    let folder = fixture.path();
+    let ours = fixture.authority.itself(folder);
     let elsewhere = folder.join("elsewhere");
     std::fs::create_dir(&elsewhere).expect("a folder");
-    // It has the same name.
+    // A different CA with the same name.
     let foreign = Authority::new("ours").itself(&elsewhere);
-    let other_use = format!("{VOUCHES}extendedKeyUsage=serverAuth\n");
-    let right_use = format!("{VOUCHES}extendedKeyUsage=serverAuth,clientAuth\n");
-    let unknown = format!("{VOUCHES}1.2.3.4=critical,DER:0500\n");
-    let mut comers = Vec::new();
-    for (kind, extensions) in [("version 1", ""), ("CA:TRUE", VOUCHES)] {
+    let other_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth\n");
+    let right_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth,clientAuth\n");
+    let unknown = format!("{CA_EXTENSIONS}1.2.3.4=critical,DER:0500\n");
+    let mut test_clients = Vec::new();
+    for (kind, extensions) in [("version 1", ""), ("CA:TRUE", CA_EXTENSIONS)] {
         let mut add = |what: &str, by, days, serial, extensions, is_good| {
-            let made = Made {
+            let made = CertificateRequest {
                 by,
                 days,
                 serial,
@@ -148,15 +148,15 @@ fn comers(scene: &Scene) -> Vec<(String, Files, bool)> {
             };
             let what = format!("{kind}, {what}");
             let files = made.make(folder, &what.replace([' ', ',', ':'], "-"));
-            comers.push((what, files.clone(), is_good));
+            test_clients.push((what, files.clone(), is_good));
             files
         };
         let good = add("good", &ours, 3, 30, extensions, true);
         add("expired", &ours, -1, 31, extensions, false);
         add("foreign", &foreign, 3, 32, extensions, false);
         add("revoked", &ours, 3, REVOKED, extensions, false);
-        // The server's certificate is believed as well, but not what it says of others.
-        add("by a server", &scene.server, 3, 33, extensions, false);
+        // The server's certificate is trusted too, but cannot sign others.
+        add("by a server", &fixture.server, 3, 33, extensions, false);
         if !extensions.is_empty() {
             add("of another use", &ours, 3, 34, &other_use, false);
             add("of this use", &ours, 3, 35, &right_use, true);
@@ -164,65 +164,68 @@ fn comers(scene: &Scene) -> Vec<(String, Files, bool)> {
         }
         let stolen = Files {
             certificate: good.certificate.clone(),
-            key: scene.server.key.clone(),
+            key: fixture.server.key.clone(),
         };
-        comers.push((format!("{kind}, stolen"), stolen, false));
+        test_clients.push((format!("{kind}, stolen"), stolen, false));
         let forged = forged(&good, folder, &format!("forged-{}", extensions.len()));
-        comers.push((format!("{kind}, forged"), forged, false));
+        test_clients.push((format!("{kind}, forged"), forged, false));
     }
-    comers
+    test_clients
 }
 
-/// The authority, and the certificate of a server that is none.
-fn believed_with_server(scene: &Scene) -> PathBuf {
-    let both = [&scene.believed, &scene.server.certificate].map(std::fs::read);
+/// Writes a trusted CA file with the CA and a server certificate that is not a CA.
+fn trusted_with_server(fixture: &Fixture) -> PathBuf {
+    let both = [&fixture.believed, &fixture.server.certificate].map(std::fs::read);
     let both = both.map(|text| text.expect("a file")).concat();
-    let path = scene.path().join("believed.pem");
+    let path = fixture.path().join("believed.pem");
     std::fs::write(&path, both).expect("it is written");
     path
 }
 
 #[test]
-fn certificates_of_openssls_defaults_are_judged_as_by_etcd() {
+fn default_openssl_certificates_are_validated_as_in_etcd() {
     let Some(oracle) = Oracle::find("certificates of openssl's defaults") else {
         return;
     };
     if openssl::run("version").is_none() {
         return notice("skipped the certificates of openssl: it is not there");
     }
-    let scene = Scene::new();
-    let comers = comers(&scene);
+    let fixture = Fixture::new();
+    let test_clients = test_clients(&fixture);
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &believed_with_server(&scene)),
-        flag("client-crl-file", &scene.revoke(&[u64::from(REVOKED)])),
+        flag("trusted-ca-file", &trusted_with_server(&fixture)),
+        flag("client-crl-file", &fixture.revoke(&[u64::from(REVOKED)])),
     ];
-    let believed = chain(&scene.believed).remove(0);
+    let believed = chain(&fixture.believed).remove(0);
     for (which, program) in servers(&oracle) {
-        let server = start(program, &scene.server, &arguments);
-        for (who, files, is_good) in &comers {
+        let server = start(program, &fixture.server, &arguments);
+        for (who, files, is_good) in &test_clients {
             for version in [&TLS12, &TLS13] {
                 assert_eq!(
-                    is_let_in(&server.endpoint(), &believed, files, version),
+                    is_accepted(&server.endpoint(), &believed, files, version),
                     *is_good,
                     "{which}: {who}, {version:?}\n{}",
                     server.stderr.so_far().concat()
                 );
             }
         }
-        for (who, files, _) in comers.iter().filter(|(who, ..)| who.ends_with("good")) {
-            let mut shown = vec![flag("cacert", &scene.believed)];
-            shown.extend(shows(files));
-            let answer = put(&oracle, &server, "https", &shown);
-            assert_eq!(answer.code, Some(0), "{which}: {who}, by etcdctl");
+        for (who, files, _) in test_clients
+            .iter()
+            .filter(|(who, ..)| who.ends_with("good"))
+        {
+            let mut shown = vec![flag("cacert", &fixture.believed)];
+            shown.extend(certificate_flags(files));
+            let response = put(&oracle, &server, "https", &shown);
+            assert_eq!(response.code, Some(0), "{which}: {who}, by etcdctl");
         }
     }
-    // A server may have one as well; it names no host, so that clients have to be told to take it.
-    let (_, own, _) = &comers[0];
+    // A server can use a version 1 certificate too. It has no host names, so clients must skip verification.
+    let (_, own, _) = &test_clients[0];
     let blindly = ["--insecure-skip-tls-verify".to_owned()];
     for (which, program) in servers(&oracle) {
         let server = start(program, own, &[]);
-        let answer = put(&oracle, &server, "https", &blindly);
-        assert_eq!(answer.code, Some(0), "{which}: a server with version 1");
+        let response = put(&oracle, &server, "https", &blindly);
+        assert_eq!(response.code, Some(0), "{which}: a server with version 1");
     }
 }

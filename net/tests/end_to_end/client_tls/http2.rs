@@ -1,17 +1,17 @@
-//! What is no gRPC may come over HTTP/2 where TLS is spoken: curl, browsers and Prometheus choose it by themselves.
+//! Plain HTTP requests over HTTP/2 with TLS, which curl, browsers and Prometheus negotiate by default.
 
 use std::path::Path;
 use std::process::Command;
 
 use regex::Regex;
 
-use super::{SERVER, Scene, flag, servers, shows, start};
+use super::{Fixture, SERVER, certificate_flags, flag, servers, start};
 use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::Server;
 
-/// How curl asks, and for what.
-const ASKED: [&[&str]; 13] = [
+/// The curl arguments of each request.
+const REQUESTS: [&[&str]; 13] = [
     &["/health"],
     &["-X", "POST", "/health"],
     &["/nothing"],
@@ -27,8 +27,8 @@ const ASKED: [&[&str]; 13] = [
     &["-d", "{}", "-H", "Content-Type: application/grpcx", "/"],
 ];
 
-/// What curl makes of it: body, version of HTTP, status, kind of content. `None` without curl.
-fn ask(server: &Server, shown: &[String], arguments: &[&str]) -> Option<String> {
+/// Runs curl and returns the body, HTTP version, status and content type. Returns `None` if curl is missing.
+fn fetch(server: &Server, shown: &[String], arguments: &[&str]) -> Option<String> {
     let (path, arguments) = arguments.split_last().expect("a path");
     let output = Command::new("curl")
         .args(["-sS", "--http2", "--path-as-is", "--max-time", "20"])
@@ -54,76 +54,79 @@ fn ask(server: &Server, shown: &[String], arguments: &[&str]) -> Option<String> 
     Some(format!("\n{}", lines.join("\n")))
 }
 
-/// The server's certificate, as curl is told to believe it.
-fn believing(scene: &Scene) -> Vec<String> {
-    vec!["--cacert".to_owned(), scene.believed.display().to_string()]
+/// The curl arguments that trust the server's certificate.
+fn trust_flags(fixture: &Fixture) -> Vec<String> {
+    vec![
+        "--cacert".to_owned(),
+        fixture.believed.display().to_string(),
+    ]
 }
 
 #[test]
-fn http_comes_over_http2_as_well() {
+fn http_endpoints_are_served_over_http2() {
     let Some(oracle) = Oracle::find("HTTP over HTTP/2") else {
         return;
     };
-    let scene = Scene::new();
-    let shown = believing(&scene);
+    let fixture = Fixture::new();
+    let shown = trust_flags(&fixture);
     let [(_, etcd), (_, own)] = servers(&oracle);
-    let [etcd, own] = [etcd, own].map(|program| start(program, &scene.server, &[]));
-    for arguments in ASKED {
-        let [expected, answer] = [&etcd, &own].map(|server| ask(server, &shown, arguments));
-        let Some(answer) = answer else {
+    let [etcd, own] = [etcd, own].map(|program| start(program, &fixture.server, &[]));
+    for arguments in REQUESTS {
+        let [expected, response] = [&etcd, &own].map(|server| fetch(server, &shown, arguments));
+        let Some(response) = response else {
             return notice("HTTP over HTTP/2 is not tried: there is no curl");
         };
-        assert_eq!(Some(&answer), expected.as_ref(), "{arguments:?}");
-        assert!(answer.contains("\n2 "), "{arguments:?}: {answer}");
+        assert_eq!(Some(&response), expected.as_ref(), "{arguments:?}");
+        assert!(response.contains("\n2 "), "{arguments:?}: {response}");
     }
-    large(&own, &shown, scene.path());
-    // A stream goes on until curl has enough.
+    large(&own, &shown, fixture.path());
+    // A stream continues until curl disconnects.
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
-    let watched = ask(&own, &shown, &["-N", "-m", "0.5", "-d", watch, "/v3/watch"]);
+    let watched = fetch(&own, &shown, &["-N", "-m", "0.5", "-d", watch, "/v3/watch"]);
     let watched = watched.unwrap_or_default();
     assert!(watched.contains(r#""created":true"#), "{watched}");
 }
 
-/// Bodies that are larger than any window.
+/// Sends bodies that are larger than any flow-control window.
 fn large(server: &Server, shown: &[String], folder: &Path) {
     let value = "QUJD".repeat(300_000);
     let file = folder.join("large.json");
     let put = format!(r#"{{"key":"bGFyZ2U=","value":"{value}"}}"#);
     std::fs::write(&file, put).expect("it is written");
     let body = format!("@{}", file.display());
-    let put = ask(server, shown, &["-d", &body, "/v3/kv/put"]).unwrap_or_default();
+    let put = fetch(server, shown, &["-d", &body, "/v3/kv/put"]).unwrap_or_default();
     assert!(put.contains("\n2 200 "), "{put}");
     let read = ["-d", r#"{"key":"bGFyZ2U="}"#, "/v3/kv/range"];
-    let read = ask(server, shown, &read).unwrap_or_default();
+    let read = fetch(server, shown, &read).unwrap_or_default();
     assert!(read.contains(&value), "{} bytes", read.len());
-    // curl takes it for a fault if its body is not wanted.
+    // curl reports an error if the server does not read its request body.
     std::fs::write(&file, "A".repeat(60_000)).expect("it is written");
-    let version = ask(server, shown, &["-d", &body, "/version"]).unwrap_or_default();
+    let version = fetch(server, shown, &["-d", &body, "/version"]).unwrap_or_default();
     assert!(version.contains("\n2 405 "), "{version}");
 }
 
-/// Behind the gateway a certificate names nobody, and who shows one that does is told so.
+/// The gateway does not authenticate by common name, and returns an error if the client certificate has one.
 #[test]
 fn a_name_in_a_certificate_is_refused_by_the_gateway() {
     let Some(oracle) = Oracle::find("names and the gateway") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let root = super::Subject {
         name: "root",
         ..SERVER
     };
-    let root = scene.client("root", root);
-    let mut shown = believing(&scene);
+    let root = fixture.client("root", root);
+    let mut shown = trust_flags(&fixture);
     for (option, path) in [("--cert", &root.certificate), ("--key", &root.key)] {
         shown.extend([option.to_owned(), path.display().to_string()]);
     }
-    let mut arguments = vec![flag("trusted-ca-file", &scene.believed)];
+    let mut arguments = vec![flag("trusted-ca-file", &fixture.believed)];
     arguments.push("--client-cert-auth".to_owned());
     for (which, program) in servers(&oracle) {
-        let server = start(program, &scene.server, &arguments);
+        let server = start(program, &fixture.server, &arguments);
         let range = ["-d", r#"{"key":"YQ=="}"#, "/v3/kv/range"];
-        let Some(before) = ask(&server, &shown, &range) else {
+        let Some(before) = fetch(&server, &shown, &range) else {
             return notice("names and the gateway are not tried: there is no curl");
         };
         assert!(before.contains("\n2 200 "), "{which}: {before}");
@@ -137,15 +140,15 @@ fn a_name_in_a_certificate_is_refused_by_the_gateway() {
             "auth enable",
         ] {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            words.push(flag("cacert", &scene.believed));
-            words.extend(shows(&root));
+            words.push(flag("cacert", &fixture.believed));
+            words.extend(certificate_flags(&root));
             let done = etcdctl.run(&words, "");
             assert_eq!(done.code, Some(0), "{which}: {command}");
         }
         for path in ["/v3/kv/range", "/version"] {
-            let answer = ask(&server, &shown, &["-d", "{}", path]).unwrap_or_default();
-            let is_refused = answer.contains("CommonName of client sending a request");
-            assert_eq!(is_refused, path.starts_with("/v3/"), "{which}: {answer}");
+            let response = fetch(&server, &shown, &["-d", "{}", path]).unwrap_or_default();
+            let is_refused = response.contains("CommonName of client sending a request");
+            assert_eq!(is_refused, path.starts_with("/v3/"), "{which}: {response}");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Clients that speak TLS: who is let in, with which files, and what happens when the files change. Each scene is played
-//! on etcd as well, if it is there, and has to end alike.
+//! TLS on the client port: which clients are accepted, which files are valid, and how changed files are reloaded. Each scenario
+//! also runs against etcd, if available, and must have the same result.
 
 mod authorities;
 mod cfssl;
 mod defaults;
 mod http2;
-mod lenience;
+mod leniency;
 mod names;
 mod openssl;
 mod peer_port;
@@ -18,22 +18,22 @@ use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
 
-use reeve_testing::etcdctl::{Answer, Etcdctl};
+use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{notice, ports};
 
 use reeve_testing::certificates::{Authority, Files, Subject};
 
-/// Changed files have to be noticed within this time.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for the server to notice changed files.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 const SERVER: Subject<'static> = Subject {
     name: "server",
     ..Subject::LOCAL
 };
 
-/// A client as a machine would have it: its certificate names no place.
+/// A typical client certificate, without host names or addresses.
 const CLIENT: Subject<'static> = Subject {
     name: "client",
     hosts: &[],
@@ -41,19 +41,19 @@ const CLIENT: Subject<'static> = Subject {
     ..Subject::LOCAL
 };
 
-/// An authority, the server's certificate, and a place for more.
-struct Scene {
+/// A CA, the server's certificate and a directory for more files.
+struct Fixture {
     folder: TempDir,
     authority: Authority,
     believed: PathBuf,
     server: Files,
 }
 
-impl Scene {
-    fn new() -> Scene {
+impl Fixture {
+    fn new() -> Fixture {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
         let authority = Authority::new("ours");
-        Scene {
+        Fixture {
             believed: authority.write(folder.path()),
             server: authority.certify(folder.path(), "server", SERVER),
             folder,
@@ -70,8 +70,8 @@ impl Scene {
     }
 }
 
-impl Scene {
-    /// The list of revoked certificates in the one form that etcd reads.
+impl Fixture {
+    /// Writes a CRL in DER, the only encoding that etcd reads.
     fn revoke(&self, serials: &[u64]) -> PathBuf {
         let list = self.authority.revoke(self.path(), serials);
         let der = CertificateRevocationListDer::from_pem_file(&list).expect("a list");
@@ -84,7 +84,7 @@ fn flag(name: &str, path: &Path) -> String {
     format!("--{name}={}", path.display())
 }
 
-/// A server whose client port speaks TLS with these arguments.
+/// Starts a server with TLS on its client port and these extra arguments.
 fn start(program: PathBuf, files: &Files, arguments: &[String]) -> Server {
     launch(program, files, arguments).start()
 }
@@ -104,8 +104,8 @@ fn launch(program: PathBuf, files: &Files, arguments: &[String]) -> Launch {
     launch
 }
 
-/// A put by etcdctl, over TLS unless `scheme` says otherwise.
-fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> Answer {
+/// Runs a put with etcdctl, using the URL scheme `scheme`.
+fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> CommandOutput {
     let etcdctl = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: format!("{scheme}://{}", server.endpoint()),
@@ -116,18 +116,18 @@ fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> 
     etcdctl.run(&all, "")
 }
 
-/// What etcdctl shows.
-fn shows(files: &Files) -> [String; 2] {
+/// The etcdctl flags that present this client certificate.
+fn certificate_flags(files: &Files) -> [String; 2] {
     [flag("cert", &files.certificate), flag("key", &files.key)]
 }
 
-/// The servers that a scene is played on.
+/// The servers that every scenario runs against.
 fn servers(oracle: &Oracle) -> [(&'static str, PathBuf); 2] {
     [("etcd", oracle.etcd()), ("under test", under_test())]
 }
 
-/// Plays a scene on etcd and on the server under test. `clients` are the arguments of each, and whether it is let in.
-fn assert_lets_in(
+/// Runs a scenario against etcd and the server under test. `clients` holds each client's arguments and whether it must be accepted.
+fn assert_accepts(
     oracle: &Oracle,
     files: &Files,
     arguments: &[String],
@@ -135,13 +135,13 @@ fn assert_lets_in(
 ) {
     for (which, program) in servers(oracle) {
         let server = start(program, files, arguments);
-        for (who, arguments, is_let_in) in clients {
-            let answer = put(oracle, &server, "https", arguments);
+        for (who, arguments, is_accepted) in clients {
+            let response = put(oracle, &server, "https", arguments);
             assert_eq!(
-                answer.code == Some(0),
-                *is_let_in,
+                response.code == Some(0),
+                *is_accepted,
                 "{which}: {who}: {}{}",
-                String::from_utf8_lossy(&answer.stderr),
+                String::from_utf8_lossy(&response.stderr),
                 server.stderr.so_far().concat()
             );
         }
@@ -149,37 +149,37 @@ fn assert_lets_in(
 }
 
 #[test]
-fn a_server_with_a_certificate_serves_those_who_believe_it() {
+fn clients_that_trust_the_server_certificate_are_served() {
     let Some(oracle) = Oracle::find("TLS for clients") else {
         return;
     };
-    let scene = Scene::new();
-    let believes = vec![flag("cacert", &scene.believed)];
+    let fixture = Fixture::new();
+    let trusts = vec![flag("cacert", &fixture.believed)];
     let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let doubts = vec![flag("cacert", &Authority::new("other").write(other.path()))];
     let clients = [
-        ("who believes its authority", believes.clone(), true),
-        ("who believes another", doubts, false),
+        ("trusts the server's CA", trusts.clone(), true),
+        ("trusts another CA", doubts, false),
         (
-            "who does not ask",
+            "skips verification",
             vec!["--insecure-skip-tls-verify".to_owned()],
             true,
         ),
     ];
-    assert_lets_in(&oracle, &scene.server, &[], &clients);
+    assert_accepts(&oracle, &fixture.server, &[], &clients);
     for (which, program) in servers(&oracle) {
-        let server = start(program, &scene.server, &[]);
-        let answer = put(&oracle, &server, "http", &believes);
-        assert_ne!(answer.code, Some(0), "{which}: without TLS");
+        let server = start(program, &fixture.server, &[]);
+        let response = put(&oracle, &server, "http", &trusts);
+        assert_ne!(response.code, Some(0), "{which}: without TLS");
     }
 }
 
 #[test]
-fn clients_have_to_show_a_good_certificate_if_it_is_asked_for() {
+fn client_cert_auth_requires_a_valid_certificate() {
     let Some(oracle) = Oracle::find("certificates of clients") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let foreign = Authority::new("other").certify(other.path(), "foreign", CLIENT);
     let expired = Subject {
@@ -202,15 +202,15 @@ fn clients_have_to_show_a_good_certificate_if_it_is_asked_for() {
         ..CLIENT
     };
     let with = |files: Option<Files>| {
-        let mut arguments = vec![flag("cacert", &scene.believed)];
-        arguments.extend(files.iter().flat_map(shows));
+        let mut arguments = vec![flag("cacert", &fixture.believed)];
+        arguments.extend(files.iter().flat_map(certificate_flags));
         arguments
     };
-    let made = |name: &str, subject| with(Some(scene.client(name, subject)));
+    let made = |name: &str, subject| with(Some(fixture.client(name, subject)));
     let clients = [
         ("without a certificate", with(None), false),
         ("with a good one", made("good", CLIENT), true),
-        ("of another authority", with(Some(foreign)), false),
+        ("from another CA", with(Some(foreign)), false),
         ("with one that has expired", made("expired", expired), false),
         ("with a revoked one", made("revoked", revoked), false),
         ("from where its certificate says", made("here", here), true),
@@ -218,26 +218,26 @@ fn clients_have_to_show_a_good_certificate_if_it_is_asked_for() {
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &scene.believed),
-        flag("client-crl-file", &scene.revoke(&[22])),
+        flag("trusted-ca-file", &fixture.believed),
+        flag("client-crl-file", &fixture.revoke(&[22])),
     ];
-    assert_lets_in(&oracle, &scene.server, &arguments, &clients);
+    assert_accepts(&oracle, &fixture.server, &arguments, &clients);
 }
 
 #[test]
-fn only_clients_with_an_allowed_host_name_are_let_in() {
+fn only_clients_with_an_allowed_host_name_are_accepted() {
     let Some(oracle) = Oracle::find("allowed host names of clients") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let hosts = |serial, hosts| Subject {
         serial,
         hosts,
         ..CLIENT
     };
     let client = |name, subject| {
-        let mut arguments = vec![flag("cacert", &scene.believed)];
-        arguments.extend(shows(&scene.client(name, subject)));
+        let mut arguments = vec![flag("cacert", &fixture.believed)];
+        arguments.extend(certificate_flags(&fixture.client(name, subject)));
         arguments
     };
     let clients = [
@@ -254,52 +254,56 @@ fn only_clients_with_an_allowed_host_name_are_let_in() {
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &scene.believed),
+        flag("trusted-ca-file", &fixture.believed),
         "--client-cert-allowed-hostname=a.example".to_owned(),
     ];
-    assert_lets_in(&oracle, &scene.server, &arguments, &clients);
+    assert_accepts(&oracle, &fixture.server, &arguments, &clients);
 }
 
 #[test]
-fn keys_are_taken_as_tools_write_them() {
+fn common_private_key_formats_are_accepted() {
     let Some(oracle) = Oracle::find("keys of other tools") else {
         return;
     };
-    let scene = Scene::new();
-    let Some(written) = openssl::write_all(scene.path()) else {
+    let fixture = Fixture::new();
+    let Some(written) = openssl::write_all(fixture.path()) else {
         notice("skipped the keys of openssl: it is not there");
         return;
     };
     for (form, files) in written {
-        let believes = vec![flag("cacert", &files.certificate)];
-        assert_lets_in(&oracle, &files, &[], &[(form, believes, true)]);
+        let trusts = vec![flag("cacert", &files.certificate)];
+        assert_accepts(&oracle, &files, &[], &[(form, trusts, true)]);
     }
 }
 
 #[test]
-fn changed_files_are_taken_up_without_a_restart() {
+fn changed_files_are_reloaded_without_a_restart() {
     let Some(oracle) = Oracle::find("changed certificates") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &scene.believed),
+        flag("trusted-ca-file", &fixture.believed),
     ];
-    let server = start(under_test(), &scene.server, &arguments);
-    let client = scene.client("client", CLIENT);
-    let mut first = vec![flag("cacert", &scene.believed)];
-    first.extend(shows(&client));
+    let server = start(under_test(), &fixture.server, &arguments);
+    let client = fixture.client("client", CLIENT);
+    let mut first = vec![flag("cacert", &fixture.believed)];
+    first.extend(certificate_flags(&client));
     assert_eq!(put(&oracle, &server, "https", &first).code, Some(0));
 
-    // Another authority, and certificates of its making under the same names.
+    // Replace the files with a new CA and its certificates.
     let next = Authority::new("next");
     let own = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let mut second = vec![flag("cacert", &next.write(own.path()))];
-    second.extend(shows(&next.certify(own.path(), "client", CLIENT)));
-    next.certify(scene.path(), "server", SERVER);
-    next.write(scene.path());
-    let end = Instant::now() + PATIENCE;
+    second.extend(certificate_flags(&next.certify(
+        own.path(),
+        "client",
+        CLIENT,
+    )));
+    next.certify(fixture.path(), "server", SERVER);
+    next.write(fixture.path());
+    let end = Instant::now() + RELOAD_TIMEOUT;
     while put(&oracle, &server, "https", &second).code != Some(0) {
         assert!(Instant::now() < end, "{}", server.stderr.so_far().concat());
     }
@@ -309,15 +313,15 @@ fn changed_files_are_taken_up_without_a_restart() {
         "the old ones"
     );
 
-    // A broken file changes nothing for those who come.
-    std::fs::write(&scene.server.key, "not a key").expect("it is written");
+    // An invalid file is ignored, and clients are still served.
+    std::fs::write(&fixture.server.key, "not a key").expect("it is written");
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(put(&oracle, &server, "https", &second).code, Some(0));
 }
 
 #[test]
-fn a_server_makes_a_certificate_for_itself() {
-    let Some(oracle) = Oracle::find("certificates of a server's own making") else {
+fn auto_tls_generates_a_certificate() {
+    let Some(oracle) = Oracle::find("auto TLS") else {
         return;
     };
     for (which, program) in servers(&oracle) {
@@ -334,36 +338,36 @@ fn a_server_makes_a_certificate_for_itself() {
             .join("fixtures")
             .join("client")
             .join("cert.pem");
-        let believes = [flag("cacert", &made)];
-        let answer = put(&oracle, &server, "https", &believes);
-        let told = String::from_utf8_lossy(&answer.stderr);
-        assert_eq!(answer.code, Some(0), "{which}: {told}");
+        let trusts = [flag("cacert", &made)];
+        let response = put(&oracle, &server, "https", &trusts);
+        let error = String::from_utf8_lossy(&response.stderr);
+        assert_eq!(response.code, Some(0), "{which}: {error}");
     }
 }
 
 #[test]
-fn files_that_cannot_be_used_are_refused_at_the_start() {
-    let scene = Scene::new();
+fn invalid_tls_files_are_refused_at_startup() {
+    let fixture = Fixture::new();
     let url = "--listen-client-urls=https://127.0.0.1:1";
-    let broken = scene.path().join("broken");
+    let broken = fixture.path().join("broken");
     std::fs::write(&broken, "not a key").expect("it is written");
     let cases: [(&[String], &str); 4] = [
         (&[], "KeyFile and CertFile are not presented"),
         (
-            &[flag("cert-file", &scene.server.certificate)],
+            &[flag("cert-file", &fixture.server.certificate)],
             "KeyFile and CertFile must both be present",
         ),
         (
             &[
-                flag("cert-file", &scene.server.certificate),
+                flag("cert-file", &fixture.server.certificate),
                 flag("key-file", &broken),
             ],
             "failed to find any PEM private key",
         ),
         (
             &[
-                flag("cert-file", &scene.server.certificate),
-                flag("key-file", &scene.path().join("nowhere")),
+                flag("cert-file", &fixture.server.certificate),
+                flag("key-file", &fixture.path().join("nowhere")),
             ],
             "nowhere",
         ),
@@ -386,24 +390,24 @@ fn one_port_serves_clients_with_and_without_tls() {
     let Some(oracle) = Oracle::find("one_port_serves_clients_with_and_without_tls") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     for (name, program) in servers(&oracle) {
         let port = ports::free();
         let urls = format!("--listen-client-urls=http://localhost:{port},https://localhost:{port}");
-        let server = launch(program, &scene.server, &[urls])
+        let server = launch(program, &fixture.server, &[urls])
             .client_port(port)
             .start();
         // A client that sends nothing must not hold up the others.
         let _silent = std::net::TcpStream::connect(server.endpoint()).expect("a connection");
         let timeout = "--command-timeout=30s".to_owned();
-        let secure = [timeout.clone(), flag("cacert", &scene.believed)];
+        let secure = [timeout.clone(), flag("cacert", &fixture.believed)];
         for (scheme, arguments) in [("http", &[timeout][..]), ("https", &secure)] {
-            let answer = put(&oracle, &server, scheme, arguments);
+            let response = put(&oracle, &server, scheme, arguments);
             assert_eq!(
-                answer.code,
+                response.code,
                 Some(0),
                 "{name}, {scheme}: {}",
-                answer.stderr.escape_ascii()
+                response.stderr.escape_ascii()
             );
         }
     }

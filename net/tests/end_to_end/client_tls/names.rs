@@ -1,9 +1,9 @@
-//! Clients that log in by their certificates alone, and ports on which revoked ones are refused.
+//! Authentication by client certificate, and CRLs on every port.
 
 use rustls::version::TLS13;
 
-use super::defaults::{chain, is_let_in};
-use super::{CLIENT, Scene, Subject, flag, openssl, put, servers, shows, start};
+use super::defaults::{chain, is_accepted};
+use super::{CLIENT, Fixture, Subject, certificate_flags, flag, openssl, put, servers, start};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{Oracle, under_test, under_test_is_reeve};
 use reeve_testing::{notice, ports};
@@ -24,17 +24,17 @@ const TRIED: [&str; 4] = ["get a", "get b", "put a other", "user list"];
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "a row for each name")]
-fn the_common_name_says_who_somebody_is() {
+fn the_common_name_identifies_the_user() {
     let Some(oracle) = Oracle::find("login by certificates") else {
         return;
     };
-    let scene = Scene::new();
-    let named = |name| scene.client(name, Subject { name, ..CLIENT });
+    let fixture = Fixture::new();
+    let named = |name| fixture.client(name, Subject { name, ..CLIENT });
     let [root, ann, eve] = ["root", "ann", "eve"].map(named);
-    // One that names an organisation, and nobody.
-    let nobody = scene.client("nobody", CLIENT);
-    let ours = scene.authority.itself(scene.path());
-    let (key, request) = (nobody.key.display(), scene.path().join("nobody.csr"));
+    // A certificate with an organization but no common name.
+    let anonymous = fixture.client("nobody", CLIENT);
+    let ours = fixture.authority.itself(fixture.path());
+    let (key, request) = (anonymous.key.display(), fixture.path().join("nobody.csr"));
     let asked = format!(
         "req -new -key {key} -subj /O=reeve -out {}",
         request.display()
@@ -47,50 +47,50 @@ fn the_common_name_says_who_somebody_is() {
         request.display(),
         ours.certificate.display(),
         ours.key.display(),
-        nobody.certificate.display()
+        anonymous.certificate.display()
     );
     openssl::run(&made).expect("a certificate");
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &scene.believed),
+        flag("trusted-ca-file", &fixture.believed),
     ];
-    let told = servers(&oracle).map(|(which, program)| {
-        let server = start(program, &scene.server, &arguments);
+    let results = servers(&oracle).map(|(which, program)| {
+        let server = start(program, &fixture.server, &arguments);
         let etcdctl = Etcdctl {
             program: oracle.etcdctl(),
             endpoint: format!("https://{}", server.endpoint()),
         };
         let run = |files, command: &str| {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            words.push(flag("cacert", &scene.believed));
-            words.extend(shows(files));
-            let answer = etcdctl.run(&words, "");
-            // The end of the line is the server's; before it stands the address.
-            let error = String::from_utf8_lossy(&answer.stderr).into_owned();
+            words.push(flag("cacert", &fixture.believed));
+            words.extend(certificate_flags(files));
+            let response = etcdctl.run(&words, "");
+            // The server's message is at the end of the line, after the address.
+            let error = String::from_utf8_lossy(&response.stderr).into_owned();
             let error = error
                 .rsplit("desc = ")
                 .next()
                 .unwrap_or_default()
                 .to_owned();
-            (answer.code, answer.stdout, error)
+            (response.code, response.stdout, error)
         };
         for command in USERS {
             let (code, _, error) = run(&root, command);
             assert_eq!(code, Some(0), "{which}: {command}: {error}");
         }
-        let comers = [
+        let test_clients = [
             ("root", &root),
             ("ann", &ann),
             ("eve", &eve),
-            ("nobody", &nobody),
+            ("nobody", &anonymous),
         ];
-        let tried = comers.iter().flat_map(|(who, files)| {
+        let tried = test_clients.iter().flat_map(|(who, files)| {
             let run = &run;
             TRIED.map(|command| (format!("{who}: {command}"), run(files, command)))
         });
         tried.collect::<Vec<_>>()
     });
-    let [etcd, own] = told;
+    let [etcd, own] = results;
     assert_eq!(own, etcd);
     let is_done = |what: &str| {
         let found = own.iter().find(|(tried, _)| tried == what);
@@ -106,38 +106,38 @@ fn the_common_name_says_who_somebody_is() {
     );
 }
 
-/// etcd once looked at the list of revoked certificates on the port of gRPC alone.
+/// etcd once checked the CRL only on the gRPC port.
 #[test]
 fn revoked_certificates_are_refused_on_every_port() {
     let Some(oracle) = Oracle::find("revoked certificates on every port") else {
         return;
     };
-    let scene = Scene::new();
-    let good = scene.client("good", CLIENT);
-    let revoked = scene.client(
+    let fixture = Fixture::new();
+    let good = fixture.client("good", CLIENT);
+    let revoked = fixture.client(
         "revoked",
         Subject {
             serial: 22,
             ..CLIENT
         },
     );
-    let believed = chain(&scene.believed).remove(0);
+    let believed = chain(&fixture.believed).remove(0);
     for (which, program) in servers(&oracle) {
         let places = [ports::free(), ports::free()].map(|port| format!("127.0.0.1:{port}"));
         let arguments = [
             "--client-cert-auth".to_owned(),
-            flag("trusted-ca-file", &scene.believed),
-            flag("client-crl-file", &scene.revoke(&[22])),
+            flag("trusted-ca-file", &fixture.believed),
+            flag("client-crl-file", &fixture.revoke(&[22])),
             format!("--listen-client-http-urls=https://{}", places[0]),
             format!("--listen-metrics-urls=https://{}", places[1]),
         ];
-        let server = start(program, &scene.server, &arguments);
+        let server = start(program, &fixture.server, &arguments);
         for place in &places {
-            let tried = [&good, &revoked].map(|files| is_let_in(place, &believed, files, &TLS13));
+            let tried = [&good, &revoked].map(|files| is_accepted(place, &believed, files, &TLS13));
             assert_eq!(tried, [true, false], "{which}: {place}");
         }
-        let mut shown = vec![flag("cacert", &scene.believed)];
-        shown.extend(shows(&revoked));
+        let mut shown = vec![flag("cacert", &fixture.believed)];
+        shown.extend(certificate_flags(&revoked));
         assert_ne!(
             put(&oracle, &server, "https", &shown).code,
             Some(0),
@@ -146,29 +146,29 @@ fn revoked_certificates_are_refused_on_every_port() {
     }
 }
 
-/// Each authority has a list of its own. etcd reads one, and that in DER.
+/// Each CA has its own CRL. etcd reads only one, in DER.
 #[test]
-fn a_file_may_hold_several_lists_of_revoked_certificates() {
+fn a_file_may_hold_several_crls() {
     if !under_test_is_reeve() {
         return;
     }
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let lists = [22, 23].map(|serial| {
-        let list = scene.authority.revoke(scene.path(), &[serial]);
+        let list = fixture.authority.revoke(fixture.path(), &[serial]);
         std::fs::read(list).expect("a list")
     });
-    let both = scene.path().join("both.pem");
+    let both = fixture.path().join("both.pem");
     std::fs::write(&both, lists.concat()).expect("it is written");
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &scene.believed),
+        flag("trusted-ca-file", &fixture.believed),
         flag("client-crl-file", &both),
     ];
-    let server = start(under_test(), &scene.server, &arguments);
-    let believed = chain(&scene.believed).remove(0);
+    let server = start(under_test(), &fixture.server, &arguments);
+    let believed = chain(&fixture.believed).remove(0);
     for (serial, is_good) in [(22, false), (23, false), (24, true)] {
-        let files = scene.client("client", Subject { serial, ..CLIENT });
-        let tried = is_let_in(&server.endpoint(), &believed, &files, &TLS13);
+        let files = fixture.client("client", Subject { serial, ..CLIENT });
+        let tried = is_accepted(&server.endpoint(), &believed, &files, &TLS13);
         assert_eq!(tried, is_good, "{serial}");
     }
 }

@@ -1,11 +1,11 @@
-//! Certificates with their keys as openssl writes them.
+//! Generates keys and certificates with openssl.
 
 use std::path::Path;
 use std::process::Command;
 
 use reeve_testing::certificates::Files;
 
-/// The commands that write a key each, after the name of its form. `OUT` stands for the file.
+/// Each key format and the command that generates it. `OUT` is the output file.
 const KEYS: [(&str, &str); 6] = [
     (
         "RSA, PKCS#8",
@@ -27,7 +27,7 @@ const KEYS: [(&str, &str); 6] = [
     ("Ed25519", "genpkey -algorithm ED25519 -out OUT"),
 ];
 
-/// A certificate that vouches for itself with a key of each form; `None` without openssl.
+/// Writes a self-signed certificate for each key format. Returns `None` if openssl is missing.
 pub fn write_all(folder: &Path) -> Option<Vec<(&'static str, Files)>> {
     run("version")?;
     let write = |(number, (form, command)): (usize, &(&'static str, &str))| {
@@ -47,7 +47,7 @@ pub fn write_all(folder: &Path) -> Option<Vec<(&'static str, Files)>> {
     Some(KEYS.iter().enumerate().map(write).collect())
 }
 
-/// Runs openssl with these words; `None` if it is not there, or fails.
+/// Runs openssl with these arguments. Returns `None` if it is missing or fails.
 pub fn run(arguments: &str) -> Option<()> {
     let output = Command::new("openssl")
         .args(arguments.split(' '))

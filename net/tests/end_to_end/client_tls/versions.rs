@@ -1,4 +1,4 @@
-//! Which version of TLS the server speaks.
+//! TLS version negotiation.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -12,11 +12,11 @@ use rustls::{
 };
 
 use super::defaults::chain;
-use super::{Scene, servers, start};
+use super::{Fixture, servers, start};
 use reeve_testing::programs::Oracle;
 
-/// What a client who knows these versions and the server agree on, if they do.
-fn agreed(
+/// The version negotiated with a client that supports these versions, or `None` if the handshake fails.
+fn negotiated(
     endpoint: &str,
     believed: &Path,
     known: &[&'static SupportedProtocolVersion],
@@ -36,11 +36,11 @@ fn agreed(
 }
 
 #[test]
-fn versions_are_taken_within_their_bounds() {
+fn tls_versions_follow_the_min_and_max_flags() {
     let Some(oracle) = Oracle::find("versions of TLS") else {
         return;
     };
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let (old, new) = (ProtocolVersion::TLSv1_2, ProtocolVersion::TLSv1_3);
     for (which, program) in servers(&oracle) {
         for (setting, expected) in [
@@ -48,9 +48,10 @@ fn versions_are_taken_within_their_bounds() {
             ("--tls-max-version=TLS1.2", [Some(old), Some(old), None]),
             ("--tls-min-version=TLS1.3", [Some(new), None, Some(new)]),
         ] {
-            let server = start(program.clone(), &scene.server, &[setting.to_owned()]);
+            let server = start(program.clone(), &fixture.server, &[setting.to_owned()]);
             let clients = [&[&TLS12, &TLS13][..], &[&TLS12], &[&TLS13]];
-            let found = clients.map(|known| agreed(&server.endpoint(), &scene.believed, known));
+            let found =
+                clients.map(|known| negotiated(&server.endpoint(), &fixture.believed, known));
             assert_eq!(found, expected, "{which} with {setting}");
         }
     }

@@ -1,8 +1,9 @@
-//! Kills the server with SIGKILL under 32 writers, starts it again, by one and the other way to the disk in turn (`--io`), and looks for every
-//! acknowledged write: none may be missing, hold another value or stand at another revision. Nothing that was never written may
-//! appear, and a transaction whose answer was lost must be there whole or not at all.
+//! Kills the server with SIGKILL under 32 writers and restarts it, alternating between the `--io` backends.
 //!
-//! `REEVE_CRASH_ROUNDS` sets the rounds, `REEVE_SEED` repeats the choice of writes (not their timing).
+//! Every acknowledged write must be present with its value and revision. Nothing may appear that was never written, and a
+//! transaction without a response must be applied completely or not at all.
+//!
+//! `REEVE_CRASH_ROUNDS` sets the number of rounds. `REEVE_SEED` reproduces the writes, but not their timing.
 
 mod verify;
 mod writer;
@@ -31,7 +32,7 @@ fn kill_9_loses_nothing() {
     survive(Launch::under_test(), rounds("REEVE_CRASH_ROUNDS", 10, 50));
 }
 
-/// With bounds so small that the server is in the middle of a checkpoint most of the time.
+/// The checkpoint threshold is so low that a checkpoint is running most of the time.
 #[test]
 fn kill_9_in_the_middle_of_checkpoints_loses_nothing() {
     let _permit = scheduler::shared();
@@ -47,7 +48,7 @@ fn survive(launch: Launch, rounds: u64) {
     let mut store = Store::default();
     for round in 0..rounds {
         let written = run(write_until_killed(&mut server, round, &mut random));
-        // Each life by the other way to the disk: what one has written the other must find.
+        // Alternate the I/O backend, so that each must recover what the other wrote.
         let way = ["epoll", "uring"][round as usize % 2];
         server = server.launch().io(way).start();
         run(store.check(&server.endpoint(), round, written, &mut random));
@@ -63,7 +64,7 @@ fn survive(launch: Launch, rounds: u64) {
     ));
 }
 
-/// Lets the writers run for a while and kills the server in the middle of it.
+/// Starts the writers and kills the server while they are running.
 async fn write_until_killed(server: &mut Server, round: u64, random: &mut Random) -> Vec<Written> {
     let mut writers = JoinSet::new();
     let answered = Arc::new(AtomicU64::new(0));
@@ -73,10 +74,10 @@ async fn write_until_killed(server: &mut Server, round: u64, random: &mut Random
         writers.spawn(writer.run());
     }
     while answered.load(Ordering::Relaxed) < WRITERS {
-        assert!(server.lives(), "{}", server.printed());
+        assert!(server.is_running(), "{}", server.printed());
         sleep(Duration::from_millis(1)).await;
     }
-    // Where the kill falls is left to chance.
+    // Kill the server at a random moment.
     sleep(Duration::from_millis(random.below(300))).await;
     server.kill();
     writers.join_all().await

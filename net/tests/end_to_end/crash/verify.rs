@@ -1,4 +1,4 @@
-//! Compares what the writers know with what the server holds.
+//! Compares the writers' records with the server's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use reeve_testing::random::Random;
 /// How many writes of each writer are looked up at their revisions after each round.
 const OLD_VALUES: u64 = 5;
 
-/// A pair and the revision at which it was written.
+/// A revision and the value written at it.
 type Version = (i64, Bytes);
 
-/// Everything that must be there, by round and key, as the server has confirmed it.
+/// The expected contents of the store, by round and key.
 #[derive(Default)]
 pub struct Store {
     rounds: Vec<BTreeMap<String, Version>>,
@@ -57,7 +57,7 @@ impl Store {
         self.rounds.push(found);
     }
 
-    /// Each request has a revision of its own, above all that were acknowledged before the server was started.
+    /// Checks that every request has a unique revision, higher than all those acknowledged before the restart.
     fn check_revisions(&mut self, written: &[Written]) {
         let acknowledged = || written.iter().flat_map(|writer| &writer.acknowledged);
         let mut seen = BTreeSet::new();
@@ -73,7 +73,7 @@ impl Store {
         self.revision = seen.last().copied().copied().unwrap_or(self.revision);
     }
 
-    /// Checks that every round is still as it was found.
+    /// Checks that the keys of earlier rounds are unchanged.
     pub async fn check_all(&self, endpoint: &str) {
         let mut client = Client::connect(endpoint).await;
         for (round, expected) in (0..).zip(&self.rounds) {
@@ -83,7 +83,7 @@ impl Store {
     }
 }
 
-/// All pairs of a round, and the revision of the store.
+/// Reads all keys of a round, and the store's revision.
 async fn read(client: &mut Client, round: u64) -> (BTreeMap<String, Version>, i64) {
     let key = prefix(round);
     let request = RangeRequest {
@@ -91,15 +91,15 @@ async fn read(client: &mut Client, round: u64) -> (BTreeMap<String, Version>, i6
         range_end: Bytes::from(key.replace('/', "0")),
         ..RangeRequest::default()
     };
-    let answer: RangeResponse = client
+    let response: RangeResponse = client
         .call(kv_methods::RANGE, &request)
         .await
         .expect("a range");
-    let pairs = answer.kvs.into_iter().map(|pair| {
+    let pairs = response.kvs.into_iter().map(|pair| {
         let key = String::from_utf8(pair.key.to_vec()).expect("keys are text");
         (key, (pair.mod_revision, pair.value))
     });
-    (pairs.collect(), answer.header.expect("a header").revision)
+    (pairs.collect(), response.header.expect("a header").revision)
 }
 
 fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut BTreeSet<String>) {
@@ -151,7 +151,7 @@ fn assert_found(expected: Option<(i64, &Pair)>, found: Option<&Version>) {
     );
 }
 
-/// Values that were written over are still there at their own revisions.
+/// Checks that overwritten values can still be read at their revisions.
 async fn check_old_values(client: &mut Client, writer: &Written, random: &mut Random) {
     if writer.acknowledged.is_empty() {
         return;
@@ -164,11 +164,11 @@ async fn check_old_values(client: &mut Client, writer: &Written, random: &mut Ra
             revision: *revision,
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = client
+        let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
             .expect("a range in the past");
-        let found = answer.kvs.first();
+        let found = response.kvs.first();
         let found = found.map(|found| (found.mod_revision, found.value.clone()));
         assert_found(Some((*revision, pair)), found.as_ref());
     }

@@ -1,4 +1,4 @@
-//! One writer: a connection, keys of its own, and a record of what was acknowledged.
+//! A writer with its own connection and keys, which records what was acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,29 +10,29 @@ use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse, kv
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 
-/// A pair as it was sent.
+/// A key and value that were sent.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub key: String,
     pub value: Bytes,
 }
 
-/// What a writer knows when the server is gone.
+/// A writer's record after the server was killed.
 pub struct Written {
-    /// Requests that were answered, in order, each with its revision.
+    /// The acknowledged requests in order, each with its revision.
     pub acknowledged: Vec<(i64, Vec<Pair>)>,
-    /// The request that was not answered: it may have been carried out, whole.
+    /// The request without a response. It may have been applied, but only as a whole.
     pub unanswered: Vec<Pair>,
 }
 
-/// Sends one request after the other until one fails.
+/// Sends requests sequentially until one fails.
 pub struct Writer {
     client: Client,
     random: Random,
     prefix: String,
     keys: u64,
     written: Written,
-    /// Counts what the writers of a round have been answered.
+    /// Counts the responses to all writers in a round.
     answered: Arc<AtomicU64>,
 }
 
@@ -71,7 +71,7 @@ impl Writer {
         }
     }
 
-    /// A new key, an old one again, or several new ones in one transaction.
+    /// Chooses the next write: a new key, an existing key, or several new keys in one transaction.
     fn choose(&mut self) -> Vec<Pair> {
         match self.random.below(10) {
             0..6 => vec![self.fresh()],
@@ -92,7 +92,7 @@ impl Writer {
     }
 
     fn pair(&mut self, key: u64) -> Pair {
-        // Now and then a group of writes is long enough to fill several blocks.
+        // Occasionally make a WAL group span several blocks.
         let most = if self.random.chance(2) { 40_000 } else { 300 };
         let length = self.random.below(most) as usize;
         Pair {
@@ -102,7 +102,7 @@ impl Writer {
     }
 }
 
-/// What all keys of a round start with.
+/// The key prefix of a round.
 pub fn prefix(round: u64) -> String {
     format!("round {round:05}/")
 }
@@ -122,6 +122,6 @@ async fn send(client: &mut Client, pairs: &[Pair]) -> Option<i64> {
         success: pairs.iter().map(put).collect(),
         ..TxnRequest::default()
     };
-    let answer: TxnResponse = client.call(kv_methods::TXN, &request).await.ok()?;
-    Some(answer.header?.revision)
+    let response: TxnResponse = client.call(kv_methods::TXN, &request).await.ok()?;
+    Some(response.header?.revision)
 }

@@ -1,4 +1,4 @@
-//! Metrics: those that dashboards and alerts for etcd use are there, and what both servers have looks alike.
+//! Checks that the metrics used by etcd's dashboards and alerts exist, and that shared metrics have the same shape as etcd's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -13,7 +13,7 @@ use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-/// What etcd's own alerts and dashboard read.
+/// The metrics that etcd's own alerts and dashboard use.
 const WATCHED: &[&str] = &[
     "etcd_server_has_leader",
     "etcd_server_proposals_committed_total",
@@ -46,7 +46,7 @@ struct Shape {
     bounds: BTreeSet<String>,
 }
 
-/// The shapes of all metrics in a text that Prometheus reads.
+/// Parses the shapes of all metrics from the Prometheus text format.
 fn shapes(text: &str) -> BTreeMap<String, Shape> {
     let mut shapes: BTreeMap<String, Shape> = BTreeMap::new();
     for line in text.lines() {
@@ -66,7 +66,7 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
             .iter()
             .filter_map(|ending| name.strip_suffix(ending))
             .find(|family| {
-                let kind = shapes.get(*family).map(|it| it.kind.as_str());
+                let kind = shapes.get(*family).map(|shape| shape.kind.as_str());
                 matches!(kind, Some("histogram" | "summary"))
             });
         let shape = shapes.get_mut(family.unwrap_or(name));
@@ -87,25 +87,26 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
 }
 
 fn scrape(endpoint: &str) -> String {
-    let answer = Http::connect(endpoint).ask("GET", "/metrics", &[], "");
-    assert_eq!(answer.status, 200);
-    let kind = answer.header("content-type").expect("a type");
+    let response = Http::connect(endpoint).request("GET", "/metrics", &[], "");
+    assert_eq!(response.status, 200);
+    let kind = response.header("content-type").expect("a type");
     assert!(kind.starts_with("text/plain; version=0.0.4"), "{kind}");
-    answer.body
+    response.body
 }
 
 #[test]
-fn what_dashboards_read_is_there() {
+fn metrics_used_by_etcd_dashboards_exist() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().argument("--metrics=extensive").start();
-    let put = Http::connect(&server.endpoint()).ask("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
+    let put =
+        Http::connect(&server.endpoint()).request("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
     assert_eq!(put.status, 200);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let cut_short = tokio_stream::once(Bytes::from_static(b"\x0a\x05abc"));
-        let answers = client.stream_raw(watch_methods::WATCH, cut_short).await;
-        let refused = match answers {
-            Ok(mut answers) => answers.message().await.is_err(),
+        let responses = client.stream_raw(watch_methods::WATCH, cut_short).await;
+        let refused = match responses {
+            Ok(mut responses) => responses.message().await.is_err(),
             Err(_) => true,
         };
         assert!(refused);
@@ -114,7 +115,7 @@ fn what_dashboards_read_is_there() {
     let known = shapes(&text);
     let missing: Vec<_> = WATCHED
         .iter()
-        .filter(|it| !known.contains_key(**it))
+        .filter(|name| !known.contains_key(**name))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");
     let value = |series: &str| {
@@ -151,7 +152,7 @@ fn metrics_look_like_etcds() {
             continue;
         };
         assert_eq!(shape.kind, expected.kind, "{name}");
-        // A member that is alone has nothing to say of its peers.
+        // A single member has no peer metrics.
         if texts[1].lines().any(|line| line.starts_with(name)) {
             assert_eq!(shape, expected, "{name}");
         }
@@ -160,7 +161,7 @@ fn metrics_look_like_etcds() {
     assert!(shared >= 40, "only {shared} metrics have etcd's names");
 }
 
-/// What went through the log in `COUNTED`: etcd also asks there for what it only reads.
+/// The kinds of requests in `COUNTED` that both servers send through the Raft log. etcd also sends some reads through it.
 const APPLIED: [&str; 6] = [
     "AuthRoleAdd",
     "Compaction",
@@ -170,7 +171,7 @@ const APPLIED: [&str; 6] = [
     "Txn",
 ];
 
-/// The values of these series, and the kinds of requests that were timed.
+/// The values of these series, and the kinds of requests that have latency samples.
 fn counted(text: &str, names: &[&str]) -> Vec<String> {
     let is_wanted = |line: &&str| {
         let name = line.split([' ', '{']).next().unwrap_or_default();
@@ -179,10 +180,10 @@ fn counted(text: &str, names: &[&str]) -> Vec<String> {
     let kinds = text.lines().filter_map(|line| {
         let labels = line.strip_prefix("etcd_server_request_duration_seconds_count{")?;
         let (labels, count) = labels.rsplit_once(' ')?;
-        // etcd also times what it does for itself, such as to end leases.
+        // etcd also times its internal requests, such as revoking expired leases.
         let is_its_own = ["\"Cluster", "\"LeaseRevoke"]
             .iter()
-            .any(|it| labels.contains(it));
+            .any(|label| labels.contains(label));
         (!is_its_own).then(|| format!("{labels} {count}"))
     });
     let is_applied = |line: &&str| {
@@ -198,7 +199,7 @@ fn counted(text: &str, names: &[&str]) -> Vec<String> {
     found
 }
 
-/// Requests of all kinds, many of them within transactions, as those of Kubernetes.
+/// Requests of every kind. Many are inside transactions, as with Kubernetes.
 const COUNTED: [(&str, &str); 19] = [
     ("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#),
     ("kv/put", r#"{"key":"YQ==","value":"Yg==","prev_kv":true}"#),
@@ -237,7 +238,7 @@ const COUNTED: [(&str, &str); 19] = [
 ];
 const CREATE: &str = r#"{"compare":[{"target":"MOD","result":"EQUAL","key":"bmV3","mod_revision":"0"}],"success":[{"request_put":{"key":"bmV3"}}],"failure":[{"request_range":{"key":"bmV3"}}]}"#;
 
-/// A watch of the first key, which has begun.
+/// Opens a watch on the first key and waits until it is created.
 fn watch(endpoint: &str) -> Http {
     let mut http = Http::connect(endpoint);
     let create = r#"{"create_request":{"key":"YQ=="}}"#;
@@ -278,12 +279,14 @@ fn requests_are_counted_as_by_etcd() {
         let _watching = watch(&server.endpoint());
         let mut http = Http::connect(&server.endpoint());
         for (path, body) in COUNTED {
-            let answer = http.ask("POST", &format!("/v3/{path}"), &[], body);
-            assert_eq!(answer.status, 200, "{path} {body}: {}", answer.body);
+            let response = http.request("POST", &format!("/v3/{path}"), &[], body);
+            assert_eq!(response.status, 200, "{path} {body}: {}", response.body);
         }
-        let status = http.ask("POST", "/v3/maintenance/status", &[], "{}").body;
+        let status = http
+            .request("POST", "/v3/maintenance/status", &[], "{}")
+            .body;
         assert!(status.contains(r#""dbSizeQuota":"-1""#), "{status}");
-        // The lease runs out.
+        // Wait for the lease to expire.
         let end = Instant::now() + Duration::from_secs(30);
         loop {
             let text = scrape(&server.endpoint());
@@ -298,14 +301,16 @@ fn requests_are_counted_as_by_etcd() {
 }
 
 #[test]
-fn scrapes_are_packed_for_those_who_ask_and_hold_nobody_up() {
+fn scrapes_are_compressed_on_request_and_do_not_block_others() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     let mut http = Http::connect(&server.endpoint());
     http.send(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\r\n");
     let head = http.head();
     assert_eq!(head.header("content-encoding"), Some("gzip"));
-    let length = head.header("content-length").and_then(|it| it.parse().ok());
+    let length = head
+        .header("content-length")
+        .and_then(|text| text.parse().ok());
     let packed = http.take(length.expect("a length"));
     let mut text = String::new();
     let mut unpacking = flate2::read::GzDecoder::new(&packed[..]);
@@ -317,16 +322,16 @@ fn scrapes_are_packed_for_those_who_ask_and_hold_nobody_up() {
         packed.len(),
         text.len()
     );
-    // Those who ask a lot, and do not read, get all of it later; others are answered meanwhile.
+    // Clients that scrape repeatedly without reading get their responses later, and do not block others.
     let greedy = (0..10).map(|_| {
         let mut http = Http::connect(&server.endpoint());
         http.send(&b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(3));
         http
     });
     let greedy: Vec<Http> = greedy.collect();
-    let put = http.ask("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
+    let put = http.request("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
     assert_eq!(put.status, 200);
     for mut http in greedy {
-        assert_eq!([(); 3].map(|()| http.answer("GET").status), [200; 3]);
+        assert_eq!([(); 3].map(|()| http.response("GET").status), [200; 3]);
     }
 }

@@ -1,17 +1,17 @@
-//! The JSON gateway and the operational paths, beside etcd's: statuses and bodies byte by byte.
+//! Compares the JSON gateway and the operational endpoints with etcd's. Statuses and bodies must match byte for byte.
 
-mod endless;
+mod limits;
 mod metrics;
 mod requests;
 mod streams;
 
-use reeve_testing::http1::{Answer, Http};
+use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{notice, scheduler};
 use requests::{Request, SESSIONS, STREAMS};
 
-/// Blots out what differs between two servers, and the spaces that Go puts in or not from one build to the next.
+/// Masks values that differ between servers, and the whitespace that Go's protobuf library randomizes per build.
 struct Mask {
     ids: Vec<(String, &'static str)>,
 }
@@ -19,7 +19,7 @@ struct Mask {
 impl Mask {
     fn of(server: &Server) -> Mask {
         let mut http = Http::connect(&server.endpoint());
-        let answer = http.ask("POST", "/v3/maintenance/status", &[], "{}");
+        let answer = http.request("POST", "/v3/maintenance/status", &[], "{}");
         let status: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
         let id = |value: &serde_json::Value| value.as_str().expect("an id").to_owned();
         let header = &status["header"];
@@ -39,7 +39,7 @@ impl Mask {
             .replace("proto:\u{a0}", "proto: ");
         text = text.replace(", {", ",{");
         if text.starts_with('[') {
-            // etcd makes its checks in any order.
+            // etcd runs its health checks in arbitrary order.
             let mut lines: Vec<&str> = text.lines().collect();
             lines.sort_unstable();
             text = lines.join("\n");
@@ -47,7 +47,7 @@ impl Mask {
         for (id, name) in &self.ids {
             text = text.replace(id, name);
         }
-        // Positions in the log count entries that no client asked for; sizes are those of the files.
+        // Raft indexes include internal entries, and sizes depend on the file format.
         for name in [
             "raft_term",
             "raftIndex",
@@ -56,17 +56,17 @@ impl Mask {
             "dbSize",
             "dbSizeInUse",
             "hash",
-            // etcd settles it some moments after its start.
+            // etcd sets this shortly after startup.
             "storageVersion",
         ] {
-            text = blot(&text, &format!("\"{name}\":"));
+            text = mask_value(&text, &format!("\"{name}\":"));
         }
         text
     }
 }
 
-/// Replaces the value behind a name.
-fn blot(text: &str, name: &str) -> String {
+/// Masks the value of the field `name`.
+fn mask_value(text: &str, name: &str) -> String {
     let mut parts = text.split(name);
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -76,7 +76,7 @@ fn blot(text: &str, name: &str) -> String {
     out
 }
 
-/// One of two servers, and the token of whoever has logged in there.
+/// One of the two servers, and the token of its logged-in user.
 struct Side {
     http: Http,
     mask: Mask,
@@ -94,7 +94,7 @@ impl Side {
         }
     }
 
-    fn answer(&mut self, request: &Request) -> (u16, String, Option<String>) {
+    fn response(&mut self, request: &Request) -> (u16, String, Option<String>) {
         let Request(method, path, body) = request;
         let mut headers = vec!["Content-Type: application/json".to_owned()];
         headers.extend(
@@ -103,13 +103,13 @@ impl Side {
                 .map(|token| format!("Authorization: {token}")),
         );
         let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
-        let answer = self.http.ask(method, path, &headers, body);
+        let answer = self.http.request(method, path, &headers, body);
         if answer.header("connection") == Some("close") {
             self.http = Http::connect(&self.endpoint);
         }
         if path.ends_with("authenticate") && answer.status == 200 {
-            let said: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
-            self.token = said["token"].as_str().map(str::to_owned);
+            let parsed: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
+            self.token = parsed["token"].as_str().map(str::to_owned);
             return (200, String::new(), None);
         }
         let kind = answer.header("content-type").map(str::to_owned);
@@ -118,9 +118,9 @@ impl Side {
 }
 
 #[test]
-fn answers_are_etcds() {
+fn responses_match_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("gateway::answers_are_etcds") else {
+    let Some(oracle) = Oracle::find("gateway::responses_match_etcd") else {
         return;
     };
     for (name, requests) in SESSIONS {
@@ -129,7 +129,7 @@ fn answers_are_etcds() {
         let [mut etcd, mut own] = servers.each_ref().map(Side::of);
         let mut differences = Vec::new();
         for request in *requests {
-            let (expected, actual) = (etcd.answer(request), own.answer(request));
+            let (expected, actual) = (etcd.response(request), own.response(request));
             if actual.0 == 501 && expected.0 != 501 {
                 notice(&format!("{name}: {request:?} is not served yet"));
                 break;
@@ -154,7 +154,7 @@ fn every_path_is_compared() {
     let sessions = SESSIONS.iter().flat_map(|(_, requests)| *requests);
     let asked: Vec<&str> = sessions.chain(STREAMS).map(|request| request.1).collect();
     for (path, _) in reeve_net::GATEWAY_ROUTES {
-        // The test of snapshots looks at it: no two servers make the same file.
+        // The snapshot tests cover this path, because no two servers produce the same file.
         if *path != "maintenance/snapshot" {
             assert!(asked.contains(&&*format!("/v3/{path}")), "{path}");
         }
@@ -173,10 +173,10 @@ fn headers_reach_the_method() {
     let (_server, mut http) = fresh();
     let mut timeout = |value: &str| {
         let header = format!("Grpc-Timeout: {value}");
-        http.ask("POST", "/v3/kv/range", &[&header], r#"{"key":"YQ"}"#)
+        http.request("POST", "/v3/kv/range", &[&header], r#"{"key":"YQ"}"#)
     };
     assert_eq!(timeout("1S").status, 200);
-    let Answer { status, body, .. } = timeout("1x");
+    let HttpResponse { status, body, .. } = timeout("1x");
     assert_eq!(
         (status, &*body),
         (400, r#"{"code":3,"message":"invalid grpc-timeout: 1x"}"#)
@@ -184,44 +184,48 @@ fn headers_reach_the_method() {
 }
 
 #[test]
-fn large_answers_come_in_pieces_and_whole() {
+fn large_responses_are_chunked_and_complete() {
     let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let value = "A".repeat(1_000_000);
     for key in ["YQ==", "Yg==", "Yw==", "ZA=="] {
         let put = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
-        assert_eq!(http.ask("POST", "/v3/kv/put", &[], &put).status, 200);
+        assert_eq!(http.request("POST", "/v3/kv/put", &[], &put).status, 200);
     }
-    let answer = http.ask(
+    let answer = http.request(
         "POST",
         "/v3/kv/range",
         &[],
         r#"{"key":"YQ==","range_end":"eg=="}"#,
     );
     assert_eq!(answer.status, 200);
-    let said: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
-    assert_eq!(said["count"], "4");
-    let values = said["kvs"].as_array().expect("a list").iter();
-    assert!(values.map(|pair| &pair["value"]).all(|it| *it == *value));
-    // The connection goes on.
-    assert_eq!(http.ask("GET", "/version", &[], "").status, 200);
+    let parsed: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
+    assert_eq!(parsed["count"], "4");
+    let values = parsed["kvs"].as_array().expect("a list").iter();
+    assert!(
+        values
+            .map(|pair| &pair["value"])
+            .all(|actual| *actual == *value)
+    );
+    // The connection is still usable.
+    assert_eq!(http.request("GET", "/version", &[], "").status, 200);
 }
 
 #[test]
-fn bodies_in_chunks_and_after_a_question() {
+fn chunked_bodies_and_expect_continue() {
     let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let body = "8\r\n{\"key\":\"\r\n7;x=y\r\nYQ==\"} \r\n0\r\nTrailer: x\r\n\r\n";
     assert!(http.send(format!("{head}{body}").as_bytes()));
-    assert_eq!(http.answer("POST").status, 200);
+    assert_eq!(http.response("POST").status, 200);
     let head =
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\nExpect: 100-continue\r\n\r\n";
     assert!(http.send(head.as_bytes()));
     assert_eq!(http.head().status, 100);
     assert!(http.send(b"{\"key\":\"Yg==\"}"));
-    assert_eq!(http.answer("POST").status, 200);
-    let all = http.ask(
+    assert_eq!(http.response("POST").status, 200);
+    let all = http.request(
         "POST",
         "/v3/kv/range",
         &[],
@@ -230,9 +234,9 @@ fn bodies_in_chunks_and_after_a_question() {
     assert!(all.body.ends_with(r#""count":"2"}"#), "{}", all.body);
 }
 
-/// Clients of HTTP/1.0 that keep their connections, such as `ab -k`, and those who send whole URLs, as to a proxy.
+/// Covers HTTP/1.0 keep-alive, as in `ab -k`, and absolute request URLs, as sent to a proxy.
 #[test]
-fn requests_of_unusual_clients_are_answered_as_by_etcd() {
+fn http_1_0_and_absolute_urls_are_handled_as_in_etcd() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("gateway::requests_of_unusual_clients") else {
         return;
@@ -244,23 +248,23 @@ fn requests_of_unusual_clients_are_answered_as_by_etcd() {
         ("GET", b"GET http://a.example HTTP/1.1\r\nHost: a\r\n\r\n"),
         ("GET", b"GET /health HTTP/1.0\r\n\r\n"),
     ];
-    let answers = [Launch::program(oracle.etcd()), Launch::under_test()].map(|launch| {
+    let responses = [Launch::program(oracle.etcd()), Launch::under_test()].map(|launch| {
         let server = launch.start();
         let mask = Mask::of(&server);
-        // All come on one connection, which only the last one ends.
+        // All requests use one connection, which only the last one closes.
         let mut http = Http::connect(&server.endpoint());
-        let answers = asked.map(|(method, bytes)| {
+        let responses = asked.map(|(method, bytes)| {
             assert!(http.send(bytes), "{method}");
-            let answer = http.answer(method);
+            let answer = http.response(method);
             let header = |name| answer.header(name).map(str::to_owned);
             let headers = ["content-type", "grpc-metadata-content-type"].map(header);
             let stays = answer.header("connection") == Some("keep-alive");
             (answer.status, stays, headers, mask.apply(&answer.body))
         });
-        assert!(!http.more(), "the connection goes on");
-        answers
+        assert!(!http.more(), "the connection is still open");
+        responses
     });
-    for ((_, bytes), [etcd, own]) in asked.iter().zip(pairs(answers)) {
+    for ((_, bytes), [etcd, own]) in asked.iter().zip(pairs(responses)) {
         assert_eq!(own, etcd, "{}", String::from_utf8_lossy(bytes));
     }
 }

@@ -1,4 +1,4 @@
-//! What is asked of both servers, in this order.
+//! The requests that are sent to both servers, in order.
 
 /// Method, path and body.
 #[derive(Debug)]
@@ -8,7 +8,7 @@ const fn post(path: &'static str, body: &'static str) -> Request {
     Request("POST", path, body)
 }
 
-/// Each on fresh servers.
+/// Each session runs on fresh servers.
 pub const SESSIONS: &[(&str, &[Request])] = &[
     ("keys", KEYS),
     ("bad input", BAD_INPUT),
@@ -19,7 +19,7 @@ pub const SESSIONS: &[(&str, &[Request])] = &[
     ("maintenance", MAINTENANCE),
 ];
 
-/// Of these streams, the first answer is compared; the requests are made one after the other on the same servers.
+/// Streaming requests, of which only the first response is compared. They run sequentially on the same servers.
 pub const STREAMS: &[Request] = &[
     post(
         "/v3/watch",

@@ -1,4 +1,4 @@
-//! Streams of the gateway: watches in an answer that goes on, and over a WebSocket.
+//! Streaming through the gateway: watches over chunked responses and WebSockets.
 
 use super::requests::STREAMS;
 use super::{Mask, fresh};
@@ -9,7 +9,7 @@ use reeve_testing::server::Launch;
 use std::time::{Duration, Instant};
 
 fn line(http: &mut Http) -> serde_json::Value {
-    let chunk = http.chunk().expect("the stream goes on");
+    let chunk = http.chunk().expect("the stream stays open");
     let text = String::from_utf8(chunk).expect("text");
     assert!(
         text.ends_with("}\n") && text.lines().count() == 1,
@@ -19,11 +19,11 @@ fn line(http: &mut Http) -> serde_json::Value {
 }
 
 fn put(endpoint: &str, body: &str) {
-    let answer = Http::connect(endpoint).ask("POST", "/v3/kv/put", &[], body);
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let response = Http::connect(endpoint).request("POST", "/v3/kv/put", &[], body);
+    assert_eq!(response.status, 200, "{response:?}");
 }
 
-/// The first piece of each answer, as it is.
+/// The status and the first raw chunk of each response.
 fn first_answers(launch: Launch) -> Vec<(u16, String)> {
     let server = launch.start();
     let mask = Mask::of(&server);
@@ -34,22 +34,22 @@ fn first_answers(launch: Launch) -> Vec<(u16, String)> {
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
         http.send((head + body).as_bytes());
-        let answer = http.head();
-        let length = answer.header("content-length").map(str::parse);
+        let response = http.head();
+        let length = response.header("content-length").map(str::parse);
         let first = match length {
             Some(length) => http.take(length.expect("a length")),
             None => http.chunk().expect("an answer"),
         };
         let text = String::from_utf8(first).expect("text");
-        (answer.status, mask.apply(&text))
+        (response.status, mask.apply(&text))
     };
     STREAMS.iter().map(first).collect()
 }
 
 #[test]
-fn first_answers_are_etcds() {
+fn first_stream_responses_match_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("gateway::streams::first_answers_are_etcds") else {
+    let Some(oracle) = Oracle::find("gateway::streams::first_stream_responses_match_etcd") else {
         return;
     };
     let expected = first_answers(Launch::program(oracle.etcd()));
@@ -63,15 +63,15 @@ fn first_answers_are_etcds() {
 }
 
 #[test]
-fn a_watch_goes_on() {
+fn a_watch_streams_events() {
     let _permit = scheduler::shared();
     let (mut server, mut http) = fresh();
     let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
     http.send((head.to_owned() + &chunk(r#"{"create_request":{"key":"YQ=="}}"#)).as_bytes());
-    let answer = http.head();
-    assert_eq!(answer.status, 200);
-    assert_eq!(answer.header("content-type"), Some("application/json"));
+    let response = http.head();
+    assert_eq!(response.status, 200);
+    assert_eq!(response.header("content-type"), Some("application/json"));
     assert_eq!(line(&mut http)["result"]["created"], true);
     put(&server.endpoint(), r#"{"key":"YQ==","value":"MQ=="}"#);
     let event = &line(&mut http)["result"]["events"][0];
@@ -79,12 +79,12 @@ fn a_watch_goes_on() {
         (&event["kv"]["value"], event.get("type")),
         (&"MQ==".into(), None)
     );
-    // Clients that can send while they read may ask for more.
+    // A full-duplex client can create more watches on the same request.
     http.send(chunk(r#"{"create_request":{"key":"Yg==","watch_id":"7"}}"#).as_bytes());
     assert_eq!(line(&mut http)["result"]["watch_id"], "7");
     http.send(chunk(r#"{"cancel_request":{"watch_id":7}}"#).as_bytes());
     assert_eq!(line(&mut http)["result"]["canceled"], true);
-    // It holds up no stop of the server.
+    // An open watch does not delay shutdown.
     let begun = Instant::now();
     server.terminate();
     assert!(
@@ -95,22 +95,22 @@ fn a_watch_goes_on() {
 }
 
 #[test]
-fn a_watch_that_makes_no_sense_is_refused() {
+fn an_invalid_watch_request_is_rejected() {
     let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
-    let answer = http.ask("POST", "/v3/watch", &[], r#"{"create_request":{"key":1}}"#);
-    assert_eq!(answer.status, 400);
+    let response = http.request("POST", "/v3/watch", &[], r#"{"create_request":{"key":1}}"#);
+    assert_eq!(response.status, 400);
     let text = r#"{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 1"}}"#;
-    assert_eq!(answer.body, format!("{text}\n"));
+    assert_eq!(response.body, format!("{text}\n"));
 }
 
-/// A frame of a client, masked with zeros.
+/// Encodes a client frame with an all-zero mask.
 fn frame(kind: u8, text: &[u8]) -> Vec<u8> {
     assert!(text.len() < 126);
     [&[0x80 | kind, 0x80 | text.len() as u8, 0, 0, 0, 0], text].concat()
 }
 
-/// The kind and text of the next frame.
+/// Reads the opcode and text of the next frame.
 fn next_frame(http: &mut Http) -> (u8, String) {
     let head = http.take(2);
     let length = match head[1] {
@@ -120,7 +120,7 @@ fn next_frame(http: &mut Http) -> (u8, String) {
             .fold(0, |sum, byte| sum << 8 | usize::from(*byte)),
         short => usize::from(short),
     };
-    // The last frame has a number in front of its text.
+    // A close frame has a status code before its text.
     let text = String::from_utf8_lossy(&http.take(length)).into_owned();
     (head[0] & 0x0f, text)
 }
@@ -137,9 +137,9 @@ fn a_watch_over_a_websocket() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     let mut http = Http::connect(&server.endpoint());
-    let answer = http.ask("GET", "/v3/watch", UPGRADE, "");
-    assert_eq!(answer.status, 101, "{answer:?}");
-    let accepted = answer.header("sec-websocket-accept");
+    let response = http.request("GET", "/v3/watch", UPGRADE, "");
+    assert_eq!(response.status, 101, "{response:?}");
+    let accepted = response.header("sec-websocket-accept");
     assert_eq!(accepted, Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
     http.send(&frame(1, br#"{"create_request":{"key":"YQ=="}}"#));
     let (kind, text) = next_frame(&mut http);
@@ -159,7 +159,7 @@ fn a_watch_over_a_websocket() {
 fn a_single_call_over_a_websocket() {
     let _permit = scheduler::shared();
     let (_server, mut http) = fresh();
-    assert_eq!(http.ask("GET", "/v3/kv/put", UPGRADE, "").status, 101);
+    assert_eq!(http.request("GET", "/v3/kv/put", UPGRADE, "").status, 101);
     http.send(&frame(1, br#"{"key":"YQ=="}"#));
     assert!(next_frame(&mut http).1.contains(r#""revision":"2""#));
     assert_eq!(next_frame(&mut http).0, 8);

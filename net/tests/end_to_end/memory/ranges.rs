@@ -7,7 +7,7 @@ use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-use super::scene::{END, FIRST, Scene, begin, key, load, next, scaled, value};
+use super::fixture::{END, FIRST, Fixture, begin, key, load, next, scaled, value};
 use reeve_testing::http2::*;
 use reeve_testing::run;
 
@@ -37,8 +37,8 @@ fn request(method: &str, range: RangeRequest) -> Bytes {
     txn.encode_to_vec().into()
 }
 
-async fn ask(scene: &Scene, method: &str, range: RangeRequest) -> Streaming<Bytes> {
-    begin(&mut scene.client().await, method, request(method, range)).await
+async fn fetch(fixture: &Fixture, method: &str, range: RangeRequest) -> Streaming<Bytes> {
+    begin(&mut fixture.client().await, method, request(method, range)).await
 }
 
 /// Reads a response, which must hold exactly the keys `numbers` with their values of `bytes`.
@@ -82,13 +82,13 @@ async fn check(
 #[test]
 fn a_compaction_does_not_affect_a_range_that_has_begun() {
     const KEYS: u64 = 8000;
-    let scene = Scene::new("ranges during a compaction");
+    let fixture = Fixture::new("ranges during a compaction");
     run(async {
-        let mut client = scene.client().await;
+        let mut client = fixture.client().await;
         load(&mut client, KEYS, 1000).await;
         let mut begun = Vec::new();
         for method in METHODS {
-            begun.push((method, ask(&scene, method, everything()).await));
+            begun.push((method, fetch(&fixture, method, everything()).await));
         }
         let delete = DeleteRangeRequest {
             key: FIRST,
@@ -112,39 +112,39 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
             check(method, responses, 0..KEYS, 1000).await;
         }
     });
-    scene.finish();
+    fixture.finish();
 }
 
 #[test]
 fn a_sort_with_a_limit_finds_the_first_among_many() {
     const KEYS: u64 = 2500;
-    let scene = Scene::new("sorted with a limit");
+    let fixture = Fixture::new("sorted with a limit");
     run(async {
-        // Values that are compared as a whole, and those of which a prefix does not decide.
+        // Short values are compared in full. For long ones, the prefix alone does not determine the order.
         for bytes in [50, 200] {
-            load(&mut scene.client().await, KEYS, bytes).await;
+            load(&mut fixture.client().await, KEYS, bytes).await;
             let range = RangeRequest {
                 sort_target: SortTarget::Value.into(),
                 sort_order: SortOrder::Ascend.into(),
                 limit: 30,
                 ..everything()
             };
-            let responses = ask(&scene, kv_methods::RANGE, range).await;
+            let responses = fetch(&fixture, kv_methods::RANGE, range).await;
             check(kv_methods::RANGE, responses, (KEYS - 30..KEYS).rev(), bytes).await;
         }
     });
-    scene.finish();
+    fixture.finish();
 }
 
 #[test]
-fn clients_that_do_not_read_starve_nobody() {
+fn clients_that_do_not_read_do_not_starve_others() {
     const KEYS: u64 = 20;
-    let mut scene = Scene::new("unread ranges");
-    run(async { load(&mut scene.client().await, KEYS, MEGABYTE).await });
-    scene.start_bystander(None);
+    let mut fixture = Fixture::new("unread ranges");
+    run(async { load(&mut fixture.client().await, KEYS, MEGABYTE).await });
+    fixture.start_bystander(None);
     let mut unread = Vec::new();
     for number in 0..scaled(50).max(50) {
-        let mut connection = Connection::open(&scene.server.endpoint());
+        let mut connection = Connection::open(&fixture.server.endpoint());
         // Half of them open no window, the others leave their socket unread.
         if number % 2 == 0 {
             connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
@@ -161,12 +161,12 @@ fn clients_that_do_not_read_starve_nobody() {
         unread.push(connection);
     }
     let held = "reeve_client_memory_bytes{pool=\"responses\"}";
-    scene.wait_for_metric(held, |bytes| bytes >= 30e6);
+    fixture.wait_for_metric(held, |bytes| bytes >= 30e6);
     run(async {
         for method in METHODS {
             check(
                 method,
-                ask(&scene, method, everything()).await,
+                fetch(&fixture, method, everything()).await,
                 0..KEYS,
                 MEGABYTE,
             )
@@ -174,37 +174,37 @@ fn clients_that_do_not_read_starve_nobody() {
         }
     });
     drop(unread);
-    scene.wait_for_metric(held, |bytes| bytes == 0.0);
-    scene.finish();
+    fixture.wait_for_metric(held, |bytes| bytes == 0.0);
+    fixture.finish();
 }
 
 #[test]
 fn ranges_in_transactions_are_not_held_in_memory() {
-    let mut scene = Scene::new("ranges in transactions");
+    let mut fixture = Fixture::new("ranges in transactions");
     let keys = scaled(80).clamp(20, 80);
-    run(async { load(&mut scene.client().await, keys, MEGABYTE).await });
-    scene.start_bystander(None);
+    run(async { load(&mut fixture.client().await, keys, MEGABYTE).await });
+    fixture.start_bystander(None);
     run(async {
         let mut begun = Vec::new();
         for _ in 0..scaled(12).max(12) {
-            begun.push(ask(&scene, kv_methods::TXN, everything()).await);
+            begun.push(fetch(&fixture, kv_methods::TXN, everything()).await);
         }
-        // Twelve at a time, for the memory of this test.
+        // Read twelve at a time, to limit the test's own memory.
         while !begun.is_empty() {
             let some = begun.drain(..begun.len().min(12));
             let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
             checks.collect::<JoinSet<()>>().join_all().await;
         }
     });
-    scene.finish();
+    fixture.finish();
 }
 
 #[test]
 fn a_range_sorted_by_value_does_not_hold_the_values() {
-    let mut scene = Scene::new("sorted by value");
+    let mut fixture = Fixture::new("sorted by value");
     let keys = scaled(80).max(20);
-    run(async { load(&mut scene.client().await, keys, MEGABYTE).await });
-    scene.start_bystander(None);
+    run(async { load(&mut fixture.client().await, keys, MEGABYTE).await });
+    fixture.start_bystander(None);
     let sorted = |order: SortOrder, limit| RangeRequest {
         sort_target: SortTarget::Value.into(),
         sort_order: order.into(),
@@ -215,16 +215,16 @@ fn a_range_sorted_by_value_does_not_hold_the_values() {
         let method = kv_methods::RANGE;
         let mut begun = Vec::new();
         for _ in 0..12 {
-            begun.push(ask(&scene, method, sorted(SortOrder::Ascend, 0)).await);
+            begun.push(fetch(&fixture, method, sorted(SortOrder::Ascend, 0)).await);
         }
         check(method, begun.remove(0), (0..keys).rev(), MEGABYTE).await;
         check(
             method,
-            ask(&scene, method, sorted(SortOrder::Descend, 7)).await,
+            fetch(&fixture, method, sorted(SortOrder::Descend, 7)).await,
             0..7,
             MEGABYTE,
         )
         .await;
     });
-    scene.finish();
+    fixture.finish();
 }

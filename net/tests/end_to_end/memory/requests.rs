@@ -8,47 +8,47 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 
-use super::scene::{END, FIRST, Scene, key, scaled, value};
+use super::fixture::{END, FIRST, Fixture, key, scaled, value};
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::*;
 use reeve_testing::run;
 
 /// Puts `count` values at once, spread over `connections`.
-async fn burst(scene: &Scene, connections: u64, count: u64, bytes: usize) {
+async fn burst(fixture: &Fixture, connections: u64, count: u64, bytes: usize) {
     let mut puts = JoinSet::new();
     let value = value(0, bytes);
     for connection in 0..connections {
-        let client = scene.client().await;
+        let client = fixture.client().await;
         for number in (connection..count).step_by(connections as usize) {
             let (mut client, value) = (client.clone(), value.clone());
             puts.spawn(async move { client.put(&key(number), &value).await.expect("a put") });
         }
     }
     puts.join_all().await;
-    let stored = scene.client().await.count(&FIRST, &END).await;
+    let stored = fixture.client().await.count(&FIRST, &END).await;
     assert_eq!(stored.expect("a count") as u64, count);
 }
 
 #[test]
 fn a_burst_on_one_connection_is_not_refused() {
-    let mut scene = Scene::new("burst on one connection");
-    scene.start_bystander(None);
-    run(burst(&scene, 1, scaled(2000).max(2000), 20_000));
-    scene.finish();
+    let mut fixture = Fixture::new("burst on one connection");
+    fixture.start_bystander(None);
+    run(burst(&fixture, 1, scaled(2000).max(2000), 20_000));
+    fixture.finish();
 }
 
 #[test]
 fn a_burst_of_large_puts_on_many_connections_is_not_refused() {
-    let mut scene = Scene::new("burst on many connections");
-    scene.start_bystander(None);
-    run(burst(&scene, scaled(40), scaled(200).max(60), 1_000_000));
-    scene.finish();
+    let mut fixture = Fixture::new("burst on many connections");
+    fixture.start_bystander(None);
+    run(burst(&fixture, scaled(40), scaled(200).max(60), 1_000_000));
+    fixture.finish();
 }
 
 #[test]
 fn malformed_transactions_are_dealt_with_quickly() {
-    let mut scene = Scene::new("malformed transactions");
-    scene.start_bystander(None);
+    let mut fixture = Fixture::new("malformed transactions");
+    fixture.start_bystander(None);
     run(async {
         let mut calls = JoinSet::new();
         for _ in 0..scaled(4) {
@@ -60,7 +60,7 @@ fn malformed_transactions_are_dealt_with_quickly() {
                     Some("etcdserver: too many operations in txn request"),
                 ),
             ] {
-                let mut client = scene.client().await;
+                let mut client = fixture.client().await;
                 calls.spawn(async move {
                     let outcome = client
                         .call_raw(kv_methods::TXN, field.repeat(700_000).into())
@@ -71,7 +71,7 @@ fn malformed_transactions_are_dealt_with_quickly() {
         }
         calls.join_all().await;
     });
-    scene.finish();
+    fixture.finish();
 }
 
 /// Enables authentication, and returns a token.
@@ -109,9 +109,9 @@ async fn log_in(client: &mut Client) -> String {
 
 #[test]
 fn compressed_requests_count_at_their_full_size() {
-    let mut scene = Scene::new("gzip requests that wait");
-    let token = run(async { log_in(&mut scene.client().await).await });
-    scene.start_bystander(Some(token));
+    let mut fixture = Fixture::new("gzip requests that wait");
+    let token = run(async { log_in(&mut fixture.client().await).await });
+    fixture.start_bystander(Some(token));
     let put = PutRequest {
         key: key(0),
         value: Bytes::from(vec![0; 2_000_000]),
@@ -131,7 +131,7 @@ fn compressed_requests_count_at_their_full_size() {
     let headers = [call_headers(kv_methods::PUT), more].concat();
     let mut connections = Vec::new();
     for _ in 0..scaled(10).max(2) {
-        let mut connection = Connection::open(&scene.server.endpoint());
+        let mut connection = Connection::open(&fixture.server.endpoint());
         // As many as fit the connection window.
         for stream in (1..200).step_by(2) {
             connection.send(&frame(HEADERS, END_HEADERS, stream, &headers));
@@ -143,8 +143,8 @@ fn compressed_requests_count_at_their_full_size() {
     for connection in &mut connections {
         while connection.frame(std::time::Duration::from_secs(60)).0 != PING {}
     }
-    scene.wait_for_metric("etcd_network_client_grpc_received_bytes_total", |bytes| {
+    fixture.wait_for_metric("etcd_network_client_grpc_received_bytes_total", |bytes| {
         bytes >= 6e6
     });
-    scene.finish();
+    fixture.finish();
 }

@@ -10,7 +10,7 @@ use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-use super::scene::{END, FIRST, Scene, key, load, next, scaled, value};
+use super::fixture::{END, FIRST, Fixture, key, load, next, scaled, value};
 use reeve_testing::{notice, run};
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
@@ -26,7 +26,7 @@ fn everything() -> WatchCreateRequest {
 
 /// Opens a stream with `count` watchers, on a connection of its own. Also returns how many were refused.
 async fn try_watch(
-    scene: &Scene,
+    fixture: &Fixture,
     count: u64,
     create: impl Fn(u64) -> WatchCreateRequest + Send + 'static,
 ) -> (Streaming<Bytes>, u64) {
@@ -34,7 +34,7 @@ async fn try_watch(
         let request_union = Some(RequestUnion::CreateRequest(create(number)));
         Bytes::from(WatchRequest { request_union }.encode_to_vec())
     });
-    let mut client = scene.client().await;
+    let mut client = fixture.client().await;
     let responses = client
         .stream_raw(watch_methods::WATCH, tokio_stream::iter(requests))
         .await;
@@ -53,24 +53,24 @@ async fn try_watch(
     (responses, refused)
 }
 
-async fn watch(scene: &Scene, count: u64, create: WatchCreateRequest) -> Streaming<Bytes> {
-    let (responses, refused) = try_watch(scene, count, move |_| create.clone()).await;
+async fn watch(fixture: &Fixture, count: u64, create: WatchCreateRequest) -> Streaming<Bytes> {
+    let (responses, refused) = try_watch(fixture, count, move |_| create.clone()).await;
     assert_eq!(refused, 0);
     responses
 }
 
 #[test]
 fn an_event_is_shared_by_its_watchers() {
-    let mut scene = Scene::new("one event for many watchers");
-    scene.start_bystander(None);
+    let mut fixture = Fixture::new("one event for many watchers");
+    fixture.start_bystander(None);
     let (watchers, value) = (scaled(5000), value(0, 1_000_000));
     run(async {
         let create = WatchCreateRequest {
             key: key(0),
             ..WatchCreateRequest::default()
         };
-        let mut responses = watch(&scene, watchers, create).await;
-        scene
+        let mut responses = watch(&fixture, watchers, create).await;
+        fixture
             .client()
             .await
             .put(&key(0), &value)
@@ -86,14 +86,14 @@ fn an_event_is_shared_by_its_watchers() {
         }
         assert_eq!(ids.len() as u64, read);
     });
-    scene.finish();
+    fixture.finish();
 }
 
 /// Deletes `keys` values of `bytes` in one revision, under `streams` watchers of which every second one accepts fragments.
 fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u64) {
-    let mut scene = Scene::new(name);
-    run(async { load(&mut scene.client().await, keys, bytes).await });
-    scene.start_bystander(None);
+    let mut fixture = Fixture::new(name);
+    run(async { load(&mut fixture.client().await, keys, bytes).await });
+    fixture.start_bystander(None);
     run(async {
         let mut watches = Vec::new();
         for number in 0..streams {
@@ -101,7 +101,7 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             watches.push((
                 fragment,
                 watch(
-                    &scene,
+                    &fixture,
                     1,
                     WatchCreateRequest {
                         fragment,
@@ -116,7 +116,7 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             range_end: END,
             prev_kv: false,
         };
-        let mut client = scene.client().await;
+        let mut client = fixture.client().await;
         client
             .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
             .await
@@ -146,7 +146,7 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             assert_eq!(later.remove(0).kv.expect("a key-value").value, "after");
         }
     });
-    scene.finish();
+    fixture.finish();
 }
 
 #[test]
@@ -171,8 +171,8 @@ fn a_revision_larger_than_the_budget_is_streamed() {
 
 #[test]
 fn many_watchers_leave_at_once() {
-    let mut scene = Scene::new("many watchers leave");
-    scene.start_bystander(None);
+    let mut fixture = Fixture::new("many watchers leave");
+    fixture.start_bystander(None);
     let count = scaled(100_000);
     let shapes: [fn(u64) -> WatchCreateRequest; 3] = [
         |_| WatchCreateRequest {
@@ -187,15 +187,15 @@ fn many_watchers_leave_at_once() {
     ];
     for create in shapes {
         run(async {
-            let (_responses, refused) = try_watch(&scene, count, create).await;
+            let (_responses, refused) = try_watch(&fixture, count, create).await;
             assert!(
                 count - refused >= count.min(100_000),
                 "{refused} are refused"
             );
         });
-        scene.wait_for_metric(WATCHERS, |watchers| watchers == 0.0);
+        fixture.wait_for_metric(WATCHERS, |watchers| watchers == 0.0);
     }
-    scene.finish();
+    fixture.finish();
 }
 
 /// Kubernetes' pattern: updates of 10 KB at full rate, watched with `prev_kv`.
@@ -203,15 +203,15 @@ fn many_watchers_leave_at_once() {
 fn watchers_of_previous_values_get_every_update() {
     const BYTES: usize = 10_000;
     const WRITERS: u64 = 64;
-    let scene = Scene::new("prev_kv watchers at full rate");
+    let fixture = Fixture::new("prev_kv watchers at full rate");
     let keys = scaled(200) * WRITERS;
     run(async {
-        let mut client = scene.client().await;
+        let mut client = fixture.client().await;
         load(&mut client, keys, BYTES).await;
         let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
         let begun = Instant::now();
         for _ in 0..3 {
-            let mut responses = watch(&scene, 1, everything()).await;
+            let mut responses = watch(&fixture, 1, everything()).await;
             readers.spawn(async move {
                 let (mut events, mut lag) = (0, Duration::ZERO);
                 while events < keys {
@@ -253,5 +253,5 @@ fn watchers_of_previous_values_get_every_update() {
             "{keys} updates in {written:?}; greatest lag of each watcher {lags:?}"
         ));
     });
-    scene.finish();
+    fixture.finish();
 }

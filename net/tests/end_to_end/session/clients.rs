@@ -1,22 +1,22 @@
-//! `reevectl` beside etcdctl: both carry out the same scripts.
+//! Compares `reevectl` with etcdctl by running the same scripts with both.
 
 use super::path_of;
 use reeve_bbolt::Database;
 use reeve_testing::etcdctl::Etcdctl;
-use reeve_testing::programs::{Oracle, beside_the_tests};
+use reeve_testing::programs::{Oracle, built_program};
 use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
 use reeve_testing::session::run::{Transcript, run};
 use reeve_testing::session::script::Script;
 use std::time::{Duration, Instant};
 
-/// Differences that are there on purpose: the script, and what the line says.
-const ON_PURPOSE: &[(&str, &str)] = &[
-    // It also tells the version of Reeve.
+/// Each entry is a script name and a fragment of the reported difference.
+const INTENDED_DIFFERENCES: &[(&str, &str)] = &[
+    // reevectl also prints Reeve's version.
     ("put_and_get", "$ version"),
-    // etcdctl ends with a stack trace.
+    // etcdctl exits with a stack trace.
     ("transactions", "Unknown result op"),
-    // etcdctl shows what there is, and ends as if all were well.
+    // etcdctl prints the available subcommands and exits with 0.
     ("leases", "$ lease nonsense"),
     ("endpoint_and_members", "$ endpoint nonsense"),
     ("endpoint_and_members", "$ alarm nonsense"),
@@ -28,29 +28,29 @@ fn compare_clients(names: &[&str]) {
     let Some(oracle) = Oracle::find("session::clients") else {
         return;
     };
-    let Some(reevectl) = beside_the_tests("reevectl") else {
+    let Some(reevectl) = built_program("reevectl") else {
         return;
     };
     let mut differences = Vec::new();
     for name in names {
         let script = Script::read(&path_of(name));
-        let carried_out = |client| -> Transcript {
+        let run_with = |client| -> Transcript {
             let launch = Launch::under_test().argument("--bcrypt-cost=4");
             run(&script, launch.start(), client)
         };
         let (expected, actual) = std::thread::scope(|scope| {
-            let theirs = scope.spawn(|| carried_out(oracle.etcdctl()));
-            let own = scope.spawn(|| carried_out(reevectl.clone()));
+            let theirs = scope.spawn(|| run_with(oracle.etcdctl()));
+            let own = scope.spawn(|| run_with(reevectl.clone()));
             (theirs.join(), own.join())
         });
         let expected = expected.expect("the session runs with etcdctl");
         let actual = actual.expect("the session runs with reevectl");
         let found = expected.differences_of_clients(&actual).into_iter();
-        let is_meant = |text: &String| {
+        let is_intended = |text: &String| {
             let meant = |(script, line): &(&str, &str)| script == name && text.contains(line);
-            ON_PURPOSE.iter().any(meant)
+            INTENDED_DIFFERENCES.iter().any(meant)
         };
-        let found = found.filter(|text| !is_meant(text));
+        let found = found.filter(|text| !is_intended(text));
         differences.extend(found.map(|text| format!("{name}.session, {text}")));
     }
     assert!(
@@ -85,11 +85,11 @@ fn leases_members_and_users() {
     ]);
 }
 
-/// What takes two clusters, or ends in a file.
+/// Covers the commands that need two clusters or write a file.
 #[test]
 fn mirrors_follow_and_snapshots_are_saved() {
     let _permit = scheduler::shared();
-    let Some(program) = beside_the_tests("reevectl") else {
+    let Some(program) = built_program("reevectl") else {
         return;
     };
     let servers = [(); 2].map(|()| Launch::under_test().start());
@@ -99,10 +99,10 @@ fn mirrors_follow_and_snapshots_are_saved() {
     });
     let run = |client: &Etcdctl, words: &str| {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        let answer = client.run(&words, "");
-        let stderr = String::from_utf8_lossy(&answer.stderr);
-        assert_eq!(answer.code, Some(0), "{words:?}: {stderr}");
-        String::from_utf8(answer.stdout).expect("text")
+        let response = client.run(&words, "");
+        let stderr = String::from_utf8_lossy(&response.stderr);
+        assert_eq!(response.code, Some(0), "{words:?}: {stderr}");
+        String::from_utf8(response.stdout).expect("text")
     };
     for key in ["m/1", "m/2", "other"] {
         run(&source, &format!("put {key} before"));
@@ -130,12 +130,12 @@ fn mirrors_follow_and_snapshots_are_saved() {
     drop(mirror.stop());
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = folder.path().join("snapshot");
-    let told = run(&source, &format!("snapshot save {}", file.display()));
+    let printed = run(&source, &format!("snapshot save {}", file.display()));
     let expected = format!(
         "Snapshot saved at {}\nServer version 3.7.0\n",
         file.display()
     );
-    assert_eq!(told, expected);
+    assert_eq!(printed, expected);
     let database = Database::open(std::fs::read(&file).expect("a file")).expect("a snapshot");
     assert!(database.has_hash());
     assert_eq!(folder.path().read_dir().expect("a folder").count(), 1);

@@ -1,25 +1,8 @@
-//! Scripted etcdctl sessions, run against etcd and against the server under test; what etcdctl prints and its exit code
-//! must be the same, command by command. Only identifiers, sizes, times and ports are masked.
+//! Runs scripted etcdctl sessions against etcd and the server under test. Each command's output and exit code must be equal. Only
+//! IDs, sizes, times and ports are masked.
 //!
-//! The same scripts compare `reevectl` with etcdctl, on servers of one kind: see [`clients`].
-//!
-//! A script is a text file in this folder:
-//!
-//! ```text
-//! # A comment.
-//! $ put key "a value"                     a command of etcdctl
-//! | a line on its standard input
-//! $ lease grant 600
-//! > lease L lease ([0-9a-f]{16})          names what the pattern finds in the last output; used as {L}
-//! & w watch key --rev=1                   starts a command that runs on; w is its name
-//! < w progress                            a line on the standard input of w
-//! @ w 3                                   waits until w has printed 3 lines in all
-//! ! w                                     ends w and compares what it has printed, all of which must have been awaited
-//! - w                                     ends w; what it has printed depends on time and is not compared
-//! = w                                     waits for the end of w and compares that and what it has printed
-//! ~ 1500                                  waits, in milliseconds
-//! % kill                                  does something to the servers; only the tests of clusters know such things
-//! ```
+//! The scripts are the `.session` files in this directory, and [`reeve_testing::session`] describes their format. [`clients`] uses
+//! the same scripts to compare `reevectl` with etcdctl.
 
 mod clients;
 
@@ -28,7 +11,6 @@ use std::path::{Path, PathBuf};
 use reeve_testing::programs::Oracle;
 use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
-
 use reeve_testing::session::run::{self, Transcript};
 use reeve_testing::session::script::Script;
 
@@ -38,7 +20,7 @@ fn path_of(name: &str) -> PathBuf {
         .join(format!("{name}.session"))
 }
 
-/// Runs one script against both and fails with all differences.
+/// Runs one script against both servers and reports all differences.
 fn compare(name: &str, arguments: &[&str]) {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find(&format!("session::{name}")) else {

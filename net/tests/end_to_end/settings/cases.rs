@@ -1,37 +1,37 @@
-//! The table of settings.
+//! The configurations to test. Their names are the keys of `etcd.json`.
 
-/// Settings as somebody has written them.
+/// A configuration, as a user might write it.
 pub struct Case {
     pub name: &'static str,
     pub arguments: &'static [&'static str],
     pub environment: &'static [(&'static str, &'static str)],
     /// Content of a configuration file; empty for none.
     pub file: Vec<u8>,
-    /// A word that has to stand in a warning; empty if there is to be none.
-    pub says: &'static str,
+    /// Text that a warning must contain. Empty if no warning is expected.
+    pub warning: &'static str,
 }
 
-/// The case that tells the defaults.
-pub const NOTHING: &str = "nothing";
+/// The name of the case without settings, which yields the defaults.
+pub const DEFAULTS: &str = "nothing";
 
 pub fn all() -> Vec<Case> {
-    let flags = FLAGS.iter().map(|(name, arguments, says)| Case {
+    let flags = FLAGS.iter().map(|(name, arguments, warning)| Case {
         name,
         arguments,
         environment: &[],
         file: Vec::new(),
-        says,
+        warning,
     });
-    let variables = VARIABLES.iter().map(|(name, environment, says)| Case {
+    let variables = VARIABLES.iter().map(|(name, environment, warning)| Case {
         name,
         arguments: &[],
         environment,
         file: Vec::new(),
-        says,
+        warning,
     });
     let files = FILES
         .iter()
-        .map(|(name, text, says)| file(name, text.as_bytes().to_vec(), says));
+        .map(|(name, text, warning)| file(name, text.as_bytes().to_vec(), warning));
     let mut all: Vec<Case> = flags.chain(variables).chain(files).collect();
     all.extend(encoded());
     all.push(Case {
@@ -39,29 +39,29 @@ pub fn all() -> Vec<Case> {
         arguments: &["--name=a"],
         environment: &[("ETCD_NAME", "b")],
         file: Vec::new(),
-        says: "",
+        warning: "",
     });
     all.push(Case {
         name: "a file makes flags and variables void",
         arguments: &["--name=a", "--max-txn-ops=5"],
         environment: &[("ETCD_NAME", "b"), ("ETCD_SNAPSHOT_COUNT", "7")],
         file: b"heartbeat-interval: 50\n".to_vec(),
-        says: "",
+        warning: "",
     });
     all
 }
 
-fn file(name: &'static str, file: Vec<u8>, says: &'static str) -> Case {
+fn file(name: &'static str, file: Vec<u8>, warning: &'static str) -> Case {
     Case {
         name,
         arguments: &[],
         environment: &[],
         file,
-        says,
+        warning,
     }
 }
 
-/// One file in the encodings that editors save.
+/// The same file in the encodings that editors use.
 fn encoded() -> Vec<Case> {
     let text = "data-dir: d\nname: m1\r\nsnapshot-count: 77\n";
     let wide = |bytes: fn(u16) -> [u8; 2]| {
@@ -100,7 +100,7 @@ type Flags = (&'static str, &'static [&'static str], &'static str);
 
 #[rustfmt::skip]
 const FLAGS: &[Flags] = &[
-    (NOTHING, &[], ""),
+    (DEFAULTS, &[], ""),
     ("one dash, two words", &["-name", "m1"], ""),
     ("the last of equal flags", &["--max-learners=2", "--max-learners=3"], ""),
     ("decimal", &["--snapshot-count=567"], ""),

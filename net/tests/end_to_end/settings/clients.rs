@@ -1,4 +1,4 @@
-//! Settings that clients notice, beside etcd.
+//! Settings that are visible to clients, compared with etcd.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, scheduler};
 
-/// The same of etcd and of the server under test, each with these arguments.
-fn both<T>(oracle: &Oracle, arguments: &[&str], ask: impl Fn(&str) -> T) -> [T; 2] {
+/// Starts etcd and the server under test with these arguments, and runs `fetch` against each.
+fn both<T>(oracle: &Oracle, arguments: &[&str], fetch: impl Fn(&str) -> T) -> [T; 2] {
     [oracle.etcd(), under_test()].map(|program| {
         let launch = Launch::program(program);
         let server = arguments
             .iter()
-            .fold(launch, |launch, it| launch.argument(*it));
-        ask(&server.start().endpoint())
+            .fold(launch, |launch, flag| launch.argument(*flag));
+        fetch(&server.start().endpoint())
     })
 }
 
 #[test]
-fn pages_hosts_and_the_gateway_may_be_shut_out() {
+fn cors_host_whitelist_and_gateway_flags_restrict_access() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("cors, host-whitelist, enable-grpc-gateway") else {
         return;
@@ -64,11 +64,11 @@ fn pages_hosts_and_the_gateway_may_be_shut_out() {
     let [etcd, own] = both(&oracle, &arguments, |endpoint| {
         asked.map(|(method, path, host, origin)| {
             let origin = format!("Origin: {origin}");
-            let answer = Http::connect(endpoint).ask(method, path, &[host, &origin], "");
-            let allowed = answer.header("access-control-allow-origin");
-            // Each has its own words for what the user can do about a host that is not known.
-            let body = (answer.status != 421).then(|| answer.body.clone());
-            (answer.status, allowed.map(str::to_owned), body)
+            let response = Http::connect(endpoint).request(method, path, &[host, &origin], "");
+            let allowed = response.header("access-control-allow-origin");
+            // The servers word their advice about an unknown host differently.
+            let body = (response.status != 421).then(|| response.body.clone());
+            (response.status, allowed.map(str::to_owned), body)
         })
     });
     assert_eq!(own, etcd);
@@ -80,13 +80,13 @@ fn pages_hosts_and_the_gateway_may_be_shut_out() {
 }
 
 #[test]
-fn watchers_are_told_of_their_progress_as_often_as_is_set() {
+fn progress_notifications_follow_the_configured_interval() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("watch-progress-notify-interval") else {
         return;
     };
     let arguments = ["--watch-progress-notify-interval=200ms"];
-    let told = both(&oracle, &arguments, |endpoint| {
+    let results = both(&oracle, &arguments, |endpoint| {
         let mut http = Http::connect(endpoint);
         let watch = r#"{"create_request":{"key":"YQ==","progress_notify":true}}"#;
         let length = watch.len();
@@ -102,12 +102,12 @@ fn watchers_are_told_of_their_progress_as_often_as_is_set() {
             second.contains("events"),
         )
     });
-    assert_eq!(told, [(true, false, false); 2]);
+    assert_eq!(results, [(true, false, false); 2]);
 }
 
-/// The limit of calls, and how often either side may ask whether the other one is there.
+/// Covers the stream limit and the keepalive ping intervals of both sides.
 #[test]
-fn connections_keep_to_what_is_set() {
+fn stream_limit_and_keepalive_flags_take_effect() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("max-concurrent-streams, grpc-keepalive") else {
         return;
@@ -118,17 +118,17 @@ fn connections_keep_to_what_is_set() {
         "--grpc-keepalive-interval=1s",
         "--grpc-keepalive-timeout=1s",
     ];
-    let told = both(&oracle, &arguments, |endpoint| {
+    let results = both(&oracle, &arguments, |endpoint| {
         let mut connection = Connection::open(endpoint);
-        // etcd says what holds once it knows that this is gRPC.
+        // etcd sends its settings only after it has detected gRPC.
         let headers = call_headers(kv_methods::RANGE);
         connection.send(&frame(HEADERS, END_HEADERS, 1, &headers));
-        // Settings are pairs of two bytes for the name and four for the value.
+        // A setting is a two-byte identifier and a four-byte value.
         let is_limit = |pair: &[u8]| pair == [0, 3, 0, 0, 0, 17];
         let mut frames = (0..5).map(|_| connection.frame(Duration::from_secs(10)));
         let is_limited =
             frames.any(|(kind, payload)| kind == SETTINGS && payload.chunks(6).any(is_limit));
-        // Unless it may, a client that asks so often is sent away.
+        // Without `--grpc-keepalive-min-time`, a client that pings this often is disconnected.
         let asked = [7; 8];
         for _ in 0..5 {
             connection.send(&frame(PING, 0, 0, &asked));
@@ -138,7 +138,7 @@ fn connections_keep_to_what_is_set() {
         loop {
             match connection.frame(Duration::from_secs(10)) {
                 (PING, payload) if payload == asked => answered += 1,
-                // The server asks, too. It gets no answer.
+                // The server pings too, and gets no acknowledgement.
                 (PING, _) => break,
                 _ => {}
             }
@@ -146,11 +146,11 @@ fn connections_keep_to_what_is_set() {
         let end = connection.drain(Duration::from_secs(10));
         (is_limited, answered, end)
     });
-    assert_eq!(told, [(true, 5, End::Closed); 2]);
+    assert_eq!(results, [(true, 5, End::Closed); 2]);
 }
 
 #[test]
-fn a_certificate_of_the_servers_own_making_lasts_as_long_as_is_set() {
+fn self_signed_certificates_have_the_configured_validity() {
     let _permit = scheduler::shared();
     let Some(oracle) = Oracle::find("self-signed-cert-validity") else {
         return;
@@ -170,7 +170,7 @@ fn a_certificate_of_the_servers_own_making_lasts_as_long_as_is_set() {
             );
             std::thread::sleep(Duration::from_millis(50));
         }
-        // Whether it is still good after so many days.
+        // Whether the certificate is still valid after this many days.
         let lasts = |days: u32| {
             let seconds = (days * 86_400).to_string();
             let mut openssl = Command::new("openssl");

@@ -1,4 +1,4 @@
-//! Settings that show outside of the server's answers: where its log goes, what it holds in memory, who shares its port.
+//! Settings with effects outside the API: log outputs, locked memory and shared ports.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ fn folder() -> tempfile::TempDir {
 }
 
 #[test]
-fn the_log_goes_where_it_is_sent() {
+fn the_log_goes_to_the_configured_outputs() {
     let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
@@ -40,7 +40,7 @@ fn the_log_goes_where_it_is_sent() {
 }
 
 #[test]
-fn a_log_that_cannot_be_opened_is_named() {
+fn a_log_file_that_cannot_be_opened_is_reported() {
     let _permit = scheduler::shared();
     let missing = folder().path().join("missing/reeve.log");
     let refusal = Launch::under_test()
@@ -55,7 +55,7 @@ fn a_log_that_cannot_be_opened_is_named() {
 }
 
 #[test]
-fn the_log_has_columns_for_people() {
+fn the_console_log_format_has_columns() {
     let _permit = scheduler::shared();
     let server = Launch::under_test()
         .argument("--log-format=console")
@@ -70,7 +70,7 @@ fn the_log_has_columns_for_people() {
 }
 
 #[test]
-fn a_full_log_file_is_put_aside() {
+fn a_full_log_file_is_rotated() {
     let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
@@ -85,7 +85,7 @@ fn a_full_log_file_is_put_aside() {
     assert!(fs::metadata(&file).expect("a file").len() < 1 << 20);
 }
 
-/// Memory that the process holds locked, in kilobytes.
+/// The process's locked memory in kilobytes.
 fn locked(server: &Server) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a status");
     let line = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
@@ -110,21 +110,21 @@ fn memory_is_locked_but_not_the_page_file() {
     let server = Launch::under_test().argument("--memory-mlock").start();
     let all = locked(&server);
     assert!(all > plain + (16 << 10), "{all} kB instead of {plain} kB");
-    // The page file's mapping has room for all that it may become.
+    // The page file's mapping covers its maximum size, and must not be locked.
     assert!(all < 64 << 20, "{all} kB");
 }
 
 #[test]
-fn two_servers_share_a_port_if_both_want_to() {
+fn two_servers_share_a_port_with_so_reuseport() {
     let _permit = scheduler::shared();
     let launch = || Launch::under_test().argument("--socket-reuse-port");
     let first = launch().start();
     let mut second = launch().client_port(first.client_port()).start();
-    assert!(second.lives());
+    assert!(second.is_running());
 }
 
 #[test]
-fn old_revisions_are_compacted_without_being_asked() {
+fn auto_compaction_removes_old_revisions() {
     let _permit = scheduler::shared();
     let oracle = Oracle::find("settings::effects::compaction").map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
@@ -133,28 +133,28 @@ fn old_revisions_are_compacted_without_being_asked() {
             .argument("--auto-compaction-retention=1s")
             .start();
         let mut http = Http::connect(&server.endpoint());
-        let mut ask = |path: &str, body: &str| http.ask("POST", path, &[], body);
+        let mut fetch = |path: &str, body: &str| http.request("POST", path, &[], body);
         let old = r#"{"key":"YQ==","revision":"2"}"#;
         let end = Instant::now() + Duration::from_secs(30);
-        assert_eq!(ask("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
-        assert_eq!(ask("/v3/kv/range", old).status, 200);
-        while !ask("/v3/kv/range", old)
+        assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
+        assert_eq!(fetch("/v3/kv/range", old).status, 200);
+        while !fetch("/v3/kv/range", old)
             .body
             .contains("required revision has been compacted")
         {
             assert!(Instant::now() < end, "nothing is compacted");
-            assert_eq!(ask("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
+            assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }
-        let told = server.stderr.so_far().concat();
+        let logged = server.stderr.so_far().concat();
         assert!(
-            told.contains("completed auto periodic compaction"),
-            "{told}"
+            logged.contains("completed auto periodic compaction"),
+            "{logged}"
         );
     }
 }
 
-/// A lease lives through an election and a half, in whole heartbeats.
+/// The minimum TTL is 1.5 election timeouts, with the election timeout rounded to whole heartbeats.
 #[test]
 fn leases_are_no_shorter_than_elections() {
     let _permit = scheduler::shared();
@@ -165,8 +165,8 @@ fn leases_are_no_shorter_than_elections() {
             .argument("--election-timeout=2700")
             .start();
         let mut http = Http::connect(&server.endpoint());
-        let granted = http.ask("POST", "/v3/lease/grant", &[], r#"{"TTL":"1"}"#);
-        // It would be 4 with the usual heartbeats, and 2 with the usual elections.
+        let granted = http.request("POST", "/v3/lease/grant", &[], r#"{"TTL":"1"}"#);
+        // It would be 4 with the default heartbeat interval, and 2 with the default election timeout.
         assert!(granted.body.contains(r#""TTL":"5""#), "{}", granted.body);
     }
 }

@@ -1,4 +1,4 @@
-//! The same cases with etcd itself.
+//! Runs the cases against etcd, to verify or regenerate `etcd.json`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,19 +17,19 @@ use reeve_testing::random::Random;
 use reeve_testing::server::Log;
 use reeve_testing::{notice, rounds, scheduler};
 
-/// The line in which etcd says what it took.
+/// The log line in which etcd reports its effective settings.
 const STARTING: &str = "starting an etcd server";
 
-/// Words of a warning that etcd gives behind that line, for starts whose log leaves the line out.
+/// A warning that follows that line, for cases whose log level omits it.
 const STARTED: &str = "simple token is not cryptographically signed";
 
-/// How long a start may take until that line.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time limit for etcd to log that line.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Servers that start at once; they mostly wait.
-const BESIDE_EACH_OTHER: usize = 6;
+/// The number of servers started concurrently. They mostly wait.
+const CONCURRENCY: usize = 6;
 
-/// Fields that say nothing about settings, or that Reeve has no use for.
+/// Log fields that are not settings, or that do not apply to Reeve.
 const LEFT_OUT: [&str; 21] = [
     "level",
     "ts",
@@ -54,7 +54,7 @@ const LEFT_OUT: [&str; 21] = [
     "downgrade-check-interval",
 ];
 
-/// Runs etcd in a network of its own, where all ports are free and nobody else is.
+/// Runs etcd in its own network namespace, where all ports are free.
 fn run(oracle: &Oracle, case: &Case) -> Value {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let mut command = Command::new("unshare");
@@ -83,14 +83,14 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
     let stderr = Log::read(child.stderr.take().expect("a pipe"));
     let tells = |line: &String| line.contains(STARTING) || line.contains(STARTED);
     let has_started = |lines: &[String]| lines.iter().any(tells);
-    if stderr.wait(PATIENCE, has_started) || has_started(&stdout.so_far()) {
+    if stderr.wait(START_TIMEOUT, has_started) || has_started(&stdout.so_far()) {
         let _ = child.kill();
         let _ = child.wait();
         let lines = stderr.so_far().into_iter().chain(stdout.so_far());
         let line = lines.into_iter().find(|line| line.contains(STARTING));
         return line.map_or(Value::Null, |line| settings(&line));
     }
-    let status = wait(&mut child, PATIENCE);
+    let status = wait(&mut child, START_TIMEOUT);
     let code = status.and_then(|status| status.code());
     json!({ "exit": code, "text": reason(&stderr.finished()) })
 }
@@ -103,46 +103,47 @@ fn settings(line: &str) -> Value {
     Value::Object(std::mem::take(fields))
 }
 
-/// Why it did not start: the text of a flag that is wrong stands first, that of a setting in a line of the log.
+/// Extracts the startup error. An invalid flag is reported in the first line, and an invalid setting in a log line.
 fn reason(stderr: &str) -> String {
     let lines = stderr
         .lines()
         .filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let errors: Vec<Value> = lines.filter(|line| line["level"] != "info").collect();
-    let told = errors.iter().find_map(|line| line["error"].as_str());
-    let told = told.or_else(|| {
+    let message = errors.iter().find_map(|line| line["error"].as_str());
+    let message = message.or_else(|| {
         errors
             .iter()
             .find(|line| line["level"] == "fatal" || line["level"] == "error")?["msg"]
             .as_str()
     });
-    told.or(stderr.lines().next())
+    message
+        .or(stderr.lines().next())
         .unwrap_or_default()
         .to_string()
 }
 
-/// Whether the results are to be noted anew.
-fn is_noted_anew() -> bool {
+/// Whether to regenerate `etcd.json`.
+fn regenerates() -> bool {
     std::env::var_os("REEVE_WRITE_SETTINGS").is_some()
 }
 
-/// What etcd is asked: any few of the cases, as etcd does not change with this repository, or all where there is time.
+/// The cases to run: a random few, since etcd does not change with this repository, or all of them in a thorough run.
 fn chosen(test: &str) -> Vec<Case> {
     let mut cases = cases::all();
     let all = cases.len() as u64;
     let first = Random::announced(test).below(all) as usize;
     cases.rotate_left(first);
-    let wanted = if is_noted_anew() {
+    let wanted = if regenerates() {
         all
     } else {
         rounds("REEVE_SETTINGS", 12, all)
     };
     let others = cases.split_off(wanted.min(all) as usize);
-    // The others are told by what differs from it.
+    // The other results are stored as differences from the defaults.
     cases.extend(
         others
             .into_iter()
-            .filter(|case| case.name == cases::NOTHING),
+            .filter(|case| case.name == cases::DEFAULTS),
     );
     cases
 }
@@ -151,7 +152,7 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Results::new());
     std::thread::scope(|scope| {
-        for _ in 0..BESIDE_EACH_OTHER {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = run(oracle, case);
@@ -164,8 +165,11 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
         }
     });
     let mut found = found.into_inner().expect("nobody panics");
-    let defaults = found[cases::NOTHING].clone();
-    for (_, result) in found.iter_mut().filter(|(name, _)| *name != cases::NOTHING) {
+    let defaults = found[cases::DEFAULTS].clone();
+    for (_, result) in found
+        .iter_mut()
+        .filter(|(name, _)| *name != cases::DEFAULTS)
+    {
         if let Some(fields) = result
             .as_object_mut()
             .filter(|fields| !fields.contains_key("exit"))
@@ -176,11 +180,11 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
             *result = json!({});
         }
     }
-    found.insert(cases::NOTHING.to_string(), json!({}));
+    found.insert(cases::DEFAULTS.to_string(), json!({}));
     found
 }
 
-/// Networks of one's own need root.
+/// Creating a network namespace requires root.
 fn has_networks() -> bool {
     let made = Command::new("unshare")
         .args(["--net", "--", "ip", "link", "set", "lo", "up"])
@@ -189,31 +193,35 @@ fn has_networks() -> bool {
 }
 
 #[test]
-fn the_noted_results_are_those_of_etcd() {
+fn the_recorded_results_match_etcd() {
     let _permit = scheduler::shared();
-    let name = "the_noted_results_are_those_of_etcd";
+    let name = "the_recorded_results_match_etcd";
     let Some(oracle) = Oracle::find(name) else {
         return;
     };
     if !has_networks() {
         notice(&format!(
-            "skipped {name}: it needs root for networks of its own"
+            "skipped {name}: it needs root for network namespaces"
         ));
         return;
     }
     let found = results(&oracle, &chosen(name));
-    if is_noted_anew() {
+    if regenerates() {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/settings/etcd.json");
         let text = serde_json::to_string_pretty(&found).expect("JSON");
-        std::fs::write(path, text + "\n").expect("the noted results");
+        std::fs::write(path, text + "\n").expect("the recorded results");
         return;
     }
-    let noted = expected_results();
+    let recorded = expected_results();
     for (name, result) in &found {
-        assert_eq!(noted.get(name), Some(result), "{name}");
+        assert_eq!(recorded.get(name), Some(result), "{name}");
     }
     let cases = cases::all();
     let names: BTreeSet<&str> = cases.iter().map(|case| case.name).collect();
-    assert_eq!(noted.len(), names.len(), "results of cases that are gone");
+    assert_eq!(
+        recorded.len(),
+        names.len(),
+        "results of cases that are gone"
+    );
 }

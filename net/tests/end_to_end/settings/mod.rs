@@ -1,7 +1,7 @@
-//! Settings as people write them, in files, variables and flags, and what the server makes of them beside etcd.
+//! Compares how Reeve and etcd interpret configuration files, environment variables and flags.
 //!
-//! `etcd.json` holds what etcd 3.7.3 makes of each case. `REEVE_WRITE_SETTINGS=1` writes it anew from the oracle:
-//! `cargo test --workspace --test end_to_end settings::etcd`.
+//! `etcd.json` holds etcd 3.7.3's result for each case. To regenerate it, run `REEVE_WRITE_SETTINGS=1 cargo test --workspace --test
+//! end_to_end settings::etcd`.
 
 mod cases;
 mod clients;
@@ -18,8 +18,7 @@ use serde_json::{Map, Value, json};
 
 use cases::Case;
 
-/// Results by the names of the cases. One is an object with the settings that are not the defaults, or with the exit code and
-/// the text of a refusal.
+/// Results by case name. Each is an object with either the non-default settings, or the exit code and message of a startup error.
 type Results = BTreeMap<String, Value>;
 
 fn expected_results() -> Results {
@@ -40,7 +39,7 @@ fn described(config: &Config) -> Map<String, Value> {
     fields.collect()
 }
 
-/// What Reeve makes of a case, and what it says about it.
+/// Reeve's result for a case, and its warnings.
 fn reeve(case: &Case, folder: &Path) -> (Value, Vec<String>) {
     let mut arguments: Vec<String> = case.arguments.iter().map(ToString::to_string).collect();
     arguments.extend(
@@ -68,7 +67,7 @@ fn reeve(case: &Case, folder: &Path) -> (Value, Vec<String>) {
     }
 }
 
-/// Whether two results are the same to who reads them: of refusals of files, only that they are refusals.
+/// Whether two results are equivalent. For rejected files, the messages need not match.
 fn agree(case: &Case, etcd: &Value, reeve: &Value) -> bool {
     match (etcd.get("exit"), reeve.get("exit")) {
         (Some(one), Some(other)) if !case.file.is_empty() => one == other,
@@ -98,18 +97,19 @@ fn settings_are_read_as_etcd_reads_them() {
         if known.is_some() && agree(&case, etcd, &result) {
             wrong.push(format!("{}: no difference any more", case.name));
         }
-        // What is worth a word is said, and nothing else.
-        let told = |text: &str| warnings.iter().any(|warning| warning.contains(text));
+        // The expected warning is logged, and no other.
+        let has_warning = |text: &str| warnings.iter().any(|warning| warning.contains(text));
         let default_name = warnings
             .iter()
             .filter(|warning| !warning.contains("default name"));
         let is_silent = default_name.count() == 0;
         if result.get("exit").is_none()
-            && (!case.says.is_empty() && !told(case.says) || case.says.is_empty() && !is_silent)
+            && (!case.warning.is_empty() && !has_warning(case.warning)
+                || case.warning.is_empty() && !is_silent)
         {
             wrong.push(format!(
                 "{}: says {warnings:?} instead of {:?}",
-                case.name, case.says
+                case.name, case.warning
             ));
         }
     }

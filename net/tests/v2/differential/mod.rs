@@ -110,7 +110,7 @@ impl Comparison {
             key.truncate(key.rfind('/').unwrap_or(0));
         }
         let (is_stream, writes_before) = (random.chance(50), self.sides[0].writes());
-        // Nothing but a recursive wait ever ends on the root directory.
+        // On the root directory, only a recursive wait ever returns.
         let recursive = key.is_empty() || random.chance(60);
         let mut query = format!("recursive={recursive}&stream={is_stream}");
         // etcd never sends a second event on a stream that starts in the past.

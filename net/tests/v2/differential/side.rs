@@ -2,7 +2,7 @@
 
 use super::generate::{Request, TTL_UNIT};
 use crate::client::{Client, index};
-use reeve_testing::http1::Answer;
+use reeve_testing::http1::HttpResponse;
 use reeve_testing::server::{Launch, Server};
 use serde_json::{Value, json};
 
@@ -64,26 +64,29 @@ impl Side {
     }
 
     pub fn receive(&mut self, request: &Request) -> Value {
-        let answer = self.client.receive(request.method);
-        if answer.status < 300 && matches!(request.method, "PUT" | "POST" | "DELETE") {
-            assert!(index(&answer) > self.indexes[self.writes()], "{answer:?}");
-            self.indexes.push(index(&answer));
+        let response = self.client.receive(request.method);
+        if response.status < 300 && matches!(request.method, "PUT" | "POST" | "DELETE") {
+            assert!(
+                index(&response) > self.indexes[self.writes()],
+                "{response:?}"
+            );
+            self.indexes.push(index(&response));
         }
-        let mut body = serde_json::from_str(&answer.body).unwrap_or(json!(answer.body));
+        let mut body = serde_json::from_str(&response.body).unwrap_or(json!(response.body));
         self.normalize(&mut body);
-        json!({"head": self.normalize_head(&answer), "body": body})
+        json!({"head": self.normalize_head(&response), "body": body})
     }
 
-    pub fn normalize_head(&self, answer: &Answer) -> Value {
+    pub fn normalize_head(&self, response: &HttpResponse) -> Value {
         let present = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
         json!([
-            answer.status,
-            answer.header("content-type"),
-            answer.header("allow"),
-            answer
+            response.status,
+            response.header("content-type"),
+            response.header("allow"),
+            response
                 .header("x-etcd-index")
                 .map(|text| self.number_writes(text)),
-            present.map(|name| answer.header(name).is_some()),
+            present.map(|name| response.header(name).is_some()),
         ])
     }
 

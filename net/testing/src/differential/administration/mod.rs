@@ -1,5 +1,5 @@
-//! Random calls of what is not about keys and leases, to both servers: users, roles and their rights, members, alarms, locks,
-//! elections and maintenance, by several callers, with authorization on and off, by gRPC and as JSON.
+//! Compares random administrative requests: users, roles, permissions, members, alarms, locks, elections and maintenance. Several
+//! users send them over gRPC and the JSON gateway, with auth enabled and disabled.
 
 mod requests;
 
@@ -11,7 +11,7 @@ use reeve_api::schema;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::gateway::{self, Refusal};
+use super::gateway::{self, ErrorStatus};
 use super::servers::Servers;
 use super::tally::Tally;
 use super::{Setup, translate};
@@ -20,12 +20,12 @@ use crate::programs::{Oracle, under_test};
 use crate::random::Random;
 use crate::{run, scheduler};
 
-use requests::{Ask, CALLERS, LEASES, Requests};
+use requests::{AdminRequest, CALLERS, LEASES, Requests};
 
-/// Nothing that is asked here has to wait for anybody.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// None of these requests blocks on another client.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Fields whose values are the server's own business.
+/// Fields whose values legitimately differ between servers.
 const VARYING: &[&str] = &[
     "dbSize",
     "dbSizeInUse",
@@ -38,7 +38,7 @@ const VARYING: &[&str] = &[
     "token",
 ];
 
-/// The errors that have to come in a long run.
+/// Errors that a long run must produce.
 const ERRORS: &[&str] = &[
     "Peer URLs already exists",
     "authentication failed, invalid user ID or password",
@@ -71,17 +71,18 @@ const ERRORS: &[&str] = &[
     "wrong downgrade target version format",
 ];
 
-/// The errors that have to come besides where a member is alone: it cannot go.
-const ERRORS_OF_ONE: &[&str] = &["re-configuration failed due to not enough started members"];
+/// An additional error for single-member clusters, whose only member cannot be removed.
+const SINGLE_MEMBER_ERRORS: &[&str] =
+    &["re-configuration failed due to not enough started members"];
 
-/// One side as all callers see it.
+/// etcd or the server under test, with the state of all callers.
 struct Side {
     servers: Servers,
     /// A connection to each member, without a token.
-    nobodies: Vec<Client>,
-    /// For each caller.
+    anonymous_clients: Vec<Client>,
+    /// Each caller's token.
     tokens: Vec<Option<String>>,
-    /// Identifiers and ports, and what stands for them in requests and answers.
+    /// Maps this side's IDs and ports to the placeholders used in requests and responses.
     names: Vec<(String, String)>,
     learners: usize,
 }
@@ -91,7 +92,7 @@ impl Side {
         let arguments = ["--bcrypt-cost=4", "--auth-token-ttl=100000"];
         let mut side = Side {
             servers: Servers::start(setup, program, &arguments),
-            nobodies: Vec::new(),
+            anonymous_clients: Vec::new(),
             tokens: vec![None; CALLERS.len()],
             names: Vec::new(),
             learners: 0,
@@ -103,12 +104,12 @@ impl Side {
             ];
             let ports = ports.map(|(port, name)| (format!(":{port}"), format!(":{name}-{member}")));
             side.names.extend(ports);
-            side.nobodies
+            side.anonymous_clients
                 .push(Client::connect(&server.endpoint()).await);
         }
         let nothing = json!({});
-        for member in 0..side.nobodies.len() {
-            side.servers.turn_to(member);
+        for member in 0..side.anonymous_clients.len() {
+            side.servers.select(member);
             let status = side.send(maintenance_methods::STATUS, &nothing, 0, false);
             let header = status.await.expect("a status")["header"].clone();
             let id = |field: &str| header[field].as_str().expect("an id").to_owned();
@@ -125,43 +126,49 @@ impl Side {
         side
     }
 
-    /// Sends a request as it is.
+    /// Sends a request without substituting placeholders.
     async fn send(
         &mut self,
         path: &str,
         request: &Value,
         caller: usize,
         as_json: bool,
-    ) -> Result<Value, Refusal> {
+    ) -> Result<Value, ErrorStatus> {
         let method = schema::method(path).expect("a method");
         let token = self.tokens[caller].clone();
         if as_json && gateway::has_path(self.servers.routes, method) {
-            return gateway::ask(&mut self.servers, token.as_deref(), method, request);
+            return gateway::call(&mut self.servers, token.as_deref(), method, request);
         }
-        let mut client = self.nobodies[self.servers.asked()].clone();
+        let mut client = self.anonymous_clients[self.servers.asked()].clone();
         if let Some(token) = token {
             client = client.with("token", token);
         }
         let answer = client.call_raw(path, translate::to_wire(method.request, request));
-        match timeout(PATIENCE, answer).await {
+        match timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => Ok(translate::to_json(method.response, answer)),
             Ok(Err(status)) => Err((status.code() as i32, status.message().to_owned())),
             Err(_) => panic!("timed out: {path} {request} gets no answer"),
         }
     }
 
-    /// What one member answers, with names in place of the servers' own numbers.
-    async fn answer(&mut self, member: usize, ask: &Ask, as_json: bool) -> Result<Value, Refusal> {
-        self.servers.turn_to(member);
-        let mut request = ask.request.clone();
+    /// Sends a request to one member. IDs and ports in the response are replaced with placeholders.
+    async fn response(
+        &mut self,
+        member: usize,
+        step: &AdminRequest,
+        as_json: bool,
+    ) -> Result<Value, ErrorStatus> {
+        self.servers.select(member);
+        let mut request = step.request.clone();
         self.fill_in(&mut request);
-        let mut answer = self.send(ask.path, &request, ask.caller, as_json).await;
+        let mut answer = self.send(step.path, &request, step.caller, as_json).await;
         match &mut answer {
-            Ok(said) => {
-                self.learn(ask, said);
-                self.mask(said);
+            Ok(result) => {
+                self.learn(step, result);
+                self.mask(result);
             }
-            // Ids are made of addresses and the second: so says either server when the same member is added twice within one.
+            // A member ID is derived from its URLs and the current second. Either server reports a duplicate ID if the same member
+            // is added twice within one second.
             Err((_, text)) => {
                 *text = text.replace("member ID already exist", "Peer URLs already exists");
             }
@@ -169,18 +176,18 @@ impl Side {
         answer
     }
 
-    /// Takes over tokens and the ids of new members.
-    fn learn(&mut self, ask: &Ask, said: &Value) {
-        if ask.path == auth_methods::AUTHENTICATE {
+    /// Records tokens and the IDs of new members.
+    fn learn(&mut self, step: &AdminRequest, result: &Value) {
+        if step.path == auth_methods::AUTHENTICATE {
             let mut callers = CALLERS.iter();
-            let caller = callers.position(|name| ask.request["name"] == *name);
-            let token = said["token"].as_str().expect("a token");
+            let caller = callers.position(|name| step.request["name"] == *name);
+            let token = result["token"].as_str().expect("a token");
             if let Some(caller) = caller {
                 self.tokens[caller] = Some(token.to_owned());
             }
         }
-        if ask.path == cluster_methods::MEMBER_ADD {
-            let id = said["member"]["ID"].as_str().expect("an id").to_owned();
+        if step.path == cluster_methods::MEMBER_ADD {
+            let id = result["member"]["ID"].as_str().expect("an id").to_owned();
             self.names.push((id, format!("@LEARNER-{}", self.learners)));
             self.learners += 1;
         }
@@ -193,30 +200,30 @@ impl Side {
                 let found = names.find(|(_, name)| name == text);
                 *text = found.expect("a known name").0.clone();
             }
-            Value::Object(fields) => fields.values_mut().for_each(|it| self.fill_in(it)),
+            Value::Object(fields) => fields.values_mut().for_each(|item| self.fill_in(item)),
             _ => {}
         }
     }
 
-    fn mask(&self, said: &mut Value) {
-        match said {
+    fn mask(&self, result: &mut Value) {
+        match result {
             Value::String(text) => {
                 for (own, name) in &self.names {
                     if text == own || (own.starts_with(':') && text.ends_with(own.as_str())) {
                         *text = text.replace(own.as_str(), name);
                     }
                 }
-                // Go's library puts one blank or two between fields, from build to build.
+                // Go's protobuf library puts one or two spaces between fields, depending on the build.
                 *text = text.replace("  ", " ");
             }
-            Value::Array(items) => items.iter_mut().for_each(|it| self.mask(it)),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.mask(item)),
             Value::Object(fields) => {
                 for (name, value) in fields.iter_mut() {
                     if VARYING.contains(&name.as_str()) {
                         *value = json!("varies");
                     }
                     self.mask(value);
-                    // In the order of ids, or in none.
+                    // These lists are ordered by ID or unordered.
                     if let ("members" | "alarms" | "errors" | "keys", Some(items)) =
                         (name.as_str(), value.as_array_mut())
                     {
@@ -248,23 +255,27 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
     };
     pair.etcd.servers.members.settle();
     pair.own.servers.members.settle();
-    let members = pair.own.nobodies.len();
+    let members = pair.own.anonymous_clients.len();
     let mut requests = Requests::new(random.next(), members);
     for _ in 0..count {
-        let ask = requests.next();
+        let step = requests.next();
         let as_json = random.chance(20);
-        let said = pair.count(&ask, as_json).await;
-        requests.learn(&ask, &said);
-        if ask.path == auth_methods::AUTH_ENABLE && said.is_ok() {
+        let result = pair.count(&step, as_json).await;
+        requests.learn(&step, &result);
+        if step.path == auth_methods::AUTH_ENABLE && result.is_ok() {
             for log_in in requests.log_ins() {
                 let _token = pair.send(&log_in, false).await;
             }
         }
     }
-    for ask in requests.downgrade() {
-        let _said = pair.count(&ask, false).await;
+    for step in requests.downgrade() {
+        let _said = pair.count(&step, false).await;
     }
-    let more = if members == 1 { ERRORS_OF_ONE } else { &[] };
+    let more = if members == 1 {
+        SINGLE_MEMBER_ERRORS
+    } else {
+        &[]
+    };
     pair.tally.finish(&[ERRORS, more].concat());
 }
 
@@ -272,31 +283,31 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
 struct Pair {
     etcd: Side,
     own: Side,
-    /// Chooses whom to ask.
+    /// Chooses the member for each request.
     random: Random,
     tally: Tally,
 }
 
 impl Pair {
-    /// Sends a request to both and counts it; the answer, which is the same.
-    async fn count(&mut self, ask: &Ask, as_json: bool) -> Result<Value, Refusal> {
-        let said = self.send(ask, as_json).await;
-        let error = said.as_ref().err().map(|(_, text)| text.as_str());
-        self.tally.count(ask.path, error);
-        said
+    /// Sends a request to both sides, counts it, and returns the common response.
+    async fn count(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
+        let result = self.send(step, as_json).await;
+        let error = result.as_ref().err().map(|(_, text)| text.as_str());
+        self.tally.count(step.path, error);
+        result
     }
 
-    async fn send(&mut self, ask: &Ask, as_json: bool) -> Result<Value, Refusal> {
-        let member = self.random.below(self.own.nobodies.len() as u64) as usize;
-        let expected = self.etcd.answer(member, ask, as_json).await;
-        let actual = self.own.answer(member, ask, as_json).await;
+    async fn send(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
+        let member = self.random.below(self.own.anonymous_clients.len() as u64) as usize;
+        let expected = self.etcd.response(member, step, as_json).await;
+        let actual = self.own.response(member, step, as_json).await;
         assert!(
             expected == actual,
-            "{}\n{} {} by {:?} to member {member} (as JSON: {as_json}) is answered differently\netcd:       {expected:?}\nunder test: {actual:?}",
+            "{}\n{} {} by {:?} to member {member} (as JSON: {as_json}) got different responses\netcd:       {expected:?}\nunder test: {actual:?}",
             self.own.servers.printed(),
-            ask.path,
-            ask.request,
-            CALLERS[ask.caller],
+            step.path,
+            step.request,
+            CALLERS[step.caller],
         );
         expected
     }

@@ -1,4 +1,4 @@
-//! Makes the requests: mostly sensible ones, on few names so that they meet.
+//! Generates mostly valid administrative requests, over few names so that they interact.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use reeve_api::v3electionpb::election_methods as election;
 use reeve_api::v3lockpb::lock_methods as lock;
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ErrorStatus;
 use crate::random::Random;
 
-/// Who asks; the first says nothing of himself.
+/// The users who send requests. The first is anonymous.
 pub(super) const CALLERS: [&str; 4] = ["", "root", "ann", "bob"];
 const ROOT: usize = 1;
-/// The leases with which locks are taken; they outlast the test.
+/// The leases used for locks. They outlast the test.
 pub(super) const LEASES: [&str; 2] = ["11", "12"];
 
-/// One of them comes often, so that authorization can be switched on.
+/// `root` is frequent, so that auth can be enabled.
 const USERS: [&str; 7] = ["root", "root", "ann", "ann", "bob", "zoe", ""];
 const ROLES: [&str; 6] = ["root", "one", "one", "two", "three", ""];
 const PASSWORDS: [&str; 2] = ["first", "second"];
-/// Locks and elections have other keys than these.
+/// These do not overlap with the keys of locks and elections.
 const KEYS: [&str; 5] = ["a/01", "a/03", "b/01", "c", ""];
-/// No interval begins where another one does: see the differences on purpose.
+/// No two ranges start at the same key, because Reeve intentionally differs from etcd there (docs/compatibility.md).
 const INTERVALS: [(&str, &str); 7] = [
     ("a", "b"),
     ("a/", "a0"),
@@ -38,31 +38,31 @@ const INTERVALS: [(&str, &str); 7] = [
     ("", ""),
 ];
 
-/// The code of a token that does not count.
+/// The gRPC status code for an invalid token.
 const UNAUTHENTICATED: i32 = 16;
 
-/// A request and who makes it.
-pub(super) struct Ask {
+/// A request and its caller.
+pub(super) struct AdminRequest {
     pub path: &'static str,
     pub request: Value,
     pub caller: usize,
 }
 
-/// The source of requests; it knows from the answers what there is.
+/// The request generator. It tracks the cluster's state from the responses.
 pub(super) struct Requests {
     random: Random,
-    /// How many members there are in the beginning.
+    /// The initial number of members.
     members: usize,
     passwords: BTreeMap<String, String>,
     alarms: Vec<Value>,
     learners: u64,
-    /// Whether the newest of them is still a member.
-    newest_stays: bool,
-    /// Which lease holds a lock or leads an election, by name.
+    /// Whether the newest learner is still a member.
+    newest_is_member: bool,
+    /// The lease that holds each lock or leads each election.
     held: BTreeMap<String, String>,
     leaders: BTreeMap<String, Value>,
-    /// Whether root's token counts no more.
-    root_is_out: bool,
+    /// Whether root has to log in again.
+    root_token_is_invalid: bool,
 }
 
 fn base64(text: &str) -> String {
@@ -77,50 +77,52 @@ impl Requests {
             passwords: BTreeMap::new(),
             alarms: Vec::new(),
             learners: 0,
-            newest_stays: false,
+            newest_is_member: false,
             held: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            root_is_out: false,
+            root_token_is_invalid: false,
         }
     }
 
     /// The next request.
-    pub(super) fn next(&mut self) -> Ask {
-        // An alarm stops most of the rest.
+    pub(super) fn next(&mut self) -> AdminRequest {
+        // An active alarm blocks most other requests, so disarm it soon.
         if !self.alarms.is_empty() && self.random.chance(15) {
             let mut request = self.random.pick(&self.alarms).clone();
             request["action"] = json!("DEACTIVATE");
-            return Ask {
+            return AdminRequest {
                 path: maintenance::ALARM,
                 request,
                 caller: ROOT,
             };
         }
-        if self.root_is_out && self.random.chance(30) {
+        if self.root_token_is_invalid && self.random.chance(30) {
             let request = self.log_in("root");
-            return Ask {
+            return AdminRequest {
                 path: auth::AUTHENTICATE,
                 request,
                 caller: 0,
             };
         }
-        let caller = match self.random.chance(60) {
-            true => ROOT,
-            false => self.random.below(CALLERS.len() as u64) as usize,
+        let caller = if self.random.chance(60) {
+            ROOT
+        } else {
+            self.random.below(CALLERS.len() as u64) as usize
         };
         let (path, request) = match self.random.below(40) {
             0..18 => self.of_users(),
             18..23 => self.of_members(),
             23..28 => self.of_maintenance(),
-            28..33 => self.of_turns(),
+            28..33 => self.of_concurrency(),
             _ => self.of_keys(),
         };
-        // Etcd looks at the addresses of a new member before it asks for rights.
-        let caller = match request["peerURLs"][0] == "nonsense" {
-            true => ROOT,
-            false => caller,
+        // etcd validates a new member's URLs before it checks permissions.
+        let caller = if request["peerURLs"][0] == "nonsense" {
+            ROOT
+        } else {
+            caller
         };
-        Ask {
+        AdminRequest {
             path,
             request,
             caller,
@@ -142,7 +144,7 @@ impl Requests {
             6 => (auth::USER_ADD, self.new_user(user)),
             7 => (auth::USER_GET, json!({"name": user})),
             8 => (auth::USER_LIST, json!({})),
-            // Root is missed more than others.
+            // Delete root less often, because many other requests need it.
             9 if user == "root" => (auth::USER_DELETE, json!({"name": self.text(&USERS)})),
             9 => (auth::USER_DELETE, json!({"name": user})),
             10 => (
@@ -189,11 +191,11 @@ impl Requests {
         json!({"name": name, "password": password.unwrap_or_else(|| "wrong".to_owned())})
     }
 
-    /// Everybody logs in who can.
-    pub(super) fn log_ins(&self) -> Vec<Ask> {
+    /// A login request for every caller whose password is known.
+    pub(super) fn log_ins(&self) -> Vec<AdminRequest> {
         let callers = CALLERS.iter().filter_map(|name| {
             let password = self.passwords.get(*name)?;
-            Some(Ask {
+            Some(AdminRequest {
                 path: auth::AUTHENTICATE,
                 request: json!({"name": name, "password": password}),
                 caller: 0,
@@ -213,14 +215,15 @@ impl Requests {
             0 => {
                 let (url, is_learner) = match self.random.below(6) {
                     0 => ("nonsense".to_owned(), false),
-                    // Ids are made of addresses and the second: who has just gone does not come back within the same one.
-                    1 if self.newest_stays => (address(self.learners - 1), true),
+                    // A member ID is derived from its URLs and the current second, so a removed member cannot be added again within
+                    // that second.
+                    1 if self.newest_is_member => (address(self.learners - 1), true),
                     _ => (address(self.learners), true),
                 };
                 let request = json!({"peerURLs": [url], "isLearner": is_learner});
                 (cluster::MEMBER_ADD, request)
             }
-            // One of several would go and end.
+            // In a larger cluster the removal would succeed and stop a running member.
             1 if one != "@MEMBER-0" || self.members == 1 => {
                 (cluster::MEMBER_REMOVE, json!({"ID": one}))
             }
@@ -260,16 +263,16 @@ impl Requests {
         }
     }
 
-    /// Locks and elections. Nobody asks for what another holds, because nobody would answer.
-    fn of_turns(&mut self) -> (&'static str, Value) {
+    /// A lock or election request. It never contends with another lease, because it would block forever.
+    fn of_concurrency(&mut self) -> (&'static str, Value) {
         let number = self.random.below(2);
-        let (lock, office) = (format!("b/lock{number}"), format!("a/office{number}"));
+        let (lock, election_name) = (format!("b/lock{number}"), format!("a/office{number}"));
         let mut holder = |name: &String| match self.held.get(name) {
             Some(lease) => lease.clone(),
             None => (*self.random.pick(&LEASES)).to_owned(),
         };
-        let (lock_lease, office_lease) = (holder(&lock), holder(&office));
-        let leader = self.leaders.get(&office).cloned();
+        let (lock_lease, election_lease) = (holder(&lock), holder(&election_name));
+        let leader = self.leaders.get(&election_name).cloned();
         let value = base64(self.text(&["x", "y"]));
         match self.random.below(6) {
             0 => (
@@ -283,18 +286,18 @@ impl Requests {
             }
             2 => (
                 election::CAMPAIGN,
-                json!({"name": base64(&office), "lease": office_lease, "value": value}),
+                json!({"name": base64(&election_name), "lease": election_lease, "value": value}),
             ),
             3 => (
                 election::PROCLAIM,
                 json!({"leader": leader, "value": value}),
             ),
-            4 => (election::LEADER, json!({"name": base64(&office)})),
+            4 => (election::LEADER, json!({"name": base64(&election_name)})),
             _ => (election::RESIGN, json!({"leader": leader})),
         }
     }
 
-    /// What alarms and missing rights forbid.
+    /// A key or lease request, which alarms or missing permissions may reject.
     fn of_keys(&mut self) -> (&'static str, Value) {
         let key = base64(self.text(&KEYS));
         let id = (1000 + self.random.below(5)).to_string();
@@ -322,30 +325,30 @@ impl Requests {
         }
     }
 
-    /// Takes from an answer what later requests should know.
-    pub(super) fn learn(&mut self, ask: &Ask, said: &Result<Value, Refusal>) {
-        if ask.caller == ROOT {
-            self.root_is_out = matches!(said, Err((UNAUTHENTICATED, _)));
+    /// Updates the tracked state from a response.
+    pub(super) fn learn(&mut self, step: &AdminRequest, result: &Result<Value, ErrorStatus>) {
+        if step.caller == ROOT {
+            self.root_token_is_invalid = matches!(result, Err((UNAUTHENTICATED, _)));
         }
-        let Ok(said) = said else { return };
-        let request = &ask.request;
+        let Ok(result) = result else { return };
+        let request = &step.request;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        match ask.path {
+        match step.path {
             auth::USER_ADD | auth::USER_CHANGE_PASSWORD => {
                 let password = text(&request["password"]);
                 self.passwords.insert(text(&request["name"]), password);
             }
-            auth::AUTHENTICATE if request["name"] == "root" => self.root_is_out = false,
+            auth::AUTHENTICATE if request["name"] == "root" => self.root_token_is_invalid = false,
             cluster::MEMBER_ADD => {
                 self.learners += 1;
-                self.newest_stays = true;
+                self.newest_is_member = true;
             }
             cluster::MEMBER_REMOVE => {
                 let newest = format!("@LEARNER-{}", self.learners.saturating_sub(1));
-                self.newest_stays &= text(&request["ID"]) != newest;
+                self.newest_is_member &= text(&request["ID"]) != newest;
             }
             maintenance::ALARM if request["action"] != "GET" => {
-                let alarms = said["alarms"].as_array().cloned().unwrap_or_default();
+                let alarms = result["alarms"].as_array().cloned().unwrap_or_default();
                 self.alarms.retain(|known| !alarms.contains(known));
                 if request["action"] == "ACTIVATE" {
                     self.alarms.extend(alarms);
@@ -355,7 +358,7 @@ impl Requests {
                 let name = STANDARD.decode(text(&request["name"])).expect("base64");
                 let name = String::from_utf8(name).expect("text");
                 self.held.insert(name.clone(), text(&request["lease"]));
-                self.leaders.insert(name, said["leader"].clone());
+                self.leaders.insert(name, result["leader"].clone());
             }
             lock::UNLOCK => {
                 let key = STANDARD.decode(text(&request["key"])).expect("base64");
@@ -371,22 +374,22 @@ impl Requests {
         }
     }
 
-    /// The last requests of a test: the cluster's version may change with them.
-    pub(super) fn downgrade(&self) -> Vec<Ask> {
-        let ask = |path, request| Ask {
+    /// Requests that enable a downgrade. They come last, because they may change the cluster version.
+    pub(super) fn downgrade(&self) -> Vec<AdminRequest> {
+        let step = |path, request| AdminRequest {
             path,
             request,
             caller: ROOT,
         };
         let enable = json!({"action": "ENABLE", "version": "3.6.0"});
-        let mut asks = self.log_ins();
-        asks.push(ask(maintenance::DOWNGRADE, enable.clone()));
-        asks.push(ask(maintenance::DOWNGRADE, enable));
-        asks
+        let mut steps = self.log_ins();
+        steps.push(step(maintenance::DOWNGRADE, enable.clone()));
+        steps.push(step(maintenance::DOWNGRADE, enable));
+        steps
     }
 }
 
-/// An address at which no member listens, and no other server either.
+/// A peer URL on which nothing listens.
 fn address(number: u64) -> String {
     format!("http://127.1.{}.{}:1", number / 250 % 250, 1 + number % 250)
 }

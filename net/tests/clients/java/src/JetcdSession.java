@@ -40,7 +40,7 @@ import java.util.logging.LogManager;
  * <p>JetcdSession [-cacert FILE] [-root PASSWORD] ENDPOINT; the options mean what they mean to the session in Go.
  */
 public final class JetcdSession {
-  private static final long PATIENCE = 20;
+  private static final long TIMEOUT_SECONDS = 20;
 
   private final Client client;
 
@@ -240,11 +240,11 @@ public final class JetcdSession {
   }
 
   private static <T> T soon(CompletableFuture<T> answer) throws Exception {
-    return answer.get(PATIENCE, SECONDS);
+    return answer.get(TIMEOUT_SECONDS, SECONDS);
   }
 
   private static <T> T next(BlockingQueue<T> queue) throws Exception {
-    return Objects.requireNonNull(queue.poll(PATIENCE, SECONDS), "nothing comes");
+    return Objects.requireNonNull(queue.poll(TIMEOUT_SECONDS, SECONDS), "nothing comes");
   }
 
   /** Checks that an answer does not come for a moment. */

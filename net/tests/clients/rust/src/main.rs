@@ -1,5 +1,5 @@
-//! A session of the crate etcd-client against the server that the first argument names. Each step checks what comes back
-//! and says what was checked; a failure panics.
+//! Runs a session with the etcd-client crate against the endpoint in the first argument. Each step checks its responses and prints
+//! its name. A failure panics.
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 type Outcome = Result<(), Box<dyn Error>>;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome {
@@ -126,7 +126,7 @@ async fn watch(client: &mut Client) -> Outcome {
     client.delete("rust/w/a", None).await?;
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let answer = timeout(PATIENCE, stream.message())
+        let answer = timeout(WATCH_TIMEOUT, stream.message())
             .await??
             .ok_or("the watch ended")?;
         for event in answer.events() {
@@ -143,7 +143,7 @@ async fn watch(client: &mut Client) -> Outcome {
     ];
     assert_eq!(seen, expected);
     stream.request_progress().await?;
-    let progress = timeout(PATIENCE, stream.message())
+    let progress = timeout(WATCH_TIMEOUT, stream.message())
         .await??
         .ok_or("no progress")?;
     assert!(progress.events().is_empty());
@@ -160,7 +160,7 @@ async fn leases(client: &mut Client) -> Outcome {
     client.put("rust/l", "1", Some(options)).await?;
     let (mut keeper, mut kept) = client.lease_keep_alive(lease.id()).await?;
     keeper.keep_alive().await?;
-    let answer = timeout(PATIENCE, kept.message())
+    let answer = timeout(WATCH_TIMEOUT, kept.message())
         .await??
         .ok_or("no answer")?;
     assert_eq!(answer.ttl(), 600);
@@ -178,7 +178,7 @@ async fn leases(client: &mut Client) -> Outcome {
     Ok(())
 }
 
-/// A lock over keys alone: whoever creates the key first holds it; the next one waits for its deletion.
+/// A lock built from plain keys: the first client to create the key holds it, and the next waits for its deletion.
 async fn lock(client: &mut Client) -> Outcome {
     let take = |owner: &str| {
         Txn::new()
@@ -194,7 +194,7 @@ async fn lock(client: &mut Client) -> Outcome {
     let mut stream = client.watch("rust/lock", Some(options)).await?;
     client.delete("rust/lock", None).await?;
     let event = loop {
-        let answer = timeout(PATIENCE, stream.message())
+        let answer = timeout(WATCH_TIMEOUT, stream.message())
             .await??
             .ok_or("the watch ended")?;
         if let Some(event) = answer.events().first() {

@@ -6,7 +6,7 @@ use reeve_api::v3lockpb::{
     lock_methods::UNLOCK,
 };
 
-use super::{Shown, Story, compare, with_header};
+use super::{Comparable, Scenario, compare, with_header};
 use reeve_testing::grpc::Client;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
@@ -20,7 +20,7 @@ fn by(lease: i64) -> LockRequest {
     }
 }
 
-impl Story {
+impl Scenario {
     async fn unlock(&mut self, key: &'static str) {
         let request = UnlockRequest { key: key.into() };
         self.call::<UnlockResponse>(UNLOCK, &request).await;
@@ -30,65 +30,65 @@ impl Story {
 #[test]
 fn locks_pass_from_one_client_to_the_next() {
     let _permit = scheduler::shared();
-    compare("locks", async |story| {
-        story.grant(&[1, 2, 3]).await;
-        story.call::<LockResponse>(LOCK, &by(1)).await;
-        story.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = story.begin::<LockResponse>(LOCK, &by(2)).await;
-        let third = story.begin::<LockResponse>(LOCK, &by(3)).await;
-        story.unlock("jobs/1").await;
-        story.end(second).await;
-        story.revoke(2).await;
-        story.end(third).await;
+    compare("locks", async |scenario| {
+        scenario.grant(&[1, 2, 3]).await;
+        scenario.call::<LockResponse>(LOCK, &by(1)).await;
+        scenario.call::<LockResponse>(LOCK, &by(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
+        let third = scenario.begin::<LockResponse>(LOCK, &by(3)).await;
+        scenario.unlock("jobs/1").await;
+        scenario.end(second).await;
+        scenario.revoke(2).await;
+        scenario.end(third).await;
     });
 }
 
 #[test]
-fn a_client_that_goes_away_gives_up_its_place() {
+fn a_client_that_disconnects_leaves_the_queue() {
     let _permit = scheduler::shared();
-    compare("abandoned locks", async |story| {
-        story.grant(&[1, 2, 3]).await;
-        story.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = story.begin::<LockResponse>(LOCK, &by(2)).await;
-        let third = story.begin::<LockResponse>(LOCK, &by(3)).await;
+    compare("abandoned locks", async |scenario| {
+        scenario.grant(&[1, 2, 3]).await;
+        scenario.call::<LockResponse>(LOCK, &by(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
+        let third = scenario.begin::<LockResponse>(LOCK, &by(3)).await;
         second.abandon();
-        story.until_gone(b"jobs/2").await;
-        story.unlock("jobs/1").await;
-        story.end(third).await;
+        scenario.until_gone(b"jobs/2").await;
+        scenario.unlock("jobs/1").await;
+        scenario.end(third).await;
     });
 }
 
 #[test]
-fn a_lease_that_ends_while_its_client_waits_ends_the_waiting() {
+fn a_lock_request_fails_when_its_lease_is_revoked() {
     let _permit = scheduler::shared();
-    compare("expired locks", async |story| {
-        story.grant(&[1, 2]).await;
-        story.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = story.begin::<LockResponse>(LOCK, &by(2)).await;
-        story.revoke(2).await;
-        story.unlock("jobs/1").await;
-        story.end(second).await;
+    compare("expired locks", async |scenario| {
+        scenario.grant(&[1, 2]).await;
+        scenario.call::<LockResponse>(LOCK, &by(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
+        scenario.revoke(2).await;
+        scenario.unlock("jobs/1").await;
+        scenario.end(second).await;
     });
 }
 
 #[test]
 fn locks_are_refused_as_by_etcd() {
     let _permit = scheduler::shared();
-    compare("refused locks", async |story| {
-        story.call::<LockResponse>(LOCK, &by(77)).await;
-        story.call::<LockResponse>(LOCK, &by(-1)).await;
-        story.unlock("").await;
-        story.unlock("nothing").await;
+    compare("refused locks", async |scenario| {
+        scenario.call::<LockResponse>(LOCK, &by(77)).await;
+        scenario.call::<LockResponse>(LOCK, &by(-1)).await;
+        scenario.unlock("").await;
+        scenario.unlock("nothing").await;
         let unnamed = LockRequest {
             name: "".into(),
             lease: 5,
         };
-        story.grant(&[5]).await;
-        story.call::<LockResponse>(LOCK, &unnamed).await;
+        scenario.grant(&[5]).await;
+        scenario.call::<LockResponse>(LOCK, &unnamed).await;
     });
 }
 
-/// A client without a lease gets one of a minute.
+/// A request without a lease gets one with a TTL of 60 seconds.
 #[test]
 fn a_lease_is_granted_where_none_is_named() {
     use reeve_api::etcdserverpb::{

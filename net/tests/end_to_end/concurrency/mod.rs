@@ -1,7 +1,7 @@
-//! Locks and elections: clients that take turns, beside etcd step by step.
+//! Compares the lock and election services with etcd's, step by step.
 //!
-//! Each story is told to both servers and gives lines of what came of it, which must be the same. Leases have numbers of
-//! their own choice, so that keys and revisions are the same as well.
+//! Each scenario runs against both servers and produces a transcript, and the transcripts must be equal. Lease IDs are fixed, so
+//! that keys and revisions are equal too.
 
 mod elections;
 mod locks;
@@ -21,28 +21,28 @@ use reeve_testing::programs::Oracle;
 use reeve_testing::run;
 use reeve_testing::server::Launch;
 
-/// Long enough for an answer that does not have to wait.
-const MOMENT: Duration = Duration::from_millis(300);
+/// A request without a response after this time counts as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_millis(300);
 
-/// When what must come has not come. A failure, not a measure.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time limit for an expected response. It only detects hangs.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A client, and what has become of its calls.
-struct Story {
+/// A client and the transcript of its requests.
+struct Scenario {
     client: Client,
     lines: Vec<String>,
 }
 
-/// Tells a story to the server under test, and to etcd if it is there.
-fn compare(name: &str, story: impl AsyncFn(&mut Story)) {
+/// Runs a scenario against the server under test, and against etcd if it is available.
+fn compare(name: &str, scenario: impl AsyncFn(&mut Scenario)) {
     let tell = |launch: Launch| {
         let server = launch.start();
         run(async {
             let client = Client::connect(&server.endpoint()).await;
             let lines = Vec::new();
-            let mut told = Story { client, lines };
-            story(&mut told).await;
-            told.lines
+            let mut state = Scenario { client, lines };
+            scenario(&mut state).await;
+            state.lines
         })
     };
     let own = tell(Launch::under_test());
@@ -52,12 +52,12 @@ fn compare(name: &str, story: impl AsyncFn(&mut Story)) {
     }
 }
 
-impl Story {
-    fn note(&mut self, line: impl Into<String>) {
+impl Scenario {
+    fn record(&mut self, line: impl Into<String>) {
         self.lines.push(line.into());
     }
 
-    /// Grants leases with these numbers.
+    /// Grants leases with these IDs.
     async fn grant(&mut self, ids: &[i64]) {
         for &id in ids {
             let request = LeaseGrantRequest { id, ttl: 1000 };
@@ -76,79 +76,83 @@ impl Story {
         revoked.expect("the end of a lease");
     }
 
-    /// Makes a call and notes what came of it.
-    async fn call<A: Shown>(&mut self, path: &'static str, request: &impl Message) {
-        let answer = self.client.call::<A>(path, request).await;
-        self.note(shown(path, answer));
+    /// Sends a request and records the result.
+    async fn call<A: Comparable>(&mut self, path: &'static str, request: &impl Message) {
+        let response = self.client.call::<A>(path, request).await;
+        self.record(describe(path, response));
     }
 
-    /// Makes a call that has to wait; what comes of it is given later.
-    async fn begin<A: Shown>(&mut self, path: &'static str, request: &impl Message) -> Waiting {
+    /// Sends a request that must block. [`Scenario::end`] records its result.
+    async fn begin<A: Comparable>(
+        &mut self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Waiting {
         let mut client = self.client.clone();
         let request = Bytes::from(request.encode_to_vec());
         let mut task = tokio::spawn(async move {
-            let answer = client.call_raw(path, request).await;
-            shown(
+            let response = client.call_raw(path, request).await;
+            describe(
                 path,
-                answer.map(|answer| A::decode(answer).expect("an answer")),
+                response.map(|response| A::decode(response).expect("an answer")),
             )
         });
-        let early = tokio::time::timeout(MOMENT, &mut task).await;
+        let early = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
         assert!(early.is_err(), "{path} does not wait: {early:?}");
         Waiting(task)
     }
 
-    /// Notes what has come of a call that waited.
+    /// Records the result of a blocked request.
     async fn end(&mut self, waiting: Waiting) {
-        let line = tokio::time::timeout(PATIENCE, waiting.0).await;
-        self.note(line.expect("it comes to an end").expect("no panic"));
+        let line = tokio::time::timeout(RESPONSE_TIMEOUT, waiting.0).await;
+        self.record(line.expect("it comes to an end").expect("no panic"));
     }
 
-    /// Notes when a key is gone, which has to happen.
+    /// Waits until a key is deleted, and records that.
     async fn until_gone(&mut self, key: &[u8]) {
         let gone = async {
             while !self.client.get(key).await.expect("a read").kvs.is_empty() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, gone)
+        tokio::time::timeout(RESPONSE_TIMEOUT, gone)
             .await
             .expect("the key goes");
-        self.note(format!("{} is gone", key.escape_ascii()));
+        self.record(format!("{} is gone", key.escape_ascii()));
     }
 }
 
-/// A call that waits for its turn.
+/// A blocked request.
 struct Waiting(JoinHandle<String>);
 
 impl Waiting {
-    /// The client gives up.
+    /// Cancels the request.
     fn abandon(self) {
         self.0.abort();
     }
 }
 
-/// An answer as it is compared.
-trait Shown: Message + Default + std::fmt::Debug + 'static {
-    /// The header, whose identifiers are the server's own.
+/// A response that can be compared between servers.
+trait Comparable: Message + Default + std::fmt::Debug + 'static {
+    /// The header, whose IDs differ between servers.
     fn header(&mut self) -> &mut Option<ResponseHeader>;
 }
 
-fn shown<A: Shown>(path: &str, answer: Result<A, tonic::Status>) -> String {
-    match answer {
-        Ok(mut answer) => {
-            let header = answer.header().as_mut().expect("a header");
+fn describe<A: Comparable>(path: &str, response: Result<A, tonic::Status>) -> String {
+    match response {
+        Ok(mut response) => {
+            let header = response.header().as_mut().expect("a header");
             assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0);
             (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
-            format!("{path}: {answer:?}")
+            format!("{path}: {response:?}")
         }
         Err(status) => format!("{path}: {:?} {:?}", status.code(), status.message()),
     }
 }
 
 macro_rules! with_header {
-    ($($answer:ty),* $(,)?) => {
-        $(impl Shown for $answer {
+    ($($response:ty),* $(,)?) => {
+        $(impl Comparable for $response {
             fn header(&mut self) -> &mut Option<ResponseHeader> {
                 &mut self.header
             }

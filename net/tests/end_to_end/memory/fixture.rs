@@ -1,4 +1,4 @@
-//! A member with little memory, a bystander, and what the cases have in common.
+//! The shared setup: a member with little memory, a bystander client and test data.
 
 use std::fs;
 use std::path::PathBuf;
@@ -50,8 +50,8 @@ impl Drop for Cgroup {
     }
 }
 
-/// The member of one case, which has the machine to itself.
-pub struct Scene {
+/// The member of one test, which runs alone on the machine.
+pub struct Fixture {
     name: &'static str,
     pub server: Server,
     is_over: Arc<AtomicBool>,
@@ -61,12 +61,12 @@ pub struct Scene {
     _turn: RwLockWriteGuard<'static, ()>,
 }
 
-impl Scene {
-    pub fn new(name: &'static str) -> Scene {
-        Scene::with_reactors(name, setting("REEVE_MEMORY_REACTORS", 2))
+impl Fixture {
+    pub fn new(name: &'static str) -> Fixture {
+        Fixture::with_reactors(name, setting("REEVE_MEMORY_REACTORS", 2))
     }
 
-    pub fn with_reactors(name: &'static str, reactors: u64) -> Scene {
+    pub fn with_reactors(name: &'static str, reactors: u64) -> Fixture {
         let turn = scheduler::alone();
         let cgroup = Cgroup::create();
         let mut launch = Launch::under_test()
@@ -87,7 +87,7 @@ impl Scene {
             }
             peak
         });
-        Scene {
+        Fixture {
             name,
             server,
             is_over,
@@ -102,7 +102,7 @@ impl Scene {
         Client::connect(&self.server.endpoint()).await
     }
 
-    /// Starts a client that puts a small value again and again.
+    /// Starts a client that repeatedly puts a small value.
     pub fn start_bystander(&mut self, token: Option<String>) {
         let (endpoint, stop) = (self.server.endpoint(), Arc::clone(&self.is_over));
         let put = async move {
@@ -140,7 +140,7 @@ impl Scene {
 
     fn metric(&self, name: &str) -> f64 {
         let text = Http::connect(&self.server.endpoint())
-            .ask("GET", "/metrics", &[], "")
+            .request("GET", "/metrics", &[], "")
             .body;
         let samples = text.lines().filter(|line| line.starts_with(name));
         samples
@@ -151,7 +151,7 @@ impl Scene {
     /// Checks the memory that the member has used, and how long the bystander has waited.
     pub fn finish(mut self) {
         self.is_over.store(true, Ordering::Relaxed);
-        assert!(self.server.lives(), "{}", self.server.printed());
+        assert!(self.server.is_running(), "{}", self.server.printed());
         let peak = self.peak.join().expect("the member lives");
         let slowest = self
             .bystander
@@ -214,6 +214,6 @@ pub async fn begin(client: &mut Client, path: &str, request: Bytes) -> Streaming
 
 /// The next message of a call.
 pub async fn next<M: Message + Default>(responses: &mut Streaming<Bytes>) -> M {
-    let message = responses.message().await.expect("the call goes on");
+    let message = responses.message().await.expect("the call stays open");
     M::decode(message.expect("a message")).expect("a valid message")
 }

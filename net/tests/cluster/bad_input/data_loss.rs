@@ -1,4 +1,4 @@
-//! Members whose data is gone: under their old ids they could take back what they have promised to the others.
+//! Members that have lost their data. With their old IDs they could forget votes and acknowledged entries.
 
 use std::fs;
 use std::thread;
@@ -11,12 +11,12 @@ use reeve_api::etcdserverpb::{
 use crate::members::{self, Cluster, Plan, forms_clusters, name};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
-use reeve_testing::server::DATA_DAMAGED;
+use reeve_testing::server::EXIT_CORRUPT;
 use reeve_testing::{ports, run, scheduler};
 
-use super::{Standing, identifiers};
+use super::{LeaderView, identifiers};
 
-/// Adds a member with this peer port by way of the first; its id.
+/// Adds a member with this peer port through the first member, and returns its ID.
 fn add(cluster: &Cluster, peer_port: u16) -> u64 {
     run(async {
         let mut client = Client::connect(&cluster.members[0].endpoint()).await;
@@ -29,7 +29,7 @@ fn add(cluster: &Cluster, peer_port: u16) -> u64 {
         added
             .expect("a member is added")
             .member
-            .map_or(0, |it| it.id)
+            .map_or(0, |member| member.id)
     })
 }
 
@@ -43,8 +43,8 @@ fn remove(cluster: &Cluster, id: u64) {
     });
 }
 
-/// Kills a member, removes its data, and starts it with the same flags: it must refuse, and the others must not notice.
-fn assert_stays_out(cluster: &mut Cluster, emptied: usize) {
+/// Kills a member, deletes its data and restarts it with the same flags. It must refuse to start, without disturbing the others.
+fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
     let others: Vec<usize> = (0..cluster.members.len())
         .filter(|member| *member != emptied)
         .collect();
@@ -52,42 +52,42 @@ fn assert_stays_out(cluster: &mut Cluster, emptied: usize) {
     cluster.kill(emptied);
     let folder = cluster.members[emptied].data_dir().to_path_buf();
     fs::remove_dir_all(folder).expect("its data");
-    let before = Standing::of(cluster, &others);
+    let before = LeaderView::of(cluster, &others);
     let refusal = cluster.members[emptied].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
     }
     run(async {
         let mut client = Client::connect(&cluster.members[others[0]].endpoint()).await;
         client.put(b"key", b"value").await.expect("a put");
     });
-    assert_eq!(Standing::of(cluster, &others), before);
+    assert_eq!(LeaderView::of(cluster, &others), before);
 }
 
-/// One that came by `--initial-cluster-state=existing`, and one that has been there from the beginning (`new`).
+/// Covers a member that joined (`--initial-cluster-state=existing`) and a founding member (`new`).
 #[test]
-fn a_member_whose_data_is_gone_does_not_start_again_under_its_id() {
-    let test = "a_member_whose_data_is_gone_does_not_start_again_under_its_id";
+fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
+    let test = "a_member_that_lost_its_data_cannot_restart_with_its_old_id";
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
-    // Nobody waits until the others have been connected for long enough.
+    // Skip the check that members have been connected for long enough.
     let mut cluster = Plan::new(3)
         .directly()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
-    let launch = members::newcomer(&cluster, &name(3), ports::free(), ports::free());
-    let added = add(&cluster, launch.listens_for_peers_on());
-    let newcomer = cluster.adopt(launch);
-    assert_eq!(identifiers(&cluster).1[newcomer], added);
-    assert_stays_out(&mut cluster, newcomer);
-    // With a new id it comes in, with the same flags. The id follows from the second in which it is added.
+    let launch = members::new_member(&cluster, &name(3), ports::free(), ports::free());
+    let added = add(&cluster, launch.peer_listen_port());
+    let new_member = cluster.adopt(launch);
+    assert_eq!(identifiers(&cluster).1[new_member], added);
+    assert_cannot_rejoin(&mut cluster, new_member);
+    // With a new ID it can join with the same flags. The ID depends on the second in which it is added.
     remove(&cluster, added);
     thread::sleep(Duration::from_secs(1));
-    let again = add(&cluster, cluster.members[newcomer].peer_port());
+    let again = add(&cluster, cluster.members[new_member].peer_port());
     assert_ne!(again, added);
-    cluster.start_again(newcomer);
-    assert_eq!(identifiers(&cluster).1[newcomer], again);
-    assert_stays_out(&mut cluster, 2);
+    cluster.start_again(new_member);
+    assert_eq!(identifiers(&cluster).1[new_member], again);
+    assert_cannot_rejoin(&mut cluster, 2);
 }

@@ -1,66 +1,66 @@
-//! Rebuilds that are interrupted, given again, or cannot be carried out.
+//! Rebuilds that are interrupted, repeated or impossible.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, await_three_voters, id_of, members, rebuild, waiting, write};
+use super::{PROMOTION_TIMEOUT, await_three_voters, id_of, members, rebuild, waiting, write};
 use crate::members::{Cluster, Plan};
-use crate::membership::{add, newcomer};
+use crate::membership::{add, new_member};
 use crate::network::Rule;
 use reeve_testing::{programs, run, scheduler};
 
-/// A member that was rebuilt and is damaged again before it has caught up may have promised something already.
+/// A rebuilt member that is corrupted again before it catches up may already have acknowledged entries, so it cannot keep its ID.
 #[test]
-fn a_member_that_is_damaged_again_while_it_catches_up_gets_another_id() {
-    let test = "a_member_that_is_damaged_again_while_it_catches_up_gets_another_id";
+fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
+    let test = "a_member_corrupted_again_while_catching_up_gets_a_new_id";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
+    let corrupted = (leader + 1) % 3;
     run(write(&cluster.endpoints()[leader], 0));
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    rebuild(&cluster, damaged);
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
     let first = waiting(&cluster, leader);
-    // Called again before the start, it changes nothing.
-    rebuild(&cluster, damaged);
+    // Running the command again before the member starts changes nothing.
+    rebuild(&cluster, corrupted);
     assert_eq!(waiting(&cluster, leader), first);
-    // It starts, and hears nothing that it could catch up with.
-    cluster.network().isolate(damaged, Rule::Cut);
-    cluster.spawn_again(damaged);
+    // The member starts, but is isolated and cannot catch up.
+    cluster.network().isolate(corrupted, Rule::Cut);
+    cluster.spawn_again(corrupted);
     let begun = |line: &String| line.contains(r#""msg":"recovered""#);
-    let log = cluster.members[damaged].stderr.clone();
+    let log = cluster.members[corrupted].stderr.clone();
     assert!(
-        log.wait(PATIENCE, |lines| lines.iter().any(begun)),
+        log.wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(begun)),
         "{}",
         cluster.printed()
     );
     assert_eq!(waiting(&cluster, leader), first);
-    cluster.kill(damaged);
+    cluster.kill(corrupted);
     cluster.network().heal();
-    rebuild(&cluster, damaged);
+    rebuild(&cluster, corrupted);
     let second = waiting(&cluster, leader);
     assert_ne!(second, first);
-    cluster.start_again(damaged);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
     let ids: Vec<u64> = run(members(&cluster.endpoints()[leader]))
         .iter()
-        .map(|it| it.id)
+        .map(|entry| entry.id)
         .collect();
     assert!(ids.contains(&second) && !ids.contains(&first), "{ids:x?}");
-    run(write(&cluster.endpoints()[damaged], 0));
+    run(write(&cluster.endpoints()[corrupted], 0));
 }
 
-/// Kills the command when it has removed the member and not yet added another.
+/// Kills the command after it has removed the old member and before it adds the new one.
 fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) {
     for _ in 0..5 {
         if is_interrupted(cluster, member, restarted, asked) {
             return;
         }
-        // It was sooner. Once more, with the member that it has made.
+        // The command finished first. Try again with the member that it created.
         cluster.start_again(member);
         await_three_voters(cluster, asked, 0);
         cluster.members[member].terminate();
@@ -68,8 +68,8 @@ fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, asked: usiz
     panic!("it has never waited:\n{}", cluster.printed());
 }
 
-/// Whether the command had to wait, and was killed then: members count as connected, and the cluster as well, only five seconds
-/// after one has started. On a busy machine these may be over too soon.
+/// Returns whether the command had to wait and was killed at that point. It waits because the cluster counts as healthy only five
+/// seconds after a member has started. On a busy machine that time may already have passed.
 fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) -> bool {
     let old = id_of(cluster, asked, member);
     cluster.kill(restarted);
@@ -82,7 +82,7 @@ fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked:
     let waits = |line: &String| line.contains("unhealthy cluster");
     let seen = command
         .stderr
-        .wait(PATIENCE, |lines| lines.iter().any(waits));
+        .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(waits));
     if !seen {
         let done = command.refusal();
         assert_eq!(done.code, Some(0), "{}", done.stderr);
@@ -91,15 +91,17 @@ fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked:
     command.kill();
     let listed = run(members(&cluster.endpoints()[asked]));
     assert!(
-        listed.iter().all(|it| it.id != old && !it.name.is_empty()),
+        listed
+            .iter()
+            .all(|entry| entry.id != old && !entry.name.is_empty()),
         "{listed:?}"
     );
     true
 }
 
 #[test]
-fn an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back() {
-    let test = "an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back";
+fn an_interrupted_rebuild_of_a_voter_still_promotes_it() {
+    let test = "an_interrupted_rebuild_of_a_voter_still_promotes_it";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
@@ -110,20 +112,20 @@ fn an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back() {
     let old = id_of(&cluster, 0, 1);
     cluster.members[1].terminate();
     interrupt(&mut cluster, 1, 2, 0);
-    // Not even the log tells who it was.
+    // The old member ID cannot be read from the WAL either.
     let wal = cluster.members[1].data_dir().join("member/reeve-wal");
     for entry in fs::read_dir(wal).expect("the log") {
         let path = entry.expect("a file").path();
         fs::write(path, b"damaged").expect("the file is writable");
     }
-    // The next call ends right after the addition.
+    // Simulate a second run that is interrupted right after adding the member.
     let added = add(
         &cluster.endpoints()[0],
         cluster.members[1].peer_port(),
         true,
     );
     rebuild(&cluster, 1);
-    // Whether the damaged log was one of that member nobody can say: it is not taken.
+    // The corrupt WAL might belong to the added member, so that ID is not reused.
     assert_ne!(waiting(&cluster, 0), added.id);
     cluster.start_again(1);
     await_three_voters(&mut cluster, 0, old);
@@ -132,8 +134,8 @@ fn an_interrupted_rebuild_of_a_voter_gives_it_its_vote_back() {
 }
 
 #[test]
-fn an_interrupted_rebuild_takes_the_place_that_it_was_given() {
-    let test = "an_interrupted_rebuild_takes_the_place_that_it_was_given";
+fn an_interrupted_rebuild_reuses_the_added_member() {
+    let test = "an_interrupted_rebuild_reuses_the_added_member";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
@@ -164,9 +166,9 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     }
     let mut cluster = Plan::new(3).directly().start();
     cluster.lead(0);
-    let launch = newcomer(&cluster, 3);
+    let launch = new_member(&cluster, 3);
     let asked = cluster.endpoints()[0].clone();
-    add(&asked, launch.listens_for_peers_on(), true);
+    add(&asked, launch.peer_listen_port(), true);
     let learner = cluster.adopt(launch);
     cluster.members[learner].terminate();
     interrupt(&mut cluster, learner, 2, 0);
@@ -178,46 +180,46 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     assert!(note.contains(r#""rebuilt":"learner""#), "{note}");
     let added = waiting(&cluster, 0);
     cluster.start_again(learner);
-    // A voter would have asked for its vote by now.
+    // A former voter would have requested its promotion by now.
     let end = Instant::now() + Duration::from_secs(3);
     while Instant::now() < end {
         let listed = run(members(&asked));
-        let found = listed.iter().find(|it| it.id == added);
-        assert!(found.is_some_and(|it| it.is_learner), "{listed:?}");
+        let found = listed.iter().find(|entry| entry.id == added);
+        assert!(found.is_some_and(|entry| entry.is_learner), "{listed:?}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }
 
-/// The rebuilt member would be one learner too many, once the old one is out.
+/// After the old member's removal, the rebuilt one would exceed `--max-learners`.
 #[test]
-fn a_rebuild_is_refused_while_there_is_no_room_for_a_learner() {
-    let test = "a_rebuild_is_refused_while_there_is_no_room_for_a_learner";
+fn a_rebuild_is_refused_at_the_learner_limit() {
+    let test = "a_rebuild_is_refused_at_the_learner_limit";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
-    let launch = newcomer(&cluster, 3);
+    let corrupted = (leader + 1) % 3;
+    let launch = new_member(&cluster, 3);
     let asked = cluster.endpoints()[leader].clone();
-    add(&asked, launch.listens_for_peers_on(), true);
+    add(&asked, launch.peer_listen_port(), true);
     cluster.adopt(launch);
     let before = run(members(&asked));
-    cluster.members[damaged].terminate();
-    let command = cluster.members[damaged].launch().subcommand("rebuild");
+    cluster.members[corrupted].terminate();
+    let command = cluster.members[corrupted].launch().subcommand("rebuild");
     let refusal = command.refused();
     assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-    for told in ["--max-learners", "Nothing was changed"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    for fragment in ["--max-learners", "Nothing was changed"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
     }
     assert_eq!(run(members(&asked)), before);
     assert!(
-        !cluster.members[damaged]
+        !cluster.members[corrupted]
             .data_dir()
             .join("member.new")
             .exists()
     );
-    cluster.start_again(damaged);
-    cluster.assert_all_live();
+    cluster.start_again(corrupted);
+    cluster.assert_all_running();
 }

@@ -1,5 +1,4 @@
-//! Members that speak TLS with each other: with certificates of an authority, or of their own making; and members whose
-//! certificate is not good enough.
+//! TLS between members, with certificates from a CA, self-signed certificates and invalid certificates.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -16,7 +15,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tempfile::TempDir;
 
-use crate::bad_input::{Standing, assert_logs};
+use crate::bad_input::{LeaderView, assert_logs};
 use crate::history::{Workload, assert_sound};
 use crate::members::{Cluster, Plan, forms_clusters, name};
 use reeve_testing::grpc::Client;
@@ -27,37 +26,37 @@ use reeve_testing::{notice, ports, run, scheduler};
 use reeve_testing::certificates::{Authority, Files, Subject};
 
 const CLIENTS: usize = 6;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An authority and what it vouches for.
-struct Vault {
+/// A CA and a directory for the certificates that it issues.
+struct Pki {
     folder: TempDir,
     authority: Authority,
-    believed: PathBuf,
+    trusted: PathBuf,
 }
 
-impl Vault {
-    fn new() -> Vault {
+impl Pki {
+    fn new() -> Pki {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
         let authority = Authority::new("ours");
-        let believed = authority.write(folder.path());
-        Vault {
+        let trusted = authority.write(folder.path());
+        Pki {
             folder,
             authority,
-            believed,
+            trusted,
         }
     }
 
-    /// The arguments of a member with a certificate of its own.
+    /// Issues a certificate for a member and returns its TLS flags.
     fn arguments(&self, member: usize) -> Vec<String> {
         let files = self
             .authority
             .certify(self.folder.path(), &name(member), Subject::LOCAL);
-        self.judges(shows(&files))
+        self.with_trusted_ca(certificate_flags(&files))
     }
 
-    /// The same with a certificate for servers alone, and another one to dial with.
-    fn divided(&self, member: usize) -> Vec<String> {
+    /// Like `arguments`, but with separate server and client certificates.
+    fn with_separate_client_certificate(&self, member: usize) -> Vec<String> {
         let certify = |file: &str, dials| {
             let subject = Subject {
                 dials,
@@ -66,26 +65,23 @@ impl Vault {
             let file = format!("{}-{file}", name(member));
             self.authority.certify(self.folder.path(), &file, subject)
         };
-        let mut arguments = shows(&certify("listening", false));
+        let mut arguments = certificate_flags(&certify("listening", false));
         let Files { certificate, key } = certify("dialling", true);
         arguments.push(format!("--peer-client-cert-file={}", certificate.display()));
         arguments.push(format!("--peer-client-key-file={}", key.display()));
-        self.judges(arguments)
+        self.with_trusted_ca(arguments)
     }
 
-    /// With those of somebody who believes this authority alone.
-    fn judges(&self, mut arguments: Vec<String>) -> Vec<String> {
-        arguments.push(format!(
-            "--peer-trusted-ca-file={}",
-            self.believed.display()
-        ));
+    /// Appends the flags that trust only this CA.
+    fn with_trusted_ca(&self, mut arguments: Vec<String>) -> Vec<String> {
+        arguments.push(format!("--peer-trusted-ca-file={}", self.trusted.display()));
         arguments.push("--peer-client-cert-auth".to_string());
         arguments
     }
 }
 
-/// The arguments of somebody who shows this certificate.
-fn shows(files: &Files) -> Vec<String> {
+/// The flags that select this peer certificate.
+fn certificate_flags(files: &Files) -> Vec<String> {
     vec![
         format!("--peer-cert-file={}", files.certificate.display()),
         format!("--peer-key-file={}", files.key.display()),
@@ -96,7 +92,7 @@ fn url(port: u16) -> String {
     format!("https://127.0.0.1:{port}")
 }
 
-/// A member of the cluster whose members listen on these ports for each other.
+/// Configures a member of the TLS cluster with these peer ports.
 fn secured(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>) -> Launch {
     let pairs: Vec<String> = ports
         .iter()
@@ -115,7 +111,7 @@ fn secured(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>)
     arguments.into_iter().fold(launch, with)
 }
 
-/// Three members, and the ports on which they listen for each other.
+/// Starts three members, and returns the cluster and its peer ports.
 fn start(arguments: impl Fn(usize) -> Vec<String>) -> (Cluster, Vec<u16>) {
     let mut plan = Plan::new(3);
     plan.through_network = false;
@@ -132,39 +128,39 @@ fn assert_puts(cluster: &Cluster, member: usize) {
     });
 }
 
-/// Clients work while the leader is killed and comes back.
+/// Kills and restarts the leader under client load.
 fn assert_survives_a_kill(test: &str, cluster: &mut Cluster) {
     let mut random = Random::announced(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, PATIENCE));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT));
     let leader = cluster.leader();
     cluster.kill(leader);
-    assert!(workload.await_writes(20, PATIENCE));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT));
     cluster.start_again(leader);
-    assert!(workload.await_writes(20, PATIENCE));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT));
     assert_sound(test, &workload.finish(), cluster);
 }
 
 #[test]
-fn members_with_certificates_of_one_authority() {
+fn members_with_certificates_from_one_ca() {
     let _permit = scheduler::shared();
-    let test = "members_with_certificates_of_one_authority";
+    let test = "members_with_certificates_from_one_ca";
     if !forms_clusters(test) {
         return;
     }
-    let vault = Vault::new();
+    let pki = Pki::new();
     let (mut cluster, mut ports) = start(|member| {
-        // There is no majority without one of the first two.
+        // Every quorum includes one of the first two members.
         let mut arguments = match member {
-            0 | 1 => vault.divided(member),
-            _ => vault.arguments(member),
+            0 | 1 => pki.with_separate_client_certificate(member),
+            _ => pki.arguments(member),
         };
-        // A member may come right after another was killed.
+        // Allow adding a member right after another was killed.
         arguments.push("--strict-reconfig-check=false".to_string());
         arguments
     });
     assert_survives_a_kill(test, &mut cluster);
-    // One more joins, which asks the others who they are, and is promoted by way of a member that has to ask the leader.
+    // A new member fetches the member list over TLS. It is promoted through a follower, which has to contact the leader.
     ports.push(ports::free());
     let follower = cluster.follower();
     let endpoint = cluster.members[follower].endpoint();
@@ -180,12 +176,12 @@ fn members_with_certificates_of_one_authority() {
             .expect("a member is added");
         added.member.expect("it is named").id
     });
-    let launch = secured(Launch::under_test(), 3, &ports, vault.arguments(3));
+    let launch = secured(Launch::under_test(), 3, &ports, pki.arguments(3));
     let launch = launch.argument("--initial-cluster-state=existing");
     cluster.members.push(launch.spawn());
-    // A learner does not say that it is ready before it has been told so by a leader.
+    // A learner becomes ready only after it has heard from the leader.
     assert!(cluster.members[3].becomes_ready(), "{}", cluster.printed());
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let promoted: Result<MemberPromoteResponse, _> = run(async {
             let mut client = Client::connect(&endpoint).await;
@@ -205,9 +201,9 @@ fn members_with_certificates_of_one_authority() {
 }
 
 #[test]
-fn members_with_certificates_of_their_own_making() {
+fn members_with_auto_tls() {
     let _permit = scheduler::shared();
-    let test = "members_with_certificates_of_their_own_making";
+    let test = "members_with_auto_tls";
     if !forms_clusters(test) {
         return;
     }
@@ -219,10 +215,10 @@ fn members_with_certificates_of_their_own_making() {
     }
 }
 
-/// Shakes hands with a member, without a certificate to show, until `stop`; how often.
-fn shake_hands(port: u16, believed: &[u8], stop: &AtomicBool) -> u64 {
+/// Repeats TLS handshakes without a client certificate until `stop` is set. Returns their number.
+fn shake_hands(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
     let mut authorities = rustls::RootCertStore::empty();
-    let certificate = CertificateDer::from_pem_slice(believed).expect("a certificate");
+    let certificate = CertificateDer::from_pem_slice(trusted).expect("a certificate");
     authorities.add(certificate).expect("an authority");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
@@ -242,49 +238,49 @@ fn shake_hands(port: u16, believed: &[u8], stop: &AtomicBool) -> u64 {
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         let mut encrypted = rustls::Stream::new(&mut session, &mut stream);
         let refused = encrypted.read(&mut [0; 100]).is_err();
-        assert!(refused, "nobody is served without a certificate");
+        assert!(refused, "a peer without a certificate must be rejected");
         count += 1;
     }
     count
 }
 
 #[test]
-fn handshakes_over_and_over() {
+fn repeated_handshakes_do_not_disturb_the_cluster() {
     let _permit = scheduler::alone();
-    let test = "handshakes_over_and_over";
+    let test = "repeated_handshakes_do_not_disturb_the_cluster";
     if !forms_clusters(test) {
         return;
     }
-    let vault = Vault::new();
-    let (mut cluster, ports) = start(|member| vault.arguments(member));
+    let pki = Pki::new();
+    let (mut cluster, ports) = start(|member| pki.arguments(member));
     cluster.leader();
     let mut random = Random::announced(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, PATIENCE));
-    let before = Standing::of(&cluster, &[0, 1, 2]);
+    assert!(workload.await_writes(20, WAIT_TIMEOUT));
+    let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let stop = AtomicBool::new(false);
-    let believed = vault.authority.pem.as_bytes();
+    let trusted = pki.authority.pem.as_bytes();
     let count: u64 = std::thread::scope(|scope| {
         let stop = &stop;
         let shaking: Vec<_> = ports
             .iter()
-            .map(|port| scope.spawn(move || shake_hands(*port, believed, stop)))
+            .map(|port| scope.spawn(move || shake_hands(*port, trusted, stop)))
             .collect();
         std::thread::sleep(Duration::from_secs(1));
-        let works = workload.await_writes(20, PATIENCE);
+        let works = workload.await_writes(20, WAIT_TIMEOUT);
         stop.store(true, Ordering::Relaxed);
-        assert!(works, "no writes while strangers shake hands");
+        assert!(works, "no writes during the handshakes");
         let counts = shaking.into_iter().map(|shaking| shaking.join());
         counts.map(|count| count.expect("it ends")).sum()
     });
     notice(&format!("{test}: {count} handshakes were refused"));
     assert!(count > 0);
-    assert_eq!(Standing::of(&cluster, &[0, 1, 2]), before);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Starts the third member anew with other arguments besides its own, sees both sides say why they do not come together,
-/// and the others go on as if nothing had happened.
+/// Restarts the third member with extra arguments. Checks that both sides log why the connection fails, and that the other members
+/// are unaffected.
 fn assert_refused(
     cluster: &mut Cluster,
     arguments: Vec<String>,
@@ -293,7 +289,7 @@ fn assert_refused(
 ) {
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
-    let before = Standing::of(cluster, &[0, 1]);
+    let before = LeaderView::of(cluster, &[0, 1]);
     let launch = cluster.members[2].launch();
     let with = |launch: Launch, argument: String| launch.argument(argument);
     cluster.members[2] = arguments.into_iter().fold(launch, with).spawn();
@@ -306,23 +302,23 @@ fn assert_refused(
         }
     }
     assert_puts(cluster, 0);
-    assert_eq!(Standing::of(cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(cluster, &[0, 1]), before);
 }
 
 #[test]
-fn a_certificate_of_another_authority() {
+fn a_certificate_from_another_ca() {
     let _permit = scheduler::shared();
-    let test = "a_certificate_of_another_authority";
+    let test = "a_certificate_from_another_ca";
     if !forms_clusters(test) {
         return;
     }
-    let vault = Vault::new();
-    let (mut cluster, _) = start(|member| vault.arguments(member));
+    let pki = Pki::new();
+    let (mut cluster, _) = start(|member| pki.arguments(member));
     let stranger = Authority::new("theirs");
-    let files = stranger.certify(vault.folder.path(), "stranger", Subject::LOCAL);
+    let files = stranger.certify(pki.folder.path(), "stranger", Subject::LOCAL);
     assert_refused(
         &mut cluster,
-        shows(&files),
+        certificate_flags(&files),
         &["remote error: tls: unknown certificate authority"],
         &[
             "certificate signed by unknown authority",
@@ -330,9 +326,8 @@ fn a_certificate_of_another_authority() {
         ],
     );
     // New files take effect without a restart.
-    vault
-        .authority
-        .certify(vault.folder.path(), "stranger", Subject::LOCAL);
+    pki.authority
+        .certify(pki.folder.path(), "stranger", Subject::LOCAL);
     assert!(cluster.members[2].becomes_ready(), "{}", cluster.printed());
     assert_puts(&cluster, 2);
 }
@@ -344,9 +339,9 @@ fn a_certificate_with_another_name() {
     if !forms_clusters(test) {
         return;
     }
-    let vault = Vault::new();
+    let pki = Pki::new();
     let (mut cluster, _) = start(|member| {
-        let mut arguments = vault.arguments(member);
+        let mut arguments = pki.arguments(member);
         arguments.push("--peer-cert-allowed-cn=member".to_string());
         arguments
     });
@@ -354,18 +349,16 @@ fn a_certificate_with_another_name() {
         name: "nobody",
         ..Subject::LOCAL
     };
-    let files = vault
-        .authority
-        .certify(vault.folder.path(), "nobody", subject);
+    let files = pki.authority.certify(pki.folder.path(), "nobody", subject);
     assert_refused(
         &mut cluster,
-        shows(&files),
+        certificate_flags(&files),
         &["remote error: tls: bad certificate"],
         &["client certificate authentication failed"],
     );
 }
 
-/// etcd says nothing to the one who dials from the wrong address; reeve does.
+/// Unlike etcd, Reeve sends the reason to a peer that dials from the wrong address.
 #[test]
 fn a_certificate_for_another_address() {
     let _permit = scheduler::shared();
@@ -373,17 +366,17 @@ fn a_certificate_for_another_address() {
     if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
-    let vault = Vault::new();
-    let (mut cluster, _) = start(|member| vault.arguments(member));
+    let pki = Pki::new();
+    let (mut cluster, _) = start(|member| pki.arguments(member));
     let subject = Subject {
         hosts: &["10.1.2.3"],
         ..Subject::LOCAL
     };
-    let files = vault
+    let files = pki
         .authority
-        .certify(vault.folder.path(), "elsewhere", subject);
+        .certify(pki.folder.path(), "elsewhere", subject);
     let text = "x509: certificate is valid for 10.1.2.3, not 127.0.0.1";
-    assert_refused(&mut cluster, shows(&files), &[text], &[text]);
+    assert_refused(&mut cluster, certificate_flags(&files), &[text], &[text]);
 }
 
 #[test]
@@ -393,8 +386,8 @@ fn a_member_without_tls() {
     if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
-    let vault = Vault::new();
-    let (mut cluster, ports) = start(|member| vault.arguments(member));
+    let pki = Pki::new();
+    let (mut cluster, ports) = start(|member| pki.arguments(member));
     let plain = ports
         .iter()
         .enumerate()

@@ -1,5 +1,5 @@
-//! A byte of the page file that changes under a running server, as when the disk loses a bit of a page that the operating
-//! system has dropped from memory: nobody gets a wrong answer, and the server ends and names the page.
+//! A byte of the page file changes under a running server, as when the disk corrupts a page that the kernel has evicted. No client
+//! may get a wrong response, and the server must exit and name the page.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
@@ -12,21 +12,21 @@ use rustix::fs::OFlags;
 
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
-use reeve_testing::server::{DATA_DAMAGED, Launch, Server};
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{run, scheduler};
 
 const KEYS: u32 = 600;
 const PAGE_BYTES: u64 = 8192;
-/// Longer than a comparison with the checksum counts.
-const WHILE: Duration = Duration::from_secs(4);
-/// How long the server may take to end.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Longer than a checksum verification stays valid.
+const VERIFICATION_EXPIRY: Duration = Duration::from_secs(4);
+/// Time limit for the server to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn value(number: u32) -> String {
     format!("value of key {number:05} ").repeat(10)
 }
 
-/// A server whose pages are all in its file and in memory, each read lately.
+/// Starts a server whose pages are all checkpointed, cached and recently read.
 fn at_rest() -> Server {
     let mut server = Launch::under_test().start();
     run(async {
@@ -44,8 +44,8 @@ fn at_rest() -> Server {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..KEYS {
             let key = format!("key {number:05}");
-            let answer = client.get(key.as_bytes()).await.expect("a get");
-            assert_eq!(answer.kvs[0].value, value(number).as_bytes());
+            let response = client.get(key.as_bytes()).await.expect("a get");
+            assert_eq!(response.kvs[0].value, value(number).as_bytes());
         }
     });
     server
@@ -54,9 +54,9 @@ fn at_rest() -> Server {
 /// How a byte changes.
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    /// On the disk, below what the operating system has in memory: it drops that, and reads the page again.
+    /// On disk, bypassing the page cache. The kernel drops its cached copy and reads the page again.
     OnDisk,
-    /// As by any other program that writes to the file.
+    /// In the page cache, as an ordinary write by another program would.
     InMemory,
 }
 
@@ -78,7 +78,7 @@ impl Change {
     }
 }
 
-/// Changes the byte at `place` by a direct write, which has to be of a whole block at a whole address.
+/// Changes the byte at `place` with `O_DIRECT`, which requires a whole, aligned block.
 fn write_block(file: &File, place: u64) {
     const BLOCK: usize = 4096;
     let mut memory = vec![0; 2 * BLOCK];
@@ -91,9 +91,9 @@ fn write_block(file: &File, place: u64) {
         .expect("a block is written");
 }
 
-/// Changes one byte of the value wherever it lies in the page file; answers the numbers of these pages. Pages that only an
-/// older checkpoint needs may be among them.
-fn damage(server: &Server, number: u32, change: Change) -> Vec<u64> {
+/// Changes one byte in every copy of the value in the page file, and returns the page numbers. Some of those pages may belong only
+/// to an older checkpoint.
+fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
     let path = server.data_dir().join("member/reeve.pages");
     let (bytes, value) = (fs::read(&path).expect("the page file"), value(number));
     let mut pages = Vec::new();
@@ -108,9 +108,9 @@ fn damage(server: &Server, number: u32, change: Change) -> Vec<u64> {
     pages
 }
 
-fn ends_and_names(mut server: Server, pages: &[u64]) {
+fn assert_exits_and_names_page(mut server: Server, pages: &[u64]) {
     let refusal = server.refusal();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     let is_named = |page: &u64| {
         let name = format!("page {page} at offset {} ", page * PAGE_BYTES);
         refusal.stderr.contains(&name)
@@ -120,15 +120,15 @@ fn ends_and_names(mut server: Server, pages: &[u64]) {
 }
 
 #[test]
-fn a_changed_page_is_not_answered_from() {
+fn a_corrupt_page_is_never_served() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("a_changed_page_is_not_answered_from") {
+    if !only_for_reeve("a_corrupt_page_is_never_served") {
         return;
     }
-    // The pair itself, and a list that it is part of.
+    // Read the key itself, and a range that contains it.
     for (change, range_end) in [(Change::OnDisk, &b""[..]), (Change::InMemory, b"key 1")] {
         let server = at_rest();
-        std::thread::sleep(WHILE);
+        std::thread::sleep(VERIFICATION_EXPIRY);
         let request = RangeRequest {
             key: Bytes::from_static(b"key 00234"),
             range_end: Bytes::from_static(range_end),
@@ -136,28 +136,28 @@ fn a_changed_page_is_not_answered_from() {
         };
         let pages = run(async {
             let mut client = Client::connect(&server.endpoint()).await;
-            // The server may find it first, and end.
-            let pages = damage(&server, 234, change);
-            let answer = client.call::<RangeResponse>(kv_methods::RANGE, &request);
-            if let Ok(answer) = answer.await {
-                panic!("{change:?}: answered from a damaged page: {answer:?}");
+            // The scrubber may detect the corruption first and stop the server.
+            let pages = corrupt(&server, 234, change);
+            let response = client.call::<RangeResponse>(kv_methods::RANGE, &request);
+            if let Ok(response) = response.await {
+                panic!("{change:?}: served a corrupt page: {response:?}");
             }
             pages
         });
-        ends_and_names(server, &pages);
+        assert_exits_and_names_page(server, &pages);
     }
 }
 
 #[test]
-fn a_changed_page_that_nobody_reads_is_found() {
+fn the_scrubber_finds_an_unread_corrupt_page() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("a_changed_page_that_nobody_reads_is_found") {
+    if !only_for_reeve("the_scrubber_finds_an_unread_corrupt_page") {
         return;
     }
     let server = at_rest();
-    // What the operating system has dropped is compared when somebody comes to it.
-    let pages = damage(&server, 234, Change::InMemory);
+    // The scrubber checks only cached pages. An evicted page is verified when it is next read.
+    let pages = corrupt(&server, 234, Change::InMemory);
     let begin = Instant::now();
-    ends_and_names(server, &pages);
-    assert!(begin.elapsed() < PATIENCE);
+    assert_exits_and_names_page(server, &pages);
+    assert!(begin.elapsed() < EXIT_TIMEOUT);
 }

@@ -1,21 +1,21 @@
-//! Directories of a rebuilt member that are not as one would expect.
+//! Rebuilds with unusual or incomplete data directories.
 
 use std::fs;
 
 use super::{await_three_voters, id_of, rebuild, waiting, write};
 use crate::members::Plan;
-use crate::membership::{add, newcomer};
-use reeve_testing::server::DATA_DAMAGED;
+use crate::membership::{add, new_member};
+use reeve_testing::server::EXIT_CORRUPT;
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, run, scheduler};
 
-/// Megabytes for the segments of the damaged log and of the new one.
+/// Enough space for the segments of both the corrupt WAL and the new one.
 const LOG_MEGABYTES: u64 = 600;
 
-/// What is mounted cannot be renamed.
+/// A mount point cannot be renamed.
 #[test]
-fn a_log_on_a_disk_of_its_own_is_put_aside_there() {
-    let test = "a_log_on_a_disk_of_its_own_is_put_aside_there";
+fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
+    let test = "a_wal_on_a_separate_disk_is_quarantined_on_that_disk";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
@@ -37,8 +37,10 @@ fn a_log_on_a_disk_of_its_own_is_put_aside_there() {
     let folders = || -> Vec<String> {
         let entries = fs::read_dir(disk.path()).expect("the disk");
         let names = entries.map(|entry| entry.expect("an entry").file_name());
-        let mut names: Vec<String> = names.map(|it| it.to_string_lossy().into_owned()).collect();
-        // Whoever uses the folder holds this one, also while the rest is put aside.
+        let mut names: Vec<String> = names
+            .map(|name| name.to_string_lossy().into_owned())
+            .collect();
+        // The lock file stays in place while the other files are moved.
         names.retain(|name| name != "reeve-wal.lock");
         names.sort();
         names
@@ -59,122 +61,124 @@ fn a_log_on_a_disk_of_its_own_is_put_aside_there() {
     run(write(&cluster.endpoints()[1], 0));
 }
 
-/// A start that ended while it made its first segment has left one that is half made.
+/// A crash during the creation of the first WAL segment leaves a partial one.
 #[test]
-fn a_rebuilt_member_whose_first_start_was_cut_short_keeps_its_place() {
-    let test = "a_rebuilt_member_whose_first_start_was_cut_short_keeps_its_place";
+fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
+    let test = "a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    rebuild(&cluster, damaged);
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
     let place = waiting(&cluster, leader);
-    let wal = cluster.members[damaged].data_dir().join("member/reeve-wal");
+    let wal = cluster.members[corrupted]
+        .data_dir()
+        .join("member/reeve-wal");
     fs::create_dir_all(&wal).expect("a folder");
     fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("a file");
-    cluster.start_again(damaged);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    assert_eq!(id_of(&cluster, leader, damaged), place);
+    assert_eq!(id_of(&cluster, leader, corrupted), place);
 }
 
-/// The log is gone, and the note that it was given a place is not: it must not take that place a second time.
+/// The WAL is lost but the bootstrap record survives. The member must not use its ID a second time.
 #[test]
-fn a_rebuilt_member_that_has_lost_its_log_does_not_take_its_place_again() {
-    let test = "a_rebuilt_member_that_has_lost_its_log_does_not_take_its_place_again";
+fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
+    let test = "a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    rebuild(&cluster, damaged);
-    cluster.start_again(damaged);
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    let lost = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    let member = cluster.members[damaged].data_dir().join("member");
+    let lost = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    let member = cluster.members[corrupted].data_dir().join("member");
     fs::remove_dir_all(member.join("reeve-wal")).expect("the log");
     fs::remove_file(member.join("reeve.pages")).expect("the pages");
-    let refused = |told: &str| {
-        let refusal = cluster.members[damaged].launch().refused();
-        assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-        for told in [told, "reeve rebuild"] {
-            assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    let refused = |fragment: &str| {
+        let refusal = cluster.members[corrupted].launch().refused();
+        assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+        for fragment in [fragment, "reeve rebuild"] {
+            assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
         }
     };
     refused("there is none any more");
-    // The others know it too, should the note be an old copy.
+    // If the bootstrap record is an old copy, the other members still know that the ID has been used.
     let note = member.join("reeve.entrance");
     let text = fs::read_to_string(&note).expect("a note");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
     fs::write(&note, unused).expect("the note is writable");
     refused("has already been bootstrapped");
-    rebuild(&cluster, damaged);
-    cluster.start_again(damaged);
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, lost);
 }
 
-/// Not even a note is left, and the flags are those of the beginning: they tell the id that was removed.
+/// The bootstrap record is lost too, and the original flags yield the ID that was removed.
 #[test]
-fn a_rebuilt_member_that_has_lost_everything_does_not_found_again() {
-    let test = "a_rebuilt_member_that_has_lost_everything_does_not_found_again";
+fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
+    let test = "a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    rebuild(&cluster, damaged);
-    cluster.start_again(damaged);
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    let lost = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    fs::remove_dir_all(cluster.members[damaged].data_dir()).expect("a disk that is gone");
-    let refusal = cluster.members[damaged].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    let lost = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("a disk that is gone");
+    let refusal = cluster.members[corrupted].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
     }
-    rebuild(&cluster, damaged);
-    cluster.start_again(damaged);
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, lost);
 }
 
-/// A crash between the last two steps of a rebuild: the old directory is gone, and the new one not yet in its place.
+/// Simulates a crash between the last two steps of a rebuild: the old directory is gone, and the new one has not been renamed.
 #[test]
-fn a_start_finishes_a_rebuild_that_was_cut_short_at_its_end() {
-    let test = "a_start_finishes_a_rebuild_that_was_cut_short_at_its_end";
+fn startup_completes_a_rebuild_interrupted_in_its_last_step() {
+    let test = "startup_completes_a_rebuild_interrupted_in_its_last_step";
     let _permit = scheduler::shared();
     if !programs::only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).directly().start();
     let leader = cluster.leader();
-    let damaged = (leader + 1) % 3;
-    let old = id_of(&cluster, leader, damaged);
-    cluster.members[damaged].terminate();
-    rebuild(&cluster, damaged);
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
     let place = waiting(&cluster, leader);
-    let data = cluster.members[damaged].data_dir();
+    let data = cluster.members[corrupted].data_dir();
     fs::rename(data.join("member"), data.join("member.new")).expect("it is renamed");
-    cluster.start_again(damaged);
+    cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    assert_eq!(id_of(&cluster, leader, damaged), place);
+    assert_eq!(id_of(&cluster, leader, corrupted), place);
 }
 
-/// A member that joined later and has lost its disk: its flags would let it join again.
+/// The flags of a member that joined later would let it join again after losing its disk.
 #[test]
 fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     let test = "a_member_that_joined_and_has_lost_its_disk_does_not_join_again";
@@ -184,16 +188,16 @@ fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     }
     let mut cluster = Plan::new(3).directly().start();
     cluster.leader();
-    let launch = newcomer(&cluster, 3);
+    let launch = new_member(&cluster, 3);
     let asked = cluster.endpoints()[0].clone();
-    add(&asked, launch.listens_for_peers_on(), false);
+    add(&asked, launch.peer_listen_port(), false);
     let joined = cluster.adopt(launch);
     cluster.kill(joined);
     fs::remove_dir_all(cluster.members[joined].data_dir()).expect("a disk that is gone");
     let refusal = cluster.members[joined].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    for told in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
     }
     let old = id_of(&cluster, 0, joined);
     rebuild(&cluster, joined);

@@ -11,7 +11,9 @@ use reeve_api::v3electionpb::{
 use tokio::task::JoinHandle;
 use tonic::Streaming;
 
-use super::{MOMENT, PATIENCE, Shown, Story, compare, shown, with_header};
+use super::{
+    BLOCKED_AFTER, Comparable, RESPONSE_TIMEOUT, Scenario, compare, describe, with_header,
+};
 use reeve_testing::scheduler;
 
 with_header!(
@@ -38,7 +40,7 @@ fn key(lease: i64, rev: i64) -> Option<LeaderKey> {
     })
 }
 
-impl Story {
+impl Scenario {
     async fn campaign(&mut self, lease: i64, value: &'static str) {
         let request = candidate(lease, value);
         self.call::<CampaignResponse>(CAMPAIGN, &request).await;
@@ -62,7 +64,7 @@ impl Story {
         self.call::<ResignResponse>(RESIGN, &request).await;
     }
 
-    /// Begins to observe. The answer begins when there is a leader.
+    /// Starts observing. The response begins only once there is a leader.
     async fn observe(&mut self) -> JoinHandle<Streaming<Bytes>> {
         let request = LeaderRequest {
             name: "chief".into(),
@@ -75,104 +77,104 @@ impl Story {
                 .await;
             leaders.expect("it is observed")
         });
-        tokio::time::sleep(MOMENT).await;
+        tokio::time::sleep(BLOCKED_AFTER).await;
         observing
     }
 
     async fn observed(&mut self, leaders: &mut Streaming<Bytes>) {
-        let message = tokio::time::timeout(PATIENCE, leaders.message()).await;
+        let message = tokio::time::timeout(RESPONSE_TIMEOUT, leaders.message()).await;
         let message = message.expect("a message in time");
         let message = message.expect("a message").expect("no end");
         let leader = LeaderResponse::decode(message).expect("a leader");
-        self.note(shown(OBSERVE, Ok(leader)));
+        self.record(describe(OBSERVE, Ok(leader)));
     }
 }
 
 #[test]
 fn leaders_follow_each_other() {
     let _permit = scheduler::shared();
-    compare("elections", async |story| {
-        story.grant(&[1, 2, 3]).await;
-        story.leader().await;
-        story.campaign(1, "one").await;
-        story.leader().await;
-        story.campaign(1, "one").await;
-        story.campaign(1, "one again").await;
-        story.leader().await;
-        let second = story
+    compare("elections", async |scenario| {
+        scenario.grant(&[1, 2, 3]).await;
+        scenario.leader().await;
+        scenario.campaign(1, "one").await;
+        scenario.leader().await;
+        scenario.campaign(1, "one").await;
+        scenario.campaign(1, "one again").await;
+        scenario.leader().await;
+        let second = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(2, "two"))
             .await;
-        let third = story
+        let third = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(3, "three"))
             .await;
-        story.proclaim(key(1, 2), "still one").await;
-        story.leader().await;
-        story.resign(key(1, 2)).await;
-        story.end(second).await;
-        story.leader().await;
-        story.revoke(2).await;
-        story.end(third).await;
-        story.leader().await;
+        scenario.proclaim(key(1, 2), "still one").await;
+        scenario.leader().await;
+        scenario.resign(key(1, 2)).await;
+        scenario.end(second).await;
+        scenario.leader().await;
+        scenario.revoke(2).await;
+        scenario.end(third).await;
+        scenario.leader().await;
     });
 }
 
 #[test]
-fn who_observes_is_told_of_each_leader() {
+fn observers_see_every_leader() {
     let _permit = scheduler::shared();
-    compare("observed elections", async |story| {
-        story.grant(&[1, 2]).await;
-        let early = story.observe().await;
-        story.campaign(1, "one").await;
+    compare("observed elections", async |scenario| {
+        scenario.grant(&[1, 2]).await;
+        let early = scenario.observe().await;
+        scenario.campaign(1, "one").await;
         let mut early = early.await.expect("no panic");
-        story.observed(&mut early).await;
-        let mut late = story.observe().await.await.expect("no panic");
-        story.observed(&mut late).await;
-        story.proclaim(key(1, 2), "more").await;
-        story.observed(&mut early).await;
-        story.observed(&mut late).await;
-        let second = story
+        scenario.observed(&mut early).await;
+        let mut late = scenario.observe().await.await.expect("no panic");
+        scenario.observed(&mut late).await;
+        scenario.proclaim(key(1, 2), "more").await;
+        scenario.observed(&mut early).await;
+        scenario.observed(&mut late).await;
+        let second = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(2, "two"))
             .await;
-        story.resign(key(1, 2)).await;
-        story.end(second).await;
-        story.observed(&mut early).await;
-        story.observed(&mut late).await;
+        scenario.resign(key(1, 2)).await;
+        scenario.end(second).await;
+        scenario.observed(&mut early).await;
+        scenario.observed(&mut late).await;
     });
 }
 
 #[test]
-fn a_candidate_that_goes_away_resigns() {
+fn a_candidate_that_disconnects_resigns() {
     let _permit = scheduler::shared();
-    compare("abandoned elections", async |story| {
-        story.grant(&[1, 2, 3]).await;
-        story.campaign(1, "one").await;
-        let second = story
+    compare("abandoned elections", async |scenario| {
+        scenario.grant(&[1, 2, 3]).await;
+        scenario.campaign(1, "one").await;
+        let second = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(2, "two"))
             .await;
-        let third = story
+        let third = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(3, "three"))
             .await;
         second.abandon();
-        story.until_gone(b"chief/2").await;
-        story.resign(key(1, 2)).await;
-        story.end(third).await;
+        scenario.until_gone(b"chief/2").await;
+        scenario.resign(key(1, 2)).await;
+        scenario.end(third).await;
     });
 }
 
 #[test]
 fn elections_are_refused_as_by_etcd() {
     let _permit = scheduler::shared();
-    compare("refused elections", async |story| {
-        story.campaign(77, "nobody").await;
-        story.proclaim(None, "nobody").await;
-        story.resign(None).await;
-        story.proclaim(key(1, 2), "nobody").await;
-        story.grant(&[1]).await;
-        story.proclaim(key(1, 2), "nobody").await;
-        story.resign(key(1, 2)).await;
-        story.campaign(1, "one").await;
-        story.proclaim(key(1, 1), "an old one").await;
-        story.resign(key(1, 1)).await;
-        story.leader().await;
+    compare("refused elections", async |scenario| {
+        scenario.campaign(77, "nobody").await;
+        scenario.proclaim(None, "nobody").await;
+        scenario.resign(None).await;
+        scenario.proclaim(key(1, 2), "nobody").await;
+        scenario.grant(&[1]).await;
+        scenario.proclaim(key(1, 2), "nobody").await;
+        scenario.resign(key(1, 2)).await;
+        scenario.campaign(1, "one").await;
+        scenario.proclaim(key(1, 1), "an old one").await;
+        scenario.resign(key(1, 1)).await;
+        scenario.leader().await;
     });
 }

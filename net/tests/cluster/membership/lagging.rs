@@ -1,11 +1,11 @@
-//! Members that lag so far behind that the log no longer holds what they need get a snapshot.
+//! A member that needs entries that the leader's Raft log no longer holds gets a snapshot.
 
 use reeve_testing::random::incompressible;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::{PAUSE, add, newcomer, promote};
+use super::{PAUSE, add, new_member, promote};
 use crate::faults::{assert_writes, begin};
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name};
@@ -17,12 +17,12 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 16 << 10;
-/// Together well above what the log keeps: see [`short_log`].
+/// In total, far more than the Raft log retains: see [`short_log`].
 const LARGE_VALUES: u64 = 400;
 /// How long a snapshot may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// With a checkpoint for each MiB of changed pages, behind which hardly any entries are kept.
+/// Takes a checkpoint after each MiB of dirty pages, and retains very few entries before it.
 fn short_log(launch: Launch) -> Launch {
     launch
         .small_checkpoints()
@@ -30,7 +30,7 @@ fn short_log(launch: Launch) -> Launch {
 }
 
 /// Writes large values through a member.
-async fn write_much(endpoint: &str, round: u64) {
+async fn write_large_values(endpoint: &str, round: u64) {
     let mut client = Client::connect(endpoint).await;
     let value = incompressible(VALUE);
     for number in 0..LARGE_VALUES {
@@ -39,14 +39,14 @@ async fn write_much(endpoint: &str, round: u64) {
     }
 }
 
-/// The values are there, read from this member.
-async fn all_is_there(endpoint: &str, rounds: u64) {
+/// Asserts that this member has all the values.
+async fn assert_has_values(endpoint: &str, rounds: u64) {
     let mut client = Client::connect(endpoint).await;
     for round in 0..rounds {
         for number in (0..LARGE_VALUES).step_by(37) {
             let key = format!("large {round} {number}");
-            let answer = client.get(key.as_bytes()).await.expect("a read");
-            let length = answer.kvs.first().map(|pair| pair.value.len());
+            let response = client.get(key.as_bytes()).await.expect("a read");
+            let length = response.kvs.first().map(|pair| pair.value.len());
             assert_eq!(length, Some(VALUE), "{key} on {endpoint}");
         }
     }
@@ -57,14 +57,14 @@ fn assert_installed(cluster: &mut Cluster, member: usize) {
     let seen = |lines: &[String]| lines.iter().any(installed);
     let log = cluster.members[member].stderr.clone();
     assert!(
-        log.wait(PATIENCE, seen),
+        log.wait(SNAPSHOT_TIMEOUT, seen),
         "{} got no snapshot:\n{}",
         name(member),
         cluster.printed()
     );
 }
 
-/// A member that was away, and one that was only held up, while the others wrote more than their logs keep.
+/// One member is killed and another is paused, while the others write more than their Raft logs retain.
 #[test]
 fn members_far_behind_get_snapshots() {
     let test = "members_far_behind_get_snapshots";
@@ -80,38 +80,46 @@ fn members_far_behind_get_snapshots() {
     let away = cluster.follower();
     cluster.kill(away);
     let leader = cluster.leader();
-    run(write_much(&cluster.endpoints()[leader], 0));
+    run(write_large_values(&cluster.endpoints()[leader], 0));
     cluster.start_again(away);
     assert_installed(&mut cluster, away);
     assert_writes(&workload, &mut cluster, "after the first snapshot");
-    let held_up = cluster.follower();
-    let before = cluster.members[held_up].stderr.so_far().len();
+    let paused = cluster.follower();
+    let before = cluster.members[paused].stderr.so_far().len();
     let leader = cluster.leader();
-    let told = cluster.members[leader].stderr.so_far().len();
-    cluster.pause(held_up);
-    // What has been sent to a member waits for it in buffers until it is given up.
+    let leader_lines = cluster.members[leader].stderr.so_far().len();
+    cluster.pause(paused);
+    // Messages for the member stay buffered until the sender gives up on the connection.
     let given_up = |lines: &[String]| {
-        let mut new = lines.iter().skip(told);
+        let mut new = lines.iter().skip(leader_lines);
         new.any(|line| line.contains("became inactive"))
     };
     let log = cluster.members[leader].stderr.clone();
-    assert!(log.wait(PATIENCE, given_up), "{}", cluster.printed());
-    run(write_much(&cluster.endpoints()[leader], 1));
-    cluster.resume(held_up);
+    assert!(
+        log.wait(SNAPSHOT_TIMEOUT, given_up),
+        "{}",
+        cluster.printed()
+    );
+    run(write_large_values(&cluster.endpoints()[leader], 1));
+    cluster.resume(paused);
     let installed = |lines: &[String]| {
         let mut new = lines.iter().skip(before);
         new.any(|line| line.contains("installed a snapshot of entry"))
     };
-    let log = cluster.members[held_up].stderr.clone();
-    assert!(log.wait(PATIENCE, installed), "{}", cluster.printed());
+    let log = cluster.members[paused].stderr.clone();
+    assert!(
+        log.wait(SNAPSHOT_TIMEOUT, installed),
+        "{}",
+        cluster.printed()
+    );
     for endpoint in cluster.endpoints() {
-        run(all_is_there(&endpoint, 2));
+        run(assert_has_values(&endpoint, 2));
     }
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// A new member of a cluster whose log does not begin at the beginning any more is killed while it gets its first
-/// snapshot, and gets it in the end.
+/// A member joins after the Raft log has been truncated. It is killed during its first snapshot transfer, and completes a later
+/// one.
 #[test]
 fn a_new_member_begins_with_a_snapshot() {
     let test = "a_new_member_begins_with_a_snapshot";
@@ -123,12 +131,12 @@ fn a_new_member_begins_with_a_snapshot() {
     let mut cluster = Plan::new(3)
         .directly()
         .start_with(|_, launch| short_log(launch));
-    run(write_much(&cluster.endpoints()[0], 0));
-    run(write_much(&cluster.endpoints()[1], 1));
+    run(write_large_values(&cluster.endpoints()[0], 0));
+    run(write_large_values(&cluster.endpoints()[1], 1));
     let workload = begin(&cluster, &mut random);
-    let launch = short_log(newcomer(&cluster, 3));
+    let launch = short_log(new_member(&cluster, 3));
     let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.listens_for_peers_on(), true);
+    let added = add(&asked, launch.peer_listen_port(), true);
     for _ in 0..3 {
         let mut starting = launch.clone().spawn();
         std::thread::sleep(Duration::from_millis(100 + random.below(400)));
@@ -137,15 +145,14 @@ fn a_new_member_begins_with_a_snapshot() {
     let place = cluster.adopt(launch);
     promote(&asked, added.id);
     assert_writes(&workload, &mut cluster, "with the new member");
-    run(all_is_there(&cluster.endpoints()[place], 2));
+    run(assert_has_values(&cluster.endpoints()[place], 2));
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// The store that a snapshot has replaced is let go of, also by reactors that nobody asks anything: until then its file takes
-/// room on the disk, although it has no name any more.
+/// Even idle reactors must release the store that a snapshot has replaced. Until they do, its unlinked file occupies disk space.
 #[test]
-fn what_a_snapshot_replaces_is_given_back() {
-    let test = "what_a_snapshot_replaces_is_given_back";
+fn the_page_file_replaced_by_a_snapshot_is_released() {
+    let test = "the_page_file_replaced_by_a_snapshot_is_released";
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -156,11 +163,11 @@ fn what_a_snapshot_replaces_is_given_back() {
     let away = cluster.follower();
     cluster.kill(away);
     let leader = cluster.leader();
-    run(write_much(&cluster.endpoints()[leader], 0));
+    run(write_large_values(&cluster.endpoints()[leader], 0));
     cluster.start_again(away);
     assert_installed(&mut cluster, away);
     let maps = format!("/proc/{}/maps", cluster.members[away].pid());
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
         let maps = fs::read_to_string(&maps).expect("the member runs");
         let mut pages = maps.lines().filter(|line| line.contains("/reeve.pages"));
@@ -173,7 +180,7 @@ fn what_a_snapshot_replaces_is_given_back() {
     }
     let counts = |member: usize| {
         let mut http = Http::connect(&cluster.members[member].endpoint());
-        let text = http.ask("GET", "/metrics", &[], "").body;
+        let text = http.request("GET", "/metrics", &[], "").body;
         let snapshots = text.lines().filter(|line| line.contains("_snapshot_"));
         let counts = snapshots.filter_map(|line| {
             let (name, value) = line.rsplit_once(' ')?;

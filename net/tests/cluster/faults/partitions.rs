@@ -1,4 +1,4 @@
-//! A network that holds back, slows down or cuts what members say to each other, in one direction or both.
+//! Network faults that hold, delay or cut peer traffic, in one or both directions.
 
 use std::thread;
 use std::time::Duration;
@@ -11,46 +11,46 @@ use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, both, work_for_a_while};
 
-/// What is done to the network; the cluster can serve all the time, if not through every member.
+/// A network fault. The cluster keeps its quorum under each, although not every member can serve.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// Nothing of what a member says arrives.
-    Mute,
-    /// Nothing arrives at a member.
-    Deaf,
-    /// Both.
-    Alone,
-    /// All its connections end.
-    Severed,
-    /// The connections between two members end.
+    /// The member's outbound traffic is held.
+    DropOutbound,
+    /// The member's inbound traffic is held.
+    DropInbound,
+    /// Both directions are held.
+    Isolate,
+    /// All of the member's connections are closed.
+    CutAll,
+    /// The connections between two members are closed.
     Pair,
-    /// What one member says to one other is held.
+    /// The traffic from one member to one other is held.
     OneWay,
-    /// What a member says and hears takes its time, more than a heartbeat.
+    /// The member's traffic is delayed by more than a heartbeat interval.
     Slow,
 }
 
 const FAULTS: [Fault; 7] = [
-    Fault::Mute,
-    Fault::Deaf,
-    Fault::Alone,
-    Fault::Severed,
+    Fault::DropOutbound,
+    Fault::DropInbound,
+    Fault::Isolate,
+    Fault::CutAll,
     Fault::Pair,
     Fault::OneWay,
     Fault::Slow,
 ];
 
-/// Brings a fault about; what it is, in words.
-fn strike(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -> String {
+/// Injects a fault and returns its description.
+fn inject(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -> String {
     let network = cluster.network();
     let members = cluster.members.len();
     let others = (0..members).filter(|other| *other != member);
     let other = (member + 1 + random.below(members as u64 - 1) as usize) % members;
     match fault {
-        Fault::Mute => others.for_each(|other| network.set(member, other, Rule::Held)),
-        Fault::Deaf => others.for_each(|other| network.set(other, member, Rule::Held)),
-        Fault::Alone => network.isolate(member, Rule::Held),
-        Fault::Severed => network.isolate(member, Rule::Cut),
+        Fault::DropOutbound => others.for_each(|other| network.set(member, other, Rule::Held)),
+        Fault::DropInbound => others.for_each(|other| network.set(other, member, Rule::Held)),
+        Fault::Isolate => network.isolate(member, Rule::Held),
+        Fault::CutAll => network.isolate(member, Rule::Cut),
         Fault::Pair => {
             network.set(member, other, Rule::Cut);
             network.set(other, member, Rule::Cut);
@@ -65,12 +65,12 @@ fn strike(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -
     format!("{fault:?} {}", name(member))
 }
 
-/// Each kind of fault strikes the leader or a follower, and both in turn if there is time for more than one round.
-fn strike_again_and_again(test: &str, members: usize, faults: &[Fault]) {
-    strike_in_order(test, members, faults, Random::announced(test));
+/// Applies each fault to the leader or a follower, and to both in turn if there is more than one round.
+fn inject_repeatedly(test: &str, members: usize, faults: &[Fault]) {
+    inject_in_order(test, members, faults, Random::announced(test));
 }
 
-fn strike_in_order(test: &str, members: usize, faults: &[Fault], mut random: Random) {
+fn inject_in_order(test: &str, members: usize, faults: &[Fault], mut random: Random) {
     let mut cluster = Plan::new(members).start();
     let workload = begin(&cluster, &mut random);
     let first = random.below(2);
@@ -82,7 +82,7 @@ fn strike_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
                 0 => leader,
                 _ => (leader + 1) % members,
             };
-            let what = strike(&cluster, *fault, member, &mut random);
+            let what = inject(&cluster, *fault, member, &mut random);
             thread::sleep(Duration::from_millis(1500 + random.below(1500)));
             assert_writes(&workload, &mut cluster, &what);
             cluster.network().heal();
@@ -90,18 +90,18 @@ fn strike_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
             assert_writes(&workload, &mut cluster, &format!("after {what}"));
         }
     }
-    cluster.assert_all_live();
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
 }
 
 #[test]
-fn directions_are_held() {
+fn one_way_partitions() {
     let _permit = scheduler::shared();
-    if !forms_clusters("directions_are_held") {
+    if !forms_clusters("one_way_partitions") {
         return;
     }
-    let faults = [Fault::Mute, Fault::Deaf, Fault::OneWay];
-    strike_again_and_again("directions_are_held", 3, &faults);
+    let faults = [Fault::DropOutbound, Fault::DropInbound, Fault::OneWay];
+    inject_repeatedly("one_way_partitions", 3, &faults);
 }
 
 #[test]
@@ -110,27 +110,27 @@ fn members_are_cut_off() {
     if !forms_clusters("members_are_cut_off") {
         return;
     }
-    let faults = [Fault::Alone, Fault::Severed, Fault::Pair];
-    strike_again_and_again("members_are_cut_off", 3, &faults);
+    let faults = [Fault::Isolate, Fault::CutAll, Fault::Pair];
+    inject_repeatedly("members_are_cut_off", 3, &faults);
 }
 
 #[test]
-fn members_are_slow_to_reach() {
+fn high_latency_between_members() {
     let _permit = scheduler::shared();
-    if !forms_clusters("members_are_slow_to_reach") {
+    if !forms_clusters("high_latency_between_members") {
         return;
     }
-    strike_again_and_again("members_are_slow_to_reach", 3, &[Fault::Slow]);
+    inject_repeatedly("high_latency_between_members", 3, &[Fault::Slow]);
 }
 
 #[test]
-fn five_members_under_every_fault_of_the_network() {
+fn five_members_under_every_network_fault() {
     let _permit = scheduler::shared();
-    if !forms_clusters("five_members_under_every_fault_of_the_network") {
+    if !forms_clusters("five_members_under_every_network_fault") {
         return;
     }
-    let test = "five_members_under_every_fault_of_the_network";
+    let test = "five_members_under_every_network_fault";
     let mut random = Random::announced(test);
     let faults: Vec<Fault> = (0..3).map(|_| *random.pick(&FAULTS)).collect();
-    strike_in_order(test, 5, &faults, random);
+    inject_in_order(test, 5, &faults, random);
 }

@@ -1,5 +1,5 @@
-//! A member whose page file holds a write that no other member has. The file is what the engine writes, checksums and all:
-//! nothing but comparing members can find it.
+//! A member whose page file holds a write that no other member has. The engine writes the file with valid checksums, so only the
+//! corruption check between members can detect it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,17 +15,16 @@ use reeve_engine::pages::{MappedSource, WritePlan, drive};
 use super::{await_listed, run};
 use crate::members::{Cluster, Plan, name};
 use crate::rebuild::{await_three_voters, members, write};
-use reeve_testing::server::{DATA_DAMAGED, Launch};
+use reeve_testing::server::{EXIT_CORRUPT, Launch};
 use reeve_testing::{programs, scheduler};
 
-/// How a member ends that must not go on: while it starts, and while it serves.
-const STOPPED_BY_ITSELF: [Option<i32>; 3] = [DATA_DAMAGED, Some(1), Some(126)];
+/// The possible exit codes of a diverged member, at startup or while serving.
+const FENCED_EXIT_CODES: [Option<i32>; 3] = [EXIT_CORRUPT, Some(1), Some(126)];
 /// Address space for the page file.
 const RANGE_BYTES: u64 = 1 << 40;
 
-/// Adds a write to the page file of a member that does not run, behind the last that it has applied, and as if it had not
-/// been another entry of the log.
-fn write_alone(pages: &Path) {
+/// Adds a write to the page file of a stopped member, without advancing its applied index.
+fn inject_write(pages: &Path) {
     let mut disk = FileDisk::for_this_host().expect("a ring");
     let source = MappedSource::open(pages, RANGE_BYTES).expect("the file can be mapped");
     let options = StoreOptions::default();
@@ -39,11 +38,11 @@ fn write_alone(pages: &Path) {
             offset: request.offset,
             length: request.length,
         };
-        drive::perform(&mut disk, allocate).expect("there is room");
+        drive::perform(&mut disk, allocate).expect("there is free space");
         store.space_granted(request);
     }
     let applier = space.with_pages(|| Applier::open(&store));
-    let mut applier = applier.expect("the file is whole");
+    let mut applier = applier.expect("the file is intact");
     let before = applier.state();
     let put = Body::Put(Put {
         key: b"nobody else has this",
@@ -69,7 +68,7 @@ fn write_alone(pages: &Path) {
         ..applier.state()
     };
     let saved = space.with_pages(|| state.save(&mut store));
-    saved.expect("the file is whole");
+    saved.expect("the file is intact");
     store.publish();
     let plan = WritePlan {
         file: opened.file,
@@ -86,14 +85,14 @@ fn write_alone(pages: &Path) {
 /// The id of a member.
 fn id(cluster: &Cluster, asked: usize, member: usize) -> u64 {
     let listed = run(members(&cluster.endpoints()[asked]));
-    let found = listed.iter().find(|it| it.name == name(member));
+    let found = listed.iter().find(|entry| entry.name == name(member));
     found.expect("it is listed").id
 }
 
 #[test]
-fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
+fn a_diverged_member_is_reported_fenced_and_rebuilt() {
     let _permit = scheduler::shared();
-    let test = "a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt";
+    let test = "a_diverged_member_is_reported_fenced_and_rebuilt";
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -111,14 +110,14 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
     let old = id(&cluster, leader, differing);
     cluster.members[differing].terminate();
     let data = cluster.members[differing].data_dir().to_path_buf();
-    write_alone(&data.join("member/reeve.pages"));
+    inject_write(&data.join("member/reeve.pages"));
     cluster.spawn_again(differing);
     run(write(&endpoints[leader], 500));
 
     let end = cluster.members[differing].refusal();
-    assert!(STOPPED_BY_ITSELF.contains(&end.code), "{}", end.stderr);
-    let told = format!("{old:x} found data inconsistency with peers");
-    assert!(end.stderr.contains(&told), "{}", end.stderr);
+    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
+    let message = format!("{old:x} found data inconsistency with peers");
+    assert!(end.stderr.contains(&message), "{}", end.stderr);
     assert!(data.join("member/reeve.fenced").exists());
     await_listed(&mut cluster, &healthy, &[old]);
     let named = format!("member {old:x} differs from the majority of the members");
@@ -126,7 +125,7 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
         let lines = cluster.members[member].stderr.so_far().concat();
         assert!(lines.contains(&named), "{lines}");
     }
-    // The others go on, also when they have been away.
+    // The other members keep serving, even after a restart.
     for member in healthy {
         run(write(&endpoints[member], 1000));
     }
@@ -141,7 +140,7 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
     run(write(&endpoints[other], 1500));
 
     let refusal = cluster.members[differing].launch().refused();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     assert!(
         refusal.stderr.contains("reeve rebuild"),
         "{}",
@@ -152,7 +151,7 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
     assert_eq!(done.code, Some(0), "{}", done.stderr);
     cluster.start_again(differing);
     await_three_voters(&mut cluster, leader, old);
-    // Whoever came last knows what had been found, too; and an operator ends it.
+    // The rebuilt member also lists the alarm, until an operator disarms it.
     await_listed(&mut cluster, &[0, 1, 2], &[old]);
     let ended = run(super::change(
         &endpoints[differing],
@@ -164,17 +163,17 @@ fn a_member_that_differs_is_named_and_fenced_and_comes_back_rebuilt() {
     run(write(&endpoints[differing], 2000));
     std::thread::sleep(Duration::from_secs(2));
     await_listed(&mut cluster, &[0, 1, 2], &[]);
-    cluster.assert_all_live();
+    cluster.assert_all_running();
 }
 
 #[test]
-fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
+fn the_initial_corruption_check_stops_a_diverged_member() {
     let _permit = scheduler::shared();
-    let test = "a_member_that_differs_does_not_serve_if_it_compares_before_it_starts";
+    let test = "the_initial_corruption_check_stops_a_diverged_member";
     if !programs::only_for_reeve(test) {
         return;
     }
-    // The running comparisons must not be the ones that find it.
+    // Keep the periodic check from detecting the divergence first.
     let mut cluster = Plan::new(3).start_with(|_, launch| {
         launch
             .argument("--feature-gates=InitialCorruptCheck=true")
@@ -194,19 +193,19 @@ fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
     let lines = cluster.members[differing].stderr.so_far().concat();
     let passed = "initial corruption checking passed; no corruption";
     assert!(lines.contains(passed), "{lines}");
-    // Nor because nobody could be asked.
+    // The check must not have passed merely because no peer responded.
     assert!(!lines.contains("cannot fetch hash"), "{lines}");
 
     restart(&mut cluster);
     let data = cluster.members[differing].data_dir().to_path_buf();
     let pages = data.join("member/reeve.pages");
-    write_alone(&pages);
+    inject_write(&pages);
     cluster.spawn_again(differing);
     let refusal = cluster.members[differing].refusal();
-    assert_eq!(refusal.code, DATA_DAMAGED, "{}", refusal.stderr);
-    let told = format!("{own:x} found data inconsistency with peers");
-    for told in [&told[..], "checkInitialHashKV failed", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(told), "{}", refusal.stderr);
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let message = format!("{own:x} found data inconsistency with peers");
+    for message in [&message[..], "checkInitialHashKV failed", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(message), "{}", refusal.stderr);
     }
     run(write(&endpoints[leader], 1000));
     let done = cluster.members[differing]
@@ -219,9 +218,9 @@ fn a_member_that_differs_does_not_serve_if_it_compares_before_it_starts() {
 }
 
 #[test]
-fn members_are_compared_no_more_often_than_is_set() {
+fn corruption_checks_follow_the_configured_interval() {
     let _permit = scheduler::shared();
-    let test = "members_are_compared_no_more_often_than_is_set";
+    let test = "corruption_checks_follow_the_configured_interval";
     if !programs::only_for_reeve(test) {
         return;
     }
@@ -233,14 +232,14 @@ fn members_are_compared_no_more_often_than_is_set() {
     run(write(&endpoints[leader], 0));
     cluster.members[differing].terminate();
     let data = cluster.members[differing].data_dir().to_path_buf();
-    write_alone(&data.join("member/reeve.pages"));
+    inject_write(&data.join("member/reeve.pages"));
     cluster.start_again(differing);
     run(write(&endpoints[leader], 500));
-    // Unless told otherwise, they would have been compared by now.
+    // With the default interval, a check would have run by now.
     std::thread::sleep(Duration::from_secs(7));
-    cluster.assert_all_live();
-    // A new leader compares them at once.
+    cluster.assert_all_running();
+    // A new leader runs a check immediately.
     cluster.lead(next);
     let end = cluster.members[differing].refusal();
-    assert!(STOPPED_BY_ITSELF.contains(&end.code), "{}", end.stderr);
+    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
 }

@@ -1,4 +1,5 @@
-//! Calls that are wrong above HTTP/2, answered as etcd answers them: with its code, and its text where that is stable.
+//! Requests that are valid HTTP/2 but invalid gRPC or protobuf. They must get etcd's status code, and its message where that is
+//! stable.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -9,12 +10,12 @@ use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-/// A wrong call.
-struct Wrong {
+/// An invalid request.
+struct InvalidRequest {
     name: &'static str,
     path: &'static str,
     request: Bytes,
-    /// Whether the text is compared too: Go's texts about protobuf differ from one build to the next by design.
+    /// Whether to compare the message too. Go's protobuf errors intentionally differ between builds.
     text: bool,
 }
 
@@ -28,7 +29,7 @@ fn put(value: usize) -> Bytes {
 }
 
 fn nested_groups(depth: usize) -> Bytes {
-    // Field 15, start group, again and again.
+    // Field 15, start group, repeated.
     Bytes::from(vec![0x7b; depth])
 }
 
@@ -47,8 +48,8 @@ fn nested_transactions(depth: usize) -> Bytes {
 }
 
 #[allow(clippy::too_many_lines, reason = "a row for each mistake")]
-fn wrong_calls() -> Vec<Wrong> {
-    let call = |name, path, request, text| Wrong {
+fn invalid_requests() -> Vec<InvalidRequest> {
+    let call = |name, path, request, text| InvalidRequest {
         name,
         path,
         request,
@@ -124,9 +125,9 @@ fn wrong_calls() -> Vec<Wrong> {
 }
 
 #[test]
-fn wrong_calls_are_answered_as_by_etcd() {
+fn invalid_requests_get_etcds_errors() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("wrong_calls_are_answered_as_by_etcd");
+    let oracle = Oracle::find("invalid_requests_get_etcds_errors");
     let mut server = Launch::under_test().start();
     let etcd = oracle.map(|oracle| Launch::program(oracle.etcd()).start());
     let wrong = run(async {
@@ -136,10 +137,10 @@ fn wrong_calls_are_answered_as_by_etcd() {
             None => None,
         };
         let mut wrong = Vec::new();
-        for call in wrong_calls() {
-            let actual = answer(&mut own, &call).await;
+        for call in invalid_requests() {
+            let actual = response(&mut own, &call).await;
             if let Some(etcd) = &mut etcd {
-                let expected = answer(etcd, &call).await;
+                let expected = response(etcd, &call).await;
                 if expected != actual {
                     wrong.push(format!(
                         "{}: etcd {expected:?}, under test {actual:?}",
@@ -151,12 +152,12 @@ fn wrong_calls_are_answered_as_by_etcd() {
         }
         wrong
     });
-    assert!(server.lives(), "{}", server.printed());
+    assert!(server.is_running(), "{}", server.printed());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     server.assert_log_is_clean();
 }
 
-async fn answer(client: &mut Client, call: &Wrong) -> (i32, String) {
+async fn response(client: &mut Client, call: &InvalidRequest) -> (i32, String) {
     match client.call_raw(call.path, call.request.clone()).await {
         Ok(_) => (0, String::new()),
         Err(status) if call.text => (status.code() as i32, status.message().to_string()),
@@ -165,7 +166,7 @@ async fn answer(client: &mut Client, call: &Wrong) -> (i32, String) {
 }
 
 #[test]
-fn a_range_that_asks_for_nonsense_is_refused() {
+fn an_invalid_sort_option_is_rejected() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {

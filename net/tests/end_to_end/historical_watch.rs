@@ -1,4 +1,4 @@
-//! Watches from the first revision on a store that is larger than what is kept in memory of it.
+//! Watches from the first revision on a store that is larger than the page cache.
 
 use reeve_testing::random::incompressible;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 1 << 20;
-/// With this memory a server keeps 32 MiB of pages in it.
+/// With this many megabytes of memory, the server caches 32 MiB of pages.
 const MEMORY: u64 = 80;
 const LARGE_VALUES: usize = 80;
-/// Between two messages. A failure, not a measure.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for each message. It only detects hangs.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_watch_of_the_past_gets_through_a_store_larger_than_memory() {
+fn a_watch_catches_up_on_a_store_larger_than_memory() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().memory(MEMORY).start();
     run(async {
@@ -42,7 +42,7 @@ fn a_watch_of_the_past_gets_through_a_store_larger_than_memory() {
             assert_eq!(key, format!("large {number:04}").as_bytes());
             assert_eq!(*length, VALUE);
         }
-        // The pairs before are read from the store too.
+        // The previous values have to be read from the store too.
         for number in 0..3 {
             let key = format!("large {number:04}");
             client
@@ -57,7 +57,7 @@ fn a_watch_of_the_past_gets_through_a_store_larger_than_memory() {
     });
 }
 
-/// Key, length of the value and length of the value before, of so many events from the first revision on.
+/// The key, value length and previous value length of the first events in the history.
 async fn past(
     mut client: Client,
     key: &'static [u8],
@@ -78,15 +78,15 @@ async fn past(
     let (requests, receiver) = channel(1);
     let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
     sent.expect("the stream is open");
-    let mut answers = client
+    let mut responses = client
         .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
         .await
         .expect("a watch opens");
     let mut events = Vec::new();
     while events.len() < wanted {
-        let message = tokio::time::timeout(PATIENCE, answers.message()).await;
+        let message = tokio::time::timeout(MESSAGE_TIMEOUT, responses.message()).await;
         let message = message.unwrap_or_else(|_| panic!("{} events, and no more", events.len()));
-        let message = message.expect("the watch goes on").expect("a message");
+        let message = message.expect("the watch stays open").expect("a message");
         let response: WatchResponse = decode("Watch", message);
         for event in response.events {
             let pair = event.kv.expect("a pair");

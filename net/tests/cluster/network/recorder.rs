@@ -1,19 +1,19 @@
-//! What members have said, kept to be said again.
+//! Records peer traffic so that tests can replay it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What is kept of one connection.
-const MOST_BYTES: usize = 1 << 20;
+/// The recording limit per connection.
+const MAX_BYTES: usize = 1 << 20;
 
-/// The bytes of one connection in the direction of its dialler.
+/// The bytes that the dialing side of one connection sent.
 #[derive(Clone, Default)]
-pub struct Tape(Arc<Mutex<Vec<u8>>>);
+pub struct Recording(Arc<Mutex<Vec<u8>>>);
 
-impl Tape {
+impl Recording {
     pub fn push(&self, bytes: &[u8]) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = MOST_BYTES - kept.len();
+        let room = MAX_BYTES - kept.len();
         kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
@@ -25,35 +25,35 @@ impl Tape {
     }
 }
 
-/// All tapes, each with the member that was dialled.
+/// All recordings, each with the member that was dialed.
 #[derive(Clone, Default)]
 pub struct Recorder {
     runs: Arc<AtomicBool>,
-    tapes: Arc<Mutex<Vec<(usize, Tape)>>>,
+    tapes: Arc<Mutex<Vec<(usize, Recording)>>>,
 }
 
 impl Recorder {
-    /// From now on new connections are recorded.
+    /// Starts recording new connections.
     pub fn start(&self) {
         self.runs.store(true, Ordering::Relaxed);
     }
 
-    /// A tape for a connection to a member, if recording is on.
-    pub fn tape(&self, to: usize) -> Option<Tape> {
+    /// Creates the recording for a connection to member `to`, if recording has started.
+    pub fn recording(&self, to: usize) -> Option<Recording> {
         self.runs.load(Ordering::Relaxed).then(|| {
-            let tape = Tape::default();
+            let recording = Recording::default();
             let tapes = self.tapes.lock();
             tapes
                 .unwrap_or_else(PoisonError::into_inner)
-                .push((to, tape.clone()));
-            tape
+                .push((to, recording.clone()));
+            recording
         })
     }
 
-    /// What was recorded so far: the member that was dialled, and what it was told.
+    /// The recordings so far: the member that was dialed, and the bytes sent to it.
     pub fn recorded(&self) -> Vec<(usize, Vec<u8>)> {
         let tapes = self.tapes.lock().unwrap_or_else(PoisonError::into_inner);
-        let recorded = tapes.iter().map(|(to, tape)| (*to, tape.bytes()));
+        let recorded = tapes.iter().map(|(to, recording)| (*to, recording.bytes()));
         recorded.filter(|(_, bytes)| !bytes.is_empty()).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Processes that take a member's place without being that member.
+//! Processes that use a member's address without being that member.
 
 use std::fs;
 use std::path::Path;
@@ -14,10 +14,10 @@ use reeve_testing::programs::{Oracle, only_for_reeve};
 use reeve_testing::server::{Launch, Membership, Server};
 use reeve_testing::{run, scheduler};
 
-use super::adversary::{Adversary, hello};
-use super::{Standing, assert_logs, identifiers};
+use super::raw_peer::{RawPeer, hello};
+use super::{LeaderView, assert_logs, identifiers};
 
-/// Three members without a proxy between them, the last of which has been killed.
+/// Starts three directly connected members and kills the last one.
 fn two_of_three() -> (Cluster, Launch) {
     let mut plan = Plan::new(3);
     plan.through_network = false;
@@ -29,7 +29,7 @@ fn two_of_three() -> (Cluster, Launch) {
     (cluster, launch)
 }
 
-/// The same, with the identifier of the third member.
+/// Like [`two_of_three`], but returns the ID of the third member.
 fn two_of_three_known() -> (Cluster, u64) {
     let mut plan = Plan::new(3);
     plan.through_network = false;
@@ -45,38 +45,40 @@ fn empty_folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
 }
 
-/// Starts a process in the third member's place, and checks that both sides say what is wrong and that the two others go on
-/// as if nothing had happened.
-fn assert_refused(cluster: &mut Cluster, stranger: Launch, words: &[&str]) -> Server {
-    let before = Standing::of(cluster, &[0, 1]);
-    let stranger = stranger.spawn();
-    assert_logs(&stranger, words);
+/// Starts a process at the third member's address. Checks that both sides log the problem and that the other two members are
+/// unaffected.
+fn assert_refused(cluster: &mut Cluster, impostor: Launch, words: &[&str]) -> Server {
+    let before = LeaderView::of(cluster, &[0, 1]);
+    let impostor = impostor.spawn();
+    assert_logs(&impostor, words);
     assert_logs(&cluster.members[0], words);
     assert_logs(&cluster.members[1], words);
-    assert_eq!(Standing::of(cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(cluster, &[0, 1]), before);
     run(async {
         let mut client = Client::connect(&cluster.members[0].endpoint()).await;
         client.put(b"key", b"value").await.expect("a put");
     });
-    stranger
+    impostor
 }
 
 #[test]
-fn another_token() {
+fn a_different_cluster_token_is_rejected() {
     let _permit = scheduler::shared();
-    if !forms_clusters("another_token") || !only_for_reeve("another_token") {
+    if !forms_clusters("a_different_cluster_token_is_rejected")
+        || !only_for_reeve("a_different_cluster_token_is_rejected")
+    {
         return;
     }
     let (mut cluster, launch) = two_of_three();
     let folder = empty_folder();
-    let stranger = launch
+    let impostor = launch
         .data_dir(folder.path().join("data"))
         .argument("--initial-cluster-token=another");
-    let refused = stranger.refused().stderr;
+    let refused = impostor.refused().stderr;
     assert!(refused.contains("serve already, as cluster"), "{refused}");
-    // The right one is welcome again.
+    // The real member can still rejoin.
     cluster.start_again(2);
-    assert_eq!(Standing::of(&cluster, &[2]).0.len(), 1);
+    assert_eq!(LeaderView::of(&cluster, &[2]).0.len(), 1);
 }
 
 #[test]
@@ -89,8 +91,8 @@ fn the_data_directory_of_another_cluster() {
     let mut other = Launch::under_test().start();
     other.terminate();
     let (mut cluster, launch) = two_of_three();
-    let stranger = launch.data_dir(other.data_dir());
-    assert_refused(&mut cluster, stranger, &["cluster ID mismatch"]);
+    let impostor = launch.data_dir(other.data_dir());
+    assert_refused(&mut cluster, impostor, &["cluster ID mismatch"]);
 }
 
 #[test]
@@ -107,14 +109,14 @@ fn a_copied_data_directory() {
     copy_folder(cluster.members[1].data_dir(), &copy);
     cluster.start_again(1);
     cluster.leader_other_than(Some(2));
-    let before = Standing::of(&cluster, &[0, 1]);
-    // The second member runs twice: in its own place, and in that of the third.
+    let before = LeaderView::of(&cluster, &[0, 1]);
+    // The second member runs twice: at its own address and at the third member's.
     let double = launch.data_dir(&copy).spawn();
     assert_logs(&double, &["the same member runs twice"]);
     assert_logs(&cluster.members[0], &["the same member runs twice"]);
     assert_logs(&cluster.members[0], &["member ID mismatch"]);
     assert_logs(&double, &["member ID mismatch"]);
-    assert_eq!(Standing::of(&cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -123,11 +125,13 @@ fn copy_folder(from: &Path, to: &Path) {
     assert!(fs::read_dir(to).is_ok());
 }
 
-/// Greetings with one thing wrong each, by hand.
+/// Hand-built handshakes, each with one wrong field.
 #[test]
-fn wrong_greetings() {
+fn invalid_handshakes_are_rejected() {
     let _permit = scheduler::shared();
-    if !forms_clusters("wrong_greetings") || !only_for_reeve("wrong_greetings") {
+    if !forms_clusters("invalid_handshakes_are_rejected")
+        || !only_for_reeve("invalid_handshakes_are_rejected")
+    {
         return;
     }
     let mut plan = Plan::new(3);
@@ -135,7 +139,7 @@ fn wrong_greetings() {
     let mut cluster = plan.start();
     cluster.leader();
     let (id, members) = identifiers(&cluster);
-    let before = Standing::of(&cluster, &[0, 1, 2]);
+    let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let right = hello(id, members[1], members[0]);
     let mut wrong = Vec::new();
     let mut other = right.clone();
@@ -147,29 +151,29 @@ fn wrong_greetings() {
     let mut other = right.clone();
     other.from.member ^= 1;
     wrong.push((other.clone(), "is not in the cluster"));
-    // Nor is it taken for one that has come lately: the member has a leader, who would know.
+    // It is not mistaken for a recently added member either, because the leader would know of one.
     let url = vec!["http://127.0.0.1:1".to_string()];
     wrong.push((other.with_peer_urls(url), "is not in the cluster"));
     let mut other = right.clone();
     other.from.member = members[0];
     wrong.push((other, "the same member runs twice"));
-    // The real one is connected.
+    // The real member is already connected.
     wrong.push((right.clone(), "the same member runs twice"));
     let mut other = right;
     (other.protocol_oldest, other.protocol_newest) = (900, 901);
     wrong.push((other, "no common version of the peer protocol"));
     for (hello, text) in wrong {
         let port = cluster.members[0].peer_port();
-        let (mut adversary, answer) = Adversary::greet(port, &hello);
-        let refusal: Refusal = answer.expect_err(text);
+        let (mut raw_peer, response) = RawPeer::handshake(port, &hello);
+        let refusal: Refusal = response.expect_err(text);
         assert!(refusal.to_string().contains(text), "{refusal}");
-        assert!(adversary.is_closed_within(super::PATIENCE), "{text}");
+        assert!(raw_peer.is_closed_within(super::LOG_TIMEOUT), "{text}");
         assert_logs(&cluster.members[0], &["rejected", text]);
     }
-    assert_eq!(Standing::of(&cluster, &[0, 1, 2]), before);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
 }
 
-/// What is wrong already on the command line ends the start, as with etcd.
+/// As in etcd, conflicts on the command line are startup errors.
 #[test]
 fn two_members_with_one_name_or_url() {
     let _permit = scheduler::shared();
@@ -198,10 +202,9 @@ fn two_members_with_one_name_or_url() {
     }
 }
 
-/// Removes a member by way of the first one, as soon as the others have been connected for long enough to be sure of their
-/// majority.
+/// Removes a member through the first one, once the others have been connected long enough to pass the quorum check.
 fn remove(cluster: &Cluster, id: u64) {
-    let end = Instant::now() + super::PATIENCE;
+    let end = Instant::now() + super::LOG_TIMEOUT;
     loop {
         let removed: Result<MemberRemoveResponse, _> = run(async {
             let mut client = Client::connect(&cluster.members[0].endpoint()).await;
@@ -229,18 +232,18 @@ fn a_removed_member_that_returns() {
     }
     let (mut cluster, removed) = two_of_three_known();
     remove(&cluster, removed);
-    let before = Standing::of(&cluster, &[0, 1]);
-    // It was away when that happened, so nobody but the others can tell it.
+    let before = LeaderView::of(&cluster, &[0, 1]);
+    // The member was down during its removal, so it can learn of it only from its peers.
     cluster.spawn_again(2);
     let text = "permanently removed from the cluster";
     assert_logs(&cluster.members[2], &[text]);
-    // It leaves as soon as one of them has told it, which may be before it has dialled the other.
-    let says = |member: usize| {
+    // It exits after the first peer's rejection, possibly before it has dialed the other.
+    let sends = |member: usize| {
         let lines = cluster.members[member].stderr.so_far();
         lines.iter().any(|line| line.contains(text))
     };
-    let end = Instant::now() + super::PATIENCE;
-    while !says(0) && !says(1) {
+    let end = Instant::now() + super::LOG_TIMEOUT;
+    while !sends(0) && !sends(1) {
         assert!(Instant::now() < end, "neither says that it was removed");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -252,5 +255,5 @@ fn a_removed_member_that_returns() {
         "{}",
         end.stderr
     );
-    assert_eq!(Standing::of(&cluster, &[0, 1]), before);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
 }

@@ -1,4 +1,4 @@
-//! Starts that must be refused, with exit code and text, and without a change to anything.
+//! Startup errors. Each must give the right exit code and message, and change nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use reeve_testing::programs::{self, Oracle, only_for_reeve};
 use reeve_testing::server::{Launch, Refusal};
 use reeve_testing::{notice, scheduler};
 
-/// Every file below a folder with its content.
+/// The contents of every file in a directory tree.
 pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut folders = vec![folder.to_path_buf()];
@@ -31,7 +31,7 @@ pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-fn assert_says(refusal: &Refusal, code: i32, texts: &[&str]) {
+fn assert_refusal(refusal: &Refusal, code: i32, texts: &[&str]) {
     assert_eq!(refusal.code, Some(code), "{}", refusal.stderr);
     for text in texts {
         assert!(
@@ -49,7 +49,7 @@ fn port_in_use() {
     let first = Launch::under_test().start();
     let second = Launch::under_test().client_port(first.client_port());
     let address = format!("127.0.0.1:{}", first.client_port());
-    assert_says(&second.refused(), 1, &["address already in use", &address]);
+    assert_refusal(&second.refused(), 1, &["address already in use", &address]);
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn data_directory_of_a_running_server() {
     let mut first = Launch::under_test().start();
     let folder = first.data_dir().display().to_string();
     let second = Launch::under_test().data_dir(first.data_dir());
-    assert_says(&second.refused(), 1, &[&folder, "lock"]);
-    assert!(first.lives());
+    assert_refusal(&second.refused(), 1, &[&folder, "lock"]);
+    assert!(first.is_running());
 }
 
 #[test]
@@ -74,12 +74,12 @@ fn data_directory_that_cannot_be_written() {
     fs::write(&file, "not a folder").expect("a file");
     let below = file.join("data");
     let launch = || Launch::under_test().data_dir(&below);
-    assert_says(&launch().refused(), 1, &[&below.display().to_string()]);
+    assert_refusal(&launch().refused(), 1, &[&below.display().to_string()]);
     if !rustix::process::geteuid().is_root() {
         notice("skipped data_directory_that_cannot_be_written as another user: needs root");
         return;
     }
-    // Root may write anywhere, so the server runs as a user who may not, from a place that this user can reach.
+    // Root can write anywhere, so run the server as an unprivileged user, from a directory that this user can access.
     let place = tempfile::tempdir().expect("a folder");
     let program = place.path().join("server");
     fs::copy(programs::under_test(), &program).expect("the program is copied");
@@ -88,7 +88,7 @@ fn data_directory_that_cannot_be_written() {
     let data = place.path().join("data");
     let launch = Launch::program(program).data_dir(&data).user(65534);
     let refusal = launch.refused();
-    assert_says(
+    assert_refusal(
         &refusal,
         1,
         &[&data.display().to_string(), "ermission denied"],
@@ -114,12 +114,12 @@ fn data_directory_of_etcd_is_left_alone() {
         .data_dir(etcd.data_dir())
         .refused();
     let folder = etcd.data_dir().display().to_string();
-    assert_says(&refusal, 1, &["etcd", "reeveutl migrate --from", &folder]);
+    assert_refusal(&refusal, 1, &["etcd", "reeveutl migrate --from", &folder]);
     assert!(before == contents(etcd.data_dir()), "etcd's files changed");
     etcd.start_again();
 }
 
-/// Arguments that must be refused as etcd refuses them: with the same exit code and these words.
+/// Invalid arguments and the expected message. The exit code must match etcd's.
 const WRONG_ARGUMENTS: &[(&[&str], &str)] = &[
     (&["--no-such-flag"], "no-such-flag"),
     (&["-no-such-flag=1"], "no-such-flag"),
@@ -163,9 +163,9 @@ const WRONG_ARGUMENTS: &[(&[&str], &str)] = &[
 ];
 
 #[test]
-fn wrong_arguments_end_with_the_exit_code_of_etcd() {
+fn invalid_arguments_exit_with_etcds_code() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("wrong_arguments_end_with_the_exit_code_of_etcd");
+    let oracle = Oracle::find("invalid_arguments_exit_with_etcds_code");
     let mut wrong = Vec::new();
     for (arguments, text) in WRONG_ARGUMENTS {
         let refused = |program: PathBuf| {
@@ -195,15 +195,15 @@ fn wrong_arguments_end_with_the_exit_code_of_etcd() {
 }
 
 #[test]
-fn a_cluster_out_of_reach_is_not_joined() {
+fn joining_an_unreachable_cluster_fails() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("a_cluster_out_of_reach_is_not_joined") {
+    if !only_for_reeve("joining_an_unreachable_cluster_fails") {
         return;
     }
     let launch = Launch::under_test().argument("--initial-cluster-state=existing");
     let folder = launch.folder().to_path_buf();
     let text = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
-    assert_says(&launch.refused(), 1, &[text]);
+    assert_refusal(&launch.refused(), 1, &[text]);
     assert!(!folder.exists(), "nothing is made");
 }
 
@@ -217,14 +217,14 @@ fn the_initial_flags_are_ignored_once_the_data_directory_is_filled() {
         .argument("--initial-cluster-state=existing")
         .argument("--initial-cluster=another=http://127.0.0.1:1,other=http://127.0.0.1:2")
         .start();
-    assert!(again.lives());
+    assert!(again.is_running());
 }
 
 #[test]
-fn unknown_flag_ends_with_2() {
+fn an_unknown_flag_exits_with_2() {
     let _permit = scheduler::shared();
     let refusal = Launch::under_test().argument("--no-such-flag").refused();
-    assert_says(
+    assert_refusal(
         &refusal,
         2,
         &["flag provided but not defined: -no-such-flag"],
@@ -232,7 +232,7 @@ fn unknown_flag_ends_with_2() {
 }
 
 #[test]
-fn listening_needs_advertising() {
+fn listen_client_urls_requires_advertise_client_urls() {
     let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let output = Command::new(programs::under_test())
@@ -248,9 +248,9 @@ fn listening_needs_advertising() {
 }
 
 #[test]
-fn version_and_help_end_with_0() {
+fn version_and_help_exit_with_0() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("version_and_help_end_with_0");
+    let oracle = Oracle::find("version_and_help_exit_with_0");
     let run = |program: PathBuf, argument: &str| {
         Command::new(program)
             .arg(argument)

@@ -1,11 +1,11 @@
-//! The checks can fail: histories as a server with a known fault would leave them are refused, each with the operations
-//! that show it.
+//! Tests the history checks themselves: histories that a buggy server would produce must be rejected, naming the offending
+//! operations.
 
 use std::time::Duration;
 
 use super::{Call, Found, Operation, Outcome, porcupine, recorded, revisions};
 
-/// An operation of a client of its own, from `called` to `returned` in milliseconds.
+/// An operation by a separate client, with its start and end times in milliseconds.
 fn operation(call: Call, times: (u64, u64), outcome: Outcome, revision: i64) -> Operation {
     Operation {
         client: times.0 as usize,
@@ -24,7 +24,7 @@ fn put(value: &str, times: (u64, u64), revision: i64) -> Operation {
     operation(Call::Put { value }, times, Outcome::Wrote, revision)
 }
 
-fn lost_answer(call: Call, times: (u64, u64)) -> Operation {
+fn lost_response(call: Call, times: (u64, u64)) -> Operation {
     operation(call, times, Outcome::Unknown, 0)
 }
 
@@ -47,7 +47,7 @@ fn swap(expected: Option<&str>, value: &str) -> Call {
     }
 }
 
-/// Two writes one after the other, and reads that overlap them.
+/// Two consecutive writes, and reads that overlap them.
 fn sound() -> Vec<Operation> {
     vec![
         get(Outcome::Found(None), (0, 5), 1),
@@ -58,14 +58,14 @@ fn sound() -> Vec<Operation> {
         get(read("b", 3), (22, 28), 3),
         operation(swap(Some("a"), "c"), (31, 40), read("b", 3), 3),
         operation(swap(Some("b"), "d"), (32, 45), Outcome::Wrote, 4),
-        lost_answer(Call::Delete, (50, 60)),
+        lost_response(Call::Delete, (50, 60)),
         get(read("d", 4), (55, 56), 4),
         get(Outcome::Found(None), (70, 80), 5),
         operation(swap(None, "e"), (81, 90), Outcome::Wrote, 6),
     ]
 }
 
-/// Whether porcupine takes the history; without porcupine the answer that the test wants.
+/// Whether Porcupine accepts the history. Returns `wanted` if Porcupine is not built.
 fn accepted(test: &str, history: &[Operation], wanted: bool) -> bool {
     porcupine::check(test, history).map_or(wanted, |verdict| verdict.is_ok())
 }
@@ -77,11 +77,11 @@ fn a_sound_history_is_accepted() {
 }
 
 #[test]
-fn a_lost_answer_may_have_happened_or_not() {
+fn a_write_without_a_response_may_or_may_not_be_applied() {
     let both = |second: Outcome| {
         vec![
             put("a", (0, 1), 2),
-            lost_answer(swap(Some("a"), "b"), (2, 3)),
+            lost_response(swap(Some("a"), "b"), (2, 3)),
             get(second, (4, 5), 2),
         ]
     };
@@ -103,7 +103,7 @@ fn a_lost_write_is_refused() {
     let history = vec![
         put("a", (0, 1), 2),
         put("b", (2, 3), 3),
-        // As if the second had never been.
+        // The second write appears to be lost.
         get(read("a", 2), (4, 5), 2),
         put("c", (6, 7), 3),
     ];
@@ -122,7 +122,7 @@ fn a_swap_that_two_clients_win_is_refused() {
 }
 
 #[test]
-fn a_write_that_is_carried_out_twice_is_refused() {
+fn a_write_applied_twice_is_refused() {
     let history = vec![
         put("a", (0, 1), 2),
         put("b", (2, 3), 3),
@@ -132,11 +132,11 @@ fn a_write_that_is_carried_out_twice_is_refused() {
 }
 
 #[test]
-fn a_store_that_goes_back_between_keys_is_refused() {
+fn a_revision_that_decreases_across_keys_is_refused() {
     let mut other = get(Outcome::Found(None), (4, 5), 2);
     other.key = "other".to_string();
     let history = vec![put("a", (0, 1), 2), put("b", (2, 3), 3), other];
-    // Nothing is wrong with either key alone.
+    // Each key's history is linearizable on its own.
     assert!(accepted("back", &history, true));
     let refused = revisions::check(&history);
     assert!(refused.is_err_and(|reason| reason.contains("went back")));
@@ -149,6 +149,6 @@ fn a_change_that_is_missing_from_the_recorded_history_is_named() {
     let lost = recorded::compare(&history, &recorded);
     assert!(lost.is_err_and(|reason| reason.contains("lost") && reason.contains("\"b\"")));
     let unasked = recorded::compare(&[], &recorded);
-    assert!(unasked.is_err_and(|reason| reason.contains("nobody asked for")));
+    assert!(unasked.is_err_and(|reason| reason.contains("no client requested")));
     assert_eq!(recorded::compare(&history[..1], &recorded), Ok(()));
 }

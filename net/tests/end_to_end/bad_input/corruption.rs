@@ -1,18 +1,18 @@
-//! A damaged file of the store: the server starts only if it has everything that was acknowledged; else it names the file
-//! and the place, ends by itself, and changes nothing.
+//! Startup with a corrupt data file. The server must either start with every acknowledged write, or name the file and offset, exit
+//! and change nothing.
 //!
-//! The parsers have their own tests with every byte of small files; this test is about what the process does.
+//! The parsers have their own exhaustive tests on small files. This test covers the behavior of the process.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::refusals::contents;
+use super::startup::contents;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
-use reeve_testing::server::{DATA_DAMAGED, Launch, Server};
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{notice, rounds, run, scheduler};
 
 const KEYS: u64 = 1000;
@@ -32,13 +32,13 @@ async fn write(server: &Server) {
     }
 }
 
-/// Whether everything is there as it was written.
+/// Whether every key has the value that was written.
 async fn complete(server: &Server) -> bool {
     let mut client = Client::connect(&server.endpoint()).await;
     for number in KEYS / 2..KEYS {
         let key = format!("key {}", number % (KEYS / 2));
-        let answer = client.get(key.as_bytes()).await.expect("a get");
-        let right = answer.kvs.first().is_some_and(|pair| {
+        let response = client.get(key.as_bytes()).await.expect("a get");
+        let right = response.kvs.first().is_some_and(|pair| {
             pair.value == value(number) && pair.mod_revision == number as i64 + 2
         });
         if !right {
@@ -59,23 +59,23 @@ fn files(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Copies a folder, without the stretches of the log that hold nothing yet.
+/// Copies a directory, keeping the unused parts of the WAL sparse.
 fn copy(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
     command.args(["-r", "--sparse=always"]).arg(from).arg(to);
     assert!(command.status().is_ok_and(|status| status.success()));
 }
 
-/// Places worth damaging: every used stretch of 4 KiB has the same chance.
+/// Chooses offsets to corrupt. Every used 4 KiB block is equally likely.
 fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
     let used: Vec<usize> = (0..bytes.len())
         .step_by(512)
         .filter(|start| {
-            // At one go: byte by byte, a build without optimisation takes seconds for the empty part of a log.
+            // Compare whole slices: byte by byte, a debug build takes seconds for the empty part of a WAL.
             ![0; 512].starts_with(&bytes[*start..bytes.len().min(start + 512)])
         })
         .collect();
-    // A file that the log had just begun to make.
+    // A WAL segment that had only just been created.
     if used.is_empty() {
         return vec![0];
     }
@@ -89,7 +89,7 @@ fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
     places
 }
 
-fn damaged_starts(clean: bool) {
+fn start_with_corruption(clean: bool) {
     let mut random = Random::announced("damage");
     let mut server = Launch::under_test().start();
     run(write(&server));
@@ -119,13 +119,13 @@ fn damaged_starts(clean: bool) {
             }
         }
     }
-    assert!(refused > 0, "no damage was noticed");
+    assert!(refused > 0, "no corruption was detected");
     notice(&format!(
-        "damage: clean stop {clean}: {refused} starts refused by name, {survived} with everything in place"
+        "corruption: clean stop {clean}: {refused} starts refused by name, {survived} with everything in place"
     ));
 }
 
-/// Whether the server started and had everything; a refusal must name the file and the place and change nothing.
+/// Returns whether the server started with all data. If it refuses, it must name the file and offset and change nothing.
 fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool {
     let data = launch.folder().to_path_buf();
     let before = contents(&data);
@@ -139,8 +139,8 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool
         return true;
     }
     let refusal = server.refusal();
-    // What looks like another release's, or like no file of the server's at all, is not damage to it.
-    let is_refusal = [DATA_DAMAGED, Some(1)].contains(&refusal.code);
+    // The server does not report corruption for a file that appears to be from another release or another program.
+    let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&refusal.code);
     assert!(is_refusal, "{refusal:?}");
     let name = file.file_name().expect("a name").to_string_lossy();
     let wanted = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
@@ -148,7 +148,7 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool
         regex::Regex::new(&wanted)
             .expect("a pattern")
             .is_match(&refusal.stderr),
-        "{}: byte {place}: does not name the file and the place:\n{}",
+        "{}: byte {place}: does not name the file and the offset:\n{}",
         file.display(),
         refusal.stderr
     );
@@ -162,17 +162,17 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool
 }
 
 #[test]
-fn damage_after_a_clean_stop() {
+fn corruption_after_a_clean_shutdown() {
     let _permit = scheduler::shared();
-    if only_for_reeve("damage_after_a_clean_stop") {
-        damaged_starts(true);
+    if only_for_reeve("corruption_after_a_clean_shutdown") {
+        start_with_corruption(true);
     }
 }
 
 #[test]
-fn damage_after_a_kill() {
+fn corruption_after_a_kill() {
     let _permit = scheduler::shared();
-    if only_for_reeve("damage_after_a_kill") {
-        damaged_starts(false);
+    if only_for_reeve("corruption_after_a_kill") {
+        start_with_corruption(false);
     }
 }

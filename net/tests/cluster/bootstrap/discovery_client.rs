@@ -1,6 +1,6 @@
-//! A new member and the cluster through which it is to meet the others: how long it waits for an answer, and that it logs in.
+//! The connection from a new member to the discovery cluster: timeouts and authentication.
 
-use super::lonely;
+use super::without_initial_cluster;
 use reeve_testing::http1::Http;
 use reeve_testing::server::Launch;
 use reeve_testing::{ports, programs, run, scheduler};
@@ -10,12 +10,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::net::TcpSocket;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The first thing that a member says of an endpoint that does not answer, and how long after its start.
-fn complaint(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration) {
+/// The member's first warning about an unresponsive endpoint, and the time from startup until that warning.
+fn first_warning(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration) {
     let at = (ports::free(), ports::free());
-    let launch = lonely(programs::under_test(), "m1", at, "127.0.0.1")
+    let launch = without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
         .argument("--discovery-token=waiting")
         .argument(format!("--discovery-endpoints=http://{endpoint}"));
     let launch = arguments
@@ -23,18 +23,18 @@ fn complaint(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration) {
         .fold(launch, |launch, argument| launch.argument(*argument));
     let begin = Instant::now();
     let member = launch.spawn();
-    let complains = |line: &String| line.contains("retry connecting to discovery service");
+    let is_warning = |line: &String| line.contains("retry connecting to discovery service");
     member
         .stderr
-        .wait(PATIENCE, |lines| lines.iter().any(complains));
+        .wait(DISCOVERY_TIMEOUT, |lines| lines.iter().any(is_warning));
     let waited = begin.elapsed();
     let lines = member.stderr.so_far();
-    let told = lines.iter().find(|line| complains(line)).cloned();
-    (told.unwrap_or_else(|| lines.concat()), waited)
+    let warning = lines.iter().find(|line| is_warning(line)).cloned();
+    (warning.unwrap_or_else(|| lines.concat()), waited)
 }
 
-/// A port at which the kernel takes no further connection, and does not refuse it either; and what makes it so.
-fn full() -> (SocketAddr, impl Sized) {
+/// A port whose listen backlog is full, so connections hang. Also returns the sockets that keep it full.
+fn full_backlog() -> (SocketAddr, impl Sized) {
     let listener = run(async {
         let socket = TcpSocket::new_v4().expect("a socket");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -47,14 +47,14 @@ fn full() -> (SocketAddr, impl Sized) {
     (address, (listener, first))
 }
 
-/// Where a server of HTTP/2 greets everybody, and says nothing more.
-fn mute() -> SocketAddr {
+/// An HTTP/2 server that sends its settings and then never responds.
+fn silent_server() -> SocketAddr {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
     let address = listener.local_addr().expect("its address");
     thread::spawn(move || {
         let mut kept = Vec::new();
         while let Ok((mut client, _)) = listener.accept() {
-            // Settings that are none.
+            // An empty SETTINGS frame.
             let _ = client.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]);
             kept.push(client);
         }
@@ -62,27 +62,32 @@ fn mute() -> SocketAddr {
     address
 }
 
-/// Nothing can be said too early. Each time is another than the default, and the texts tell which of them was over.
+/// No warning may come early. Each timeout differs from its default, and the message shows which one expired.
 #[test]
-fn a_member_waits_for_the_other_cluster_as_long_as_it_is_told() {
+fn discovery_timeouts_follow_their_flags() {
     let _permit = scheduler::shared();
-    let test = "a_member_waits_for_the_other_cluster_as_long_as_it_is_told";
+    let test = "discovery_timeouts_follow_their_flags";
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mute = mute();
-    let (full, _kept) = full();
+    let silent_server = silent_server();
+    let (full_backlog, _kept) = full_backlog();
     let cases: [(SocketAddr, &[&str], u64, &str); 3] = [
-        (full, &["--discovery-dial-timeout=3s"], 3000, "i/o timeout"),
         (
-            mute,
+            full_backlog,
+            &["--discovery-dial-timeout=3s"],
+            3000,
+            "i/o timeout",
+        ),
+        (
+            silent_server,
             &["--discovery-request-timeout=300ms"],
             300,
             "no answer within 300ms",
         ),
-        // A connection is not checked more often than every ten seconds.
+        // The minimum keepalive interval is ten seconds.
         (
-            mute,
+            silent_server,
             &[
                 "--discovery-request-timeout=15s",
                 "--discovery-keepalive-time=11s",
@@ -95,11 +100,11 @@ fn a_member_waits_for_the_other_cluster_as_long_as_it_is_told() {
     thread::scope(|scope| {
         for (endpoint, arguments, least, text) in cases {
             scope.spawn(move || {
-                let (told, waited) = complaint(endpoint, arguments);
+                let (warning, waited) = first_warning(endpoint, arguments);
                 let least = Duration::from_millis(least);
                 assert!(
-                    told.contains(text) && waited >= least,
-                    "{arguments:?}: after {waited:?}: {told}"
+                    warning.contains(text) && waited >= least,
+                    "{arguments:?}: after {waited:?}: {warning}"
                 );
             });
         }
@@ -107,7 +112,7 @@ fn a_member_waits_for_the_other_cluster_as_long_as_it_is_told() {
 }
 
 #[test]
-fn a_member_logs_in_to_the_other_cluster() {
+fn a_member_authenticates_to_the_discovery_cluster() {
     let _permit = scheduler::shared();
     let registry = Launch::under_test().start();
     let mut http = Http::connect(&registry.endpoint());
@@ -119,12 +124,12 @@ fn a_member_logs_in_to_the_other_cluster() {
         ("auth/user/grant", r#"{"user":"root","role":"root"}"#),
         ("auth/enable", "{}"),
     ] {
-        let answer = http.ask("POST", &format!("/v3/{path}"), &[], body);
-        assert_eq!(answer.status, 200, "{path}: {}", answer.body);
+        let response = http.request("POST", &format!("/v3/{path}"), &[], body);
+        assert_eq!(response.status, 200, "{path}: {}", response.body);
     }
     let at = (ports::free(), ports::free());
-    // It is never ready if it cannot read there.
-    lonely(programs::under_test(), "m1", at, "127.0.0.1")
+    // The member becomes ready only if it can read that key.
+    without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
         .argument("--discovery-token=secret")
         .argument(format!("--discovery-endpoints={}", registry.endpoint()))
         .argument("--discovery-user=root")

@@ -1,4 +1,4 @@
-//! Clients that ask for much and take nothing of it: what they can have the server hold is bounded.
+//! Clients that request large responses and never read them. The server's memory use must stay bounded.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, run, scheduler};
 
-/// Calls that each of the two clients begins; their answers together would take 600 MB.
+/// The requests that each of the two clients sends. Their responses would total 600 MB.
 const CALLS: u32 = 1500;
 
-/// What the server may take for them.
+/// The allowed server memory for them.
 const ALLOWED: u64 = 150 << 20;
 
 fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
@@ -33,9 +33,9 @@ fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     message(&request.encode_to_vec())
 }
 
-/// One answer is a single large value, the other so many small ones that they are not read at one go.
+/// One response is a single large value. The other has so many small values that it is read in several steps.
 #[test]
-fn answers_that_nobody_takes_are_not_made() {
+fn unread_responses_use_bounded_memory() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
@@ -70,7 +70,7 @@ fn answers_that_nobody_takes_are_not_made() {
         }
         mutes.push(mute);
     }
-    // Others are served, and by then the server has seen what the mute ones want.
+    // Another client is still served, and by then the server has received all the requests.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         for _ in 0..20 {

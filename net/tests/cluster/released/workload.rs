@@ -15,7 +15,7 @@ use reeve_api::etcdserverpb::{
 
 use reeve_testing::grpc::Client;
 
-/// Long enough for the data to be opened in many years.
+/// Long enough that the leases are still alive when the fixtures are opened years later.
 const TTL: i64 = 4_000_000_000;
 const LEASES: std::ops::Range<i64> = 1000..1006;
 const KEYS: u64 = 150;
@@ -42,8 +42,8 @@ pub fn delete(key: &str, end: &str) -> DeleteRangeRequest {
     }
 }
 
-/// Does all of it; the same each time.
-pub async fn happen(endpoint: &str) {
+/// Runs the whole workload, which is deterministic.
+pub async fn populate(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
     for id in LEASES {
         let request = LeaseGrantRequest { id, ttl: TTL + id };
@@ -113,7 +113,7 @@ async fn write(client: &mut Client, round: u64) {
         };
         puts.push(put(format!("key/{number:03}"), value, lease));
     }
-    // Long keys, long values, and what is no text.
+    // Long keys, long values and binary data.
     let long = format!("long/{round}/").into_bytes();
     puts.push(put([&long[..], &[b'k'; 3000]].concat(), "", 0));
     puts.push(put("large", vec![b'a' + round as u8; 700_000], 0));
@@ -147,7 +147,7 @@ async fn write(client: &mut Client, round: u64) {
     };
     let done = client.call(kv_methods::TXN, &transaction).await;
     let _: TxnResponse = done.expect("a transaction");
-    // Its key goes with it.
+    // Revoking the lease deletes its key.
     let id = LEASES.end - 1 - round as i64 / 2;
     if round.is_multiple_of(2) {
         let request = put("leased", "for a while", id);

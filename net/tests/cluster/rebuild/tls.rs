@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::PATIENCE;
+use super::PROMOTION_TIMEOUT;
 use crate::members::Plan;
 use reeve_testing::certificates::{Authority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
@@ -49,9 +49,9 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
                 .split(' ')
                 .map(str::to_owned),
         );
-        let answer = etcdctl.run(&words, "");
-        assert_eq!(answer.code, Some(0), "{}", answer.stderr.escape_ascii());
-        String::from_utf8_lossy(&answer.stdout).into_owned()
+        let response = etcdctl.run(&words, "");
+        assert_eq!(response.code, Some(0), "{}", response.stderr.escape_ascii());
+        String::from_utf8_lossy(&response.stdout).into_owned()
     };
     for command in [
         "user add root:hunter2",
@@ -78,7 +78,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         "{done:?}"
     );
     cluster.start_again(2);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + PROMOTION_TIMEOUT;
     while list()
         .lines()
         .filter(|line| line.ends_with("false"))

@@ -1,7 +1,7 @@
-//! The holes that etcd has had, as far as a single call shows them. Those in transactions are tested where commands are
-//! applied (`engine/tests/authorization`).
+//! Regression tests for etcd's CVEs that a single request can trigger. Those that involve transactions are in
+//! `engine/tests/authorization`.
 
-use super::{Guarded, PASSWORD, log_in, run, said};
+use super::{AuthServer, PASSWORD, describe, log_in, run};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{
@@ -21,7 +21,7 @@ fn read_a() -> [(i32, &'static str, &'static str); 1] {
     [(2, "a", "")]
 }
 
-/// A lease with the key `b`, which ann may not see.
+/// Grants a lease with the key `b`, which ann may not read.
 async fn lease_of_root(root: &mut Client) -> i64 {
     let grant = pb::LeaseGrantRequest {
         ttl: 600,
@@ -42,34 +42,33 @@ async fn lease_of_root(root: &mut Client) -> i64 {
 }
 
 #[test]
-fn cve_2023_32082_keys_of_a_lease_are_shown_to_those_who_may_read_them() {
+fn cve_2023_32082_lease_keys_require_read_permission() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
-        let id = lease_of_root(&mut guarded.root).await;
-        let ask = |keys| pb::LeaseTimeToLiveRequest { id, keys };
+        let mut auth = AuthServer::start(Launch::under_test(), &read_a()).await;
+        let id = lease_of_root(&mut auth.root).await;
+        let fetch = |keys| pb::LeaseTimeToLiveRequest { id, keys };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
         let times: pb::LeaseTimeToLiveResponse =
-            guarded.ann.call(path, &ask(false)).await.expect("times");
+            auth.ann.call(path, &fetch(false)).await.expect("times");
         assert!(times.keys.is_empty() && times.granted_ttl == 600);
-        let shown: Result<pb::LeaseTimeToLiveResponse, _> =
-            guarded.ann.call(path, &ask(true)).await;
+        let shown: Result<pb::LeaseTimeToLiveResponse, _> = auth.ann.call(path, &fetch(true)).await;
         assert_eq!(
-            shown.map_err(|status| said(&status)),
+            shown.map_err(|status| describe(&status)),
             Err(DENIED.to_owned())
         );
         let shown: pb::LeaseTimeToLiveResponse =
-            guarded.root.call(path, &ask(true)).await.expect("the keys");
+            auth.root.call(path, &fetch(true)).await.expect("the keys");
         assert_eq!(shown.keys, ["b"]);
     });
 }
 
 #[test]
-fn cve_2026_33413_nothing_is_answered_to_those_who_have_not_logged_in() {
+fn cve_2026_33413_unauthenticated_requests_are_rejected() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
-        let id = lease_of_root(&mut guarded.root).await;
+        let mut auth = AuthServer::start(Launch::under_test(), &read_a()).await;
+        let id = lease_of_root(&mut auth.root).await;
         let revoke = pb::LeaseRevokeRequest { id }.encode_to_vec();
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 }.encode_to_vec();
         for (path, request) in [
@@ -80,24 +79,24 @@ fn cve_2026_33413_nothing_is_answered_to_those_who_have_not_logged_in() {
             (lease_methods::LEASE_REVOKE, revoke.clone()),
             (lease_methods::LEASE_LEASES, Vec::new()),
         ] {
-            let refused = guarded.nobody.call_raw(path, request.into()).await;
-            let refused = said(&refused.expect_err(path));
+            let refused = auth.anonymous.call_raw(path, request.into()).await;
+            let refused = describe(&refused.expect_err(path));
             assert_eq!(
                 refused, "InvalidArgument: etcdserver: user name is empty",
                 "{path}"
             );
         }
         let path = lease_methods::LEASE_REVOKE;
-        let refused = guarded.ann.call_raw(path, revoke.into()).await;
-        assert_eq!(said(&refused.expect_err(path)), DENIED);
+        let refused = auth.ann.call_raw(path, revoke.into()).await;
+        assert_eq!(describe(&refused.expect_err(path)), DENIED);
     });
 }
 
 #[test]
-fn cve_2026_73499_a_right_on_one_key_does_not_show_all_behind_it() {
+fn cve_2026_73499_permission_on_one_key_does_not_cover_later_keys() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
+        let mut auth = AuthServer::start(Launch::under_test(), &read_a()).await;
         for (range_end, is_refused) in [("", false), ("\0", true), ("b", true)] {
             let create = pb::WatchCreateRequest {
                 key: Bytes::from_static(b"a"),
@@ -110,16 +109,17 @@ fn cve_2026_73499_a_right_on_one_key_does_not_show_all_behind_it() {
             };
             let requests = tokio_stream::iter([Bytes::from(request.encode_to_vec())]);
             let path = watch_methods::WATCH;
-            let answers = guarded.ann.stream_raw(path, requests).await;
-            let answer = answers
+            let responses = auth.ann.stream_raw(path, requests).await;
+            let response = responses
                 .expect("a stream")
                 .message()
                 .await
                 .expect("an answer");
-            let answer = pb::WatchResponse::decode(answer.expect("an answer")).expect("an answer");
-            assert_eq!(answer.canceled, is_refused, "{answer:?}");
+            let response =
+                pb::WatchResponse::decode(response.expect("an answer")).expect("an answer");
+            assert_eq!(response.canceled, is_refused, "{response:?}");
             assert!(
-                answer
+                response
                     .events
                     .iter()
                     .all(|event| event.kv.as_ref().is_none_or(|kv| kv.key == "a"))
@@ -129,7 +129,7 @@ fn cve_2026_73499_a_right_on_one_key_does_not_show_all_behind_it() {
 }
 
 #[test]
-fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
+fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
     let _permit = scheduler::shared();
     run(async {
         let hidden = "a-hidden-password";
@@ -137,29 +137,29 @@ fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
             .argument("--log-level=debug")
             .argument("--enable-pprof")
             .argument(format!("--discovery-user=other:{hidden}"));
-        let mut guarded = Guarded::start(launch, &read_a()).await;
+        let mut auth = AuthServer::start(launch, &read_a()).await;
         let wrong = "a-wrong-password";
-        let refused = log_in(&mut guarded.nobody, "ann", wrong).await;
+        let refused = log_in(&mut auth.anonymous, "ann", wrong).await;
         let failed =
             "InvalidArgument: etcdserver: authentication failed, invalid user ID or password";
-        assert_eq!(said(&refused.expect_err("it is wrong")), failed);
-        let token = log_in(&mut guarded.nobody, "ann", PASSWORD)
+        assert_eq!(describe(&refused.expect_err("it is wrong")), failed);
+        let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
             .expect("a token");
-        guarded.ann.get(b"a").await.expect("a right");
-        let mut told = vec![("the log", guarded.server.stderr.so_far().concat())];
-        let mut http = Http::connect(&guarded.server.endpoint());
-        for (page, answer) in [
+        auth.ann.get(b"a").await.expect("a right");
+        let mut outputs = vec![("the log", auth.server.stderr.so_far().concat())];
+        let mut http = Http::connect(&auth.server.endpoint());
+        for (page, response) in [
             ("/debug/vars", "--discovery-user=other"),
             ("/debug/pprof/cmdline", "--discovery-user=other"),
             ("/debug/pprof/goroutine?debug=1", ""),
             ("/metrics", "grpc_code=\"InvalidArgument\""),
         ] {
-            let body = http.ask("GET", page, &[], "").body;
-            assert!(body.contains(answer), "{page}: {body}");
-            told.push((page, body));
+            let body = http.request("GET", page, &[], "").body;
+            assert!(body.contains(response), "{page}: {body}");
+            outputs.push((page, body));
         }
-        // Errors repeat nothing of what was wrong.
+        // Errors must not echo the invalid credentials.
         for (path, request) in [
             (
                 "authenticate",
@@ -173,10 +173,10 @@ fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
         ] {
             let path = format!("/v3/auth/{path}");
             let header = format!("Authorization: {token}");
-            let answer = http.ask("POST", &path, &[&header], &request);
-            told.push(("an error", answer.body));
+            let response = http.request("POST", &path, &[&header], &request);
+            outputs.push(("an error", response.body));
         }
-        for (place, text) in &told {
+        for (place, text) in &outputs {
             for secret in [wrong, hidden, PASSWORD, "$2a$", &token] {
                 assert!(
                     !text.contains(secret),
@@ -184,8 +184,8 @@ fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
                 );
             }
         }
-        // What is on the disk is a hash; the password itself is nowhere.
-        let data = crate::bad_input::contents(guarded.server.data_dir());
+        // Only the password's hash may be on disk.
+        let data = crate::bad_input::contents(auth.server.data_dir());
         let holds = |text: &str| {
             let text = Regex::new(&regex::escape(text)).expect("a pattern");
             data.values().any(|bytes| text.is_match(bytes))
@@ -196,24 +196,24 @@ fn cve_2021_28235_passwords_and_tokens_reach_no_log_and_no_page() {
 }
 
 #[test]
-fn cve_2018_16886_a_gateway_is_not_taken_for_whom_its_certificate_names() {
+fn cve_2018_16886_the_gateway_does_not_authenticate_by_common_name() {
     let _permit = scheduler::shared();
     run(async {
-        let guarded = Guarded::start(Launch::under_test(), &read_a()).await;
-        let mut gateway = guarded.nobody.clone().with("grpcgateway-accept", "*/*");
+        let auth = AuthServer::start(Launch::under_test(), &read_a()).await;
+        let mut gateway = auth.anonymous.clone().with("grpcgateway-accept", "*/*");
         let refused = gateway.get(b"a").await.expect_err("nobody asks");
         assert_eq!(
-            said(&refused),
+            describe(&refused),
             "InvalidArgument: etcdserver: user name is empty"
         );
     });
 }
 
 #[test]
-fn whoever_has_not_logged_in_leaves_no_lease_behind() {
+fn unauthenticated_requests_leave_no_lease_behind() {
     let _permit = scheduler::shared();
     run(async {
-        let mut guarded = Guarded::start(Launch::under_test(), &read_a()).await;
+        let mut auth = AuthServer::start(Launch::under_test(), &read_a()).await;
         let lock = LockRequest {
             name: Bytes::from_static(b"a"),
             lease: 0,
@@ -226,12 +226,12 @@ fn whoever_has_not_logged_in_leaves_no_lease_behind() {
             (lock_methods::LOCK, lock.encode_to_vec()),
             (election_methods::CAMPAIGN, campaign.encode_to_vec()),
         ] {
-            let refused = guarded.nobody.call_raw(path, request.into()).await;
-            let refused = said(&refused.expect_err(path));
+            let refused = auth.anonymous.call_raw(path, request.into()).await;
+            let refused = describe(&refused.expect_err(path));
             assert_eq!(refused, "Unknown: etcdserver: user name is empty", "{path}");
         }
         let path = lease_methods::LEASE_LEASES;
-        let leases: pb::LeaseLeasesResponse = guarded
+        let leases: pb::LeaseLeasesResponse = auth
             .root
             .call(path, &pb::LeaseLeasesRequest {})
             .await

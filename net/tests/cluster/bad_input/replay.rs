@@ -1,4 +1,4 @@
-//! The past comes back: messages of old terms, and everything that a member has said, said again.
+//! Stale peer traffic: messages from old terms, and replays of whole connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::{notice, scheduler};
 
-use super::adversary::{Adversary, hello};
-use super::{Standing, identifiers};
+use super::raw_peer::{RawPeer, hello};
+use super::{LeaderView, identifiers};
 
 const CLIENTS: usize = 6;
 
-/// What a leader or a candidate of a term long over may still say.
+/// Messages that a leader or candidate of an old term might still send.
 fn of_an_old_term(from: u64, to: u64) -> Vec<Message> {
     let point = LogPoint { index: 1, term: 1 };
     let bodies = [
@@ -68,53 +68,54 @@ fn messages_of_old_terms() {
     cluster.leader_other_than(Some(2));
     std::thread::sleep(Duration::from_secs(3));
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, super::PATIENCE));
-    let before = Standing::of(&cluster, &[0, 1]);
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    let before = LeaderView::of(&cluster, &[0, 1]);
     for _ in 0..20 {
         for to in [0, 1] {
             let port = cluster.members[to].peer_port();
-            let (mut link, answer) = Adversary::greet(port, &hello(id, members[2], members[to]));
-            answer.expect("the third member is welcome");
+            let (mut link, response) =
+                RawPeer::handshake(port, &hello(id, members[2], members[to]));
+            response.expect("the third member is welcome");
             for message in of_an_old_term(members[2], members[to]) {
                 assert!(link.send_message(&message));
             }
         }
     }
-    assert!(workload.await_writes(20, super::PATIENCE));
-    assert_eq!(Standing::of(&cluster, &[0, 1]), before);
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     cluster.start_again(2);
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Everything that each member has sent is sent again, to the same members, while all of them run.
+/// Replays everything that each member has sent to the same recipients, while all members are running.
 #[test]
-fn replayed_links() {
+fn replayed_peer_connections() {
     let _permit = scheduler::shared();
-    let test = "replayed_links";
+    let test = "replayed_peer_connections";
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
     let mut random = Random::announced(test);
     let mut cluster = Plan::new(3).start();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(50, super::PATIENCE));
-    // The links of a member that starts again are recorded from their greetings on.
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
+    // A restarted member opens new connections, which are recorded from the handshake on.
     cluster.network().recorder().start();
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.leader_other_than(Some(leader));
     cluster.start_again(leader);
-    assert!(workload.await_writes(50, super::PATIENCE));
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
     let recorded = cluster.network().recorder().recorded();
     assert!(!recorded.is_empty(), "nothing was recorded");
     for (to, bytes) in &recorded {
-        let mut link = Adversary::connect(cluster.members[*to].peer_port());
-        // The member may end it before it has read everything.
+        let mut link = RawPeer::connect(cluster.members[*to].peer_port());
+        // The member may close the connection before it has read everything.
         link.send(bytes);
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert!(workload.await_writes(50, super::PATIENCE));
-    cluster.assert_all_live();
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
     notice(&format!("{test}: {} links replayed", recorded.len()));
 }

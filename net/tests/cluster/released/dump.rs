@@ -1,4 +1,4 @@
-//! All that a client can learn of what is stored, as text: one line for each thing, so that a difference is seen.
+//! Dumps all stored state that clients can see as text, with one item per line so that differences are easy to find.
 
 use std::fmt::Write as _;
 
@@ -16,11 +16,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use reeve_testing::grpc::Client;
 
-/// Past revisions that are looked at, about.
-const PAST: i64 = 12;
+/// The approximate number of past revisions in a dump.
+const SAMPLED_REVISIONS: i64 = 12;
 
-/// What is stored, as this member tells it.
-pub async fn ask(endpoint: &str) -> String {
+/// Dumps the state of this member.
+pub async fn state(endpoint: &str) -> String {
     let mut client = Client::connect(endpoint).await;
     let mut text = String::new();
     let present = range(&mut client, 0).await.expect("a listing");
@@ -36,24 +36,24 @@ pub async fn ask(endpoint: &str) -> String {
         let _ = writeln!(text, "key {}", shown(pair));
     }
     let compacted = hash(&mut client, 0).await.expect("a hash").compact_revision;
-    let step = ((revision - compacted) / PAST).max(1) as usize;
+    let step = ((revision - compacted) / SAMPLED_REVISIONS).max(1) as usize;
     let past = (compacted..revision).step_by(step);
     for revision in [1, compacted - 1].into_iter().chain(past).chain([revision]) {
         let listed = match range(&mut client, revision).await {
-            Ok(answer) => {
-                let all: String = answer.kvs.iter().map(shown).collect();
+            Ok(response) => {
+                let all: String = response.kvs.iter().map(shown).collect();
                 format!(
                     "{} keys, sum {:x}",
-                    answer.kvs.len(),
+                    response.kvs.len(),
                     xxh3_64(all.as_bytes())
                 )
             }
             Err(refusal) => refused(&refusal),
         };
         let hashed = match hash(&mut client, revision).await {
-            Ok(answer) => format!(
+            Ok(response) => format!(
                 "{} since {} at {}",
-                answer.hash, answer.compact_revision, answer.hash_revision
+                response.hash, response.compact_revision, response.hash_revision
             ),
             Err(refusal) => refused(&refusal),
         };
@@ -105,7 +105,7 @@ fn refused(refusal: &Status) -> String {
     format!("{:?}: {}", refusal.code(), refusal.message())
 }
 
-/// Short things as they are, others by length and sum.
+/// Formats short values in full, and long ones as a length and a checksum.
 fn brief(bytes: &[u8]) -> String {
     match bytes.len() {
         0..=60 => format!("\"{}\"", bytes.escape_ascii()),
@@ -152,12 +152,12 @@ async fn members(client: &mut Client) -> String {
     let mut lines: Vec<String> = listed
         .members
         .iter()
-        .map(|it| {
+        .map(|member| {
             format!(
                 "member {:x} {} {}\n",
-                it.id,
-                it.name,
-                it.peer_ur_ls.join(",")
+                member.id,
+                member.name,
+                member.peer_ur_ls.join(",")
             )
         })
         .collect();

@@ -1,4 +1,4 @@
-//! Requests that never end, answers that nobody takes, and bodies beyond every limit.
+//! Gateway limits: unfinished requests, unread responses and oversized bodies.
 
 use super::fresh;
 use reeve_testing::http1::Http;
@@ -7,14 +7,14 @@ use reeve_testing::scheduler;
 use std::time::{Duration, Instant};
 
 const CONNECTIONS: usize = 1_000;
-/// What a connection may cost the server.
+/// The allowed server memory per connection.
 const BYTES_EACH: u64 = 256 << 10;
 
 #[test]
 fn requests_that_never_end_cost_little() {
     let _permit = scheduler::alone();
     allow_many_files();
-    let (mut server, mut honest) = fresh();
+    let (mut server, mut background) = fresh();
     let before = resident_bytes(server.pid());
     let beginnings = [
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"key\":\"".to_owned(),
@@ -30,7 +30,7 @@ fn requests_that_never_end_cost_little() {
         })
         .collect();
     let begun = Instant::now();
-    assert_eq!(honest.ask("GET", "/health", &[], "").status, 200);
+    assert_eq!(background.request("GET", "/health", &[], "").status, 200);
     assert!(
         begun.elapsed() < Duration::from_secs(5),
         "{:?}",
@@ -39,18 +39,18 @@ fn requests_that_never_end_cost_little() {
     let grown = resident_bytes(server.pid()).saturating_sub(before);
     assert!(grown <= CONNECTIONS as u64 * BYTES_EACH, "{grown} bytes");
     drop(mute);
-    assert!(server.lives());
+    assert!(server.is_running());
     server.assert_log_is_clean();
 }
 
 #[test]
-fn answers_that_nobody_takes_are_not_held() {
+fn unread_responses_are_not_buffered() {
     let _permit = scheduler::shared();
     let (server, mut http) = fresh();
     let value = "A".repeat(1 << 16);
     for number in 0..512 {
         let put = format!(r#"{{"key":"A{number:03}","value":"{value}"}}"#);
-        assert_eq!(http.ask("POST", "/v3/kv/put", &[], &put).status, 200);
+        assert_eq!(http.request("POST", "/v3/kv/put", &[], &put).status, 200);
     }
     let before = resident_bytes(server.pid());
     let body = r#"{"key":"AA==","range_end":"AA=="}"#;
@@ -66,38 +66,38 @@ fn answers_that_nobody_takes_are_not_held() {
             http
         })
         .collect();
-    // Each answer has 32 MiB of text.
+    // Each response is 32 MiB of JSON.
     let grown = resident_bytes(server.pid()).saturating_sub(before);
     assert!(grown < 400 << 20, "{grown} bytes");
     drop(mute);
 }
 
 #[test]
-fn what_is_too_large_or_too_deep_is_refused_soon() {
+fn oversized_and_deeply_nested_bodies_are_rejected_early() {
     let _permit = scheduler::shared();
     let (mut server, _) = fresh();
-    let ask = |body: &str| {
+    let fetch = |body: &str| {
         let mut http = Http::connect(&server.endpoint());
-        http.ask("POST", "/v3/kv/txn", &[], body)
+        http.request("POST", "/v3/kv/txn", &[], body)
     };
-    let large = ask(&format!(
+    let large = fetch(&format!(
         r#"{{"success":[{{"request_put":{{"value":"{}"}}}}]}}"#,
         "A".repeat(3 << 20)
     ));
     assert_eq!(large.status, 429);
     assert!(large.body.contains("larger than max"), "{}", large.body);
-    let deep = ask(&format!("{{\"x\":{}", "[".repeat(1 << 20)));
+    let deep = fetch(&format!("{{\"x\":{}", "[".repeat(1 << 20)));
     assert_eq!(
         (deep.status, &*deep.body),
         (400, r#"{"code":3,"message":"exceeded max depth"}"#)
     );
     let begun = Instant::now();
-    let endless = ask(&format!("{{\"x\":\"{}", "x".repeat(10 << 20)));
+    let endless = fetch(&format!("{{\"x\":\"{}", "x".repeat(10 << 20)));
     assert_eq!(endless.status, 429, "{}", endless.body);
     assert!(
         begun.elapsed() < Duration::from_secs(20),
         "{:?}",
         begun.elapsed()
     );
-    assert!(server.lives());
+    assert!(server.is_running());
 }

@@ -1,4 +1,4 @@
-//! A connection to a peer port that says what the test wants.
+//! A raw connection to a peer port, on which a test can send arbitrary bytes.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,15 +11,15 @@ use reeve_peer::{
 };
 use reeve_raft::{MemberId, Message};
 
-/// How long a member may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Time limit for the member's handshake response.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to a peer port.
-pub struct Adversary {
+pub struct RawPeer {
     stream: TcpStream,
 }
 
-/// A greeting of somebody who claims to be a member of a cluster, and to mean another.
+/// A handshake that claims to come from member `from` of `cluster` and is addressed to `to`.
 pub fn hello(cluster: u64, from: MemberId, to: MemberId) -> Hello {
     let local = Local {
         cluster,
@@ -31,33 +31,33 @@ pub fn hello(cluster: u64, from: MemberId, to: MemberId) -> Hello {
     Hello::new(&local, to, Lane::Prompt)
 }
 
-impl Adversary {
-    /// Connects and says nothing.
-    pub fn connect(port: u16) -> Adversary {
+impl RawPeer {
+    /// Connects without sending anything.
+    pub fn connect(port: u16) -> RawPeer {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the member listens");
         stream.set_nodelay(true).expect("a socket option");
         stream
-            .set_write_timeout(Some(PATIENCE))
+            .set_write_timeout(Some(HANDSHAKE_TIMEOUT))
             .expect("a socket option");
-        Adversary { stream }
+        RawPeer { stream }
     }
 
-    /// Connects and greets; the answer.
-    pub fn greet(port: u16, hello: &Hello) -> (Adversary, Result<Welcome, Refusal>) {
-        let mut adversary = Adversary::connect(port);
+    /// Connects, sends the handshake and returns the member's response.
+    pub fn handshake(port: u16, hello: &Hello) -> (RawPeer, Result<Welcome, Refusal>) {
+        let mut raw_peer = RawPeer::connect(port);
         let mut output = Output::default();
         hello.push(&mut output);
-        adversary.send(&output.to_vec());
-        let answer = adversary.answer(hello);
-        (adversary, answer)
+        raw_peer.send(&output.to_vec());
+        let answer = raw_peer.response(hello);
+        (raw_peer, answer)
     }
 
-    /// Sends bytes; whether the member still takes them.
+    /// Sends raw bytes. Returns `false` if the write fails.
     pub fn send(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).is_ok()
     }
 
-    /// Sends a message as a member would.
+    /// Sends a Raft message as a member would.
     pub fn send_message(&mut self, message: &Message) -> bool {
         let mut output = Output::default();
         Encoder::default().push_message(message, &mut output);
@@ -71,9 +71,9 @@ impl Adversary {
         self.send(&output.to_vec())
     }
 
-    fn answer(&mut self, hello: &Hello) -> Result<Welcome, Refusal> {
+    fn response(&mut self, hello: &Hello) -> Result<Welcome, Refusal> {
         self.stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
             .expect("a socket option");
         let mut magic = [0; MAGIC.len()];
         self.stream.read_exact(&mut magic).expect("an answer");
@@ -93,9 +93,9 @@ impl Adversary {
         }
     }
 
-    /// Whether the member closes the connection within this time. What it says is dropped.
-    pub fn is_closed_within(&mut self, patience: Duration) -> bool {
-        let end = Instant::now() + patience;
+    /// Whether the member closes the connection within the timeout. Incoming bytes are discarded.
+    pub fn is_closed_within(&mut self, timeout: Duration) -> bool {
+        let end = Instant::now() + timeout;
         let mut buffer = [0; 4096];
         loop {
             let left = end.saturating_duration_since(Instant::now());
