@@ -113,11 +113,11 @@ fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
     for (service, host, port) in records {
         if is_asked(host) {
             is_known = true;
-            if question.qtype == QTYPE::TYPE(TYPE::A) && response.responses.is_empty() {
+            if question.qtype == QTYPE::TYPE(TYPE::A) && response.answers.is_empty() {
                 let here = A {
                     address: HOST_ADDRESS.into(),
                 };
-                response.responses.push(record(RData::A(here)));
+                response.answers.push(record(RData::A(here)));
             }
         }
         if is_asked(service) && question.qtype == QTYPE::TYPE(TYPE::SRV) {
@@ -128,7 +128,7 @@ fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
                 port: *port,
                 target: Name::new(host).expect("a name"),
             };
-            response.responses.push(record(RData::SRV(srv)));
+            response.answers.push(record(RData::SRV(srv)));
         }
     }
     if !is_known {

@@ -139,7 +139,7 @@ fn a_revision_that_decreases_across_keys_is_refused() {
     // Each key's history is linearizable on its own.
     assert!(accepted("back", &history, true));
     let refused = revisions::check(&history);
-    assert!(refused.is_err_and(|reason| reason.contains("went back")));
+    assert!(refused.is_err_and(|reason| reason.contains("the revision decreased")));
 }
 
 #[test]
