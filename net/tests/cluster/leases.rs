@@ -16,17 +16,17 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use crate::members::Plan;
-use crate::support::grpc::Client;
-use crate::support::http1::Http;
-use crate::support::server::Log;
-use crate::support::{notice, ports, programs, run, setting, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::server::Log;
+use reeve_testing::{notice, ports, programs, run, scheduler, setting};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
 const GRANTS_AT_ONCE: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A way to renew leases.
+/// How renewals are sent.
 enum Renewer {
     Grpc(UnboundedSender<Bytes>, Box<Streaming<Bytes>>),
     /// One request of the JSON gateway per round, with a stream of renewals as its body.
@@ -66,7 +66,7 @@ impl Renewer {
             Renewer::Gateway(endpoint) => {
                 let requests = ids.iter().map(|id| format!(r#"{{"ID":"{id}"}}"#));
                 let (body, mut http) = (requests.collect::<String>(), Http::connect(endpoint));
-                let post = move || http.ask("POST", "/v3/lease/keepalive", &[], &body);
+                let post = move || http.request("POST", "/v3/lease/keepalive", &[], &body);
                 let response = spawn_blocking(post).await.expect("a response");
                 assert_eq!(response.body.lines().count(), ids.len());
                 for (line, id) in response.body.lines().zip(ids) {
@@ -132,11 +132,11 @@ async fn leased_keys(client: &mut Client) -> i64 {
     client.count(b"leased/", b"leased0").await.expect("a count")
 }
 
-/// A `grpc-proxy` process that ends when this is dropped.
+/// A `grpc-proxy` process that is killed on drop.
 struct Proxy(Child);
 
 impl Proxy {
-    /// Returns it with its endpoint.
+    /// Starts the proxy and returns it with its endpoint.
     fn start(member: &str) -> (Proxy, String) {
         let endpoint = format!("127.0.0.1:{}", ports::free());
         let mut command = Command::new(programs::under_test());
@@ -166,7 +166,7 @@ enum Route {
 }
 
 fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let count = setting("REEVE_LEASES", default_count).cast_signed();
     let duration = Duration::from_secs(setting("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
     let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
@@ -218,7 +218,7 @@ fn one_stream_keeps_many_leases_alive_through_the_gateway() {
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     let count = setting("REEVE_LEASES", 100_000).cast_signed();
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();

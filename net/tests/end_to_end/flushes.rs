@@ -1,29 +1,32 @@
-//! An answer to a write means that the disk has flushed: one client's writes cannot share flushes, so each needs its own.
+//! A write is acknowledged only after the disk has flushed. Sequential writes cannot share an fsync, so each must cause a device
+//! flush.
 
 use std::time::Duration;
 
-use crate::support::grpc::Client;
-use crate::support::process::completed_flushes;
-use crate::support::programs;
-use crate::support::server::{Launch, Server};
-use crate::support::{notice, run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::process::completed_flushes;
+use reeve_testing::programs;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, run, scheduler};
 
 const PUTS: u64 = 1000;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_put_of_one_client_flushes_the_disk() {
-    let _turn = turn::alone();
+    let _permit = scheduler::alone();
     flushes_for_each_put(Launch::under_test());
     if programs::under_test_is_reeve() {
         let traced = Launch::under_test().io("epoll").argument("--trace-puts");
         let server = flushes_for_each_put(traced);
         let is_told = |lines: &[String]| {
-            let mut told = lines.iter().filter(|it| it.contains("stages of lone puts"));
-            told.any(|line| line.contains("'write and flush the log' (p50: "))
+            let mut reports = lines
+                .iter()
+                .filter(|line| line.contains("stages of lone puts"));
+            reports.any(|line| line.contains("'write and flush the log' (p50: "))
         };
-        assert!(server.stderr.wait(PATIENCE, is_told));
+        assert!(server.stderr.wait(LOG_TIMEOUT, is_told));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Starts Reeve and etcd 3.4 with the v2 API.
 
-use crate::support::notice;
-use crate::support::server::{Launch, Membership, Server};
+use reeve_testing::notice;
+use reeve_testing::server::{Launch, Membership, Server};
 use std::path::{Path, PathBuf};
 
 /// `etcd` or `etcdctl` 3.4. `None` skips the test, unless `REEVE_REQUIRE_ORACLE` is set.
@@ -26,7 +26,7 @@ pub fn reeve() -> Launch {
 
 /// Gives each launch a name and the `--initial-cluster` of all of them, or none.
 pub fn name_members(launches: Vec<Launch>, with_initial_cluster: bool) -> Vec<Launch> {
-    let url = |launch: &Launch| launch.told().peer_url;
+    let url = |launch: &Launch| launch.cluster_config().peer_url;
     let pairs = launches.iter().enumerate();
     let pairs = pairs.map(|(number, launch)| format!("m{number}={}", url(launch)));
     let pairs: Vec<String> = pairs.filter(|_| with_initial_cluster).collect();

@@ -4,9 +4,9 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 
 use super::{add_user, call, enable_auth, log_in, post};
 use crate::members::Plan;
-use crate::membership::{add, newcomer};
-use crate::support::grpc::Client;
-use crate::support::{run, turn};
+use crate::membership::{add, new_member};
+use reeve_testing::grpc::Client;
+use reeve_testing::{run, scheduler};
 
 async fn is_learner(client: &mut Client, id: u64) -> bool {
     let request = pb::MemberListRequest { linearizable: true };
@@ -17,14 +17,14 @@ async fn is_learner(client: &mut Client, id: u64) -> bool {
 
 #[test]
 fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let mut cluster = Plan::new(2)
         .directly()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     let follower = cluster.follower();
     let endpoint = cluster.members[follower].endpoint();
-    let launch = newcomer(&cluster, 2);
-    let id = add(&endpoint, launch.listens_for_peers_on(), true).id;
+    let launch = new_member(&cluster, 2);
+    let id = add(&endpoint, launch.peer_listen_port(), true).id;
     cluster.adopt(launch);
     let peer_port = |member: usize| format!("127.0.0.1:{}", cluster.members[member].peer_port());
     run(async {

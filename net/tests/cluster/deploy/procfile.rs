@@ -1,15 +1,15 @@
-//! `deploy/Procfile`: each line after the name is given to a shell, as process managers do.
+//! Tests `deploy/Procfile`: runs each command in a shell, as process managers do.
 
 use std::process::Stdio;
 
 use super::host::Host;
 use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
 use crate::members::forms_clusters;
-use crate::support::turn;
+use reeve_testing::scheduler;
 
 #[test]
 fn the_procfile_starts_three_members() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("the_procfile_starts_three_members") {
         return;
     }
@@ -42,7 +42,7 @@ fn the_procfile_starts_three_members() {
     assert_eq!(endpoints.len(), 3, "{text}");
     host.within(|| assert_one_cluster(&endpoints));
     drop(processes);
-    // Each has its own data, called after it.
+    // Each member has a data directory named after it.
     for name in ["reeve1", "reeve2", "reeve3"] {
         let data = folder.path().join(format!("{name}.etcd"));
         assert!(data.is_dir(), "{} is missing", data.display());

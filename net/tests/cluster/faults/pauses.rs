@@ -1,13 +1,13 @@
-//! Members that stand still for a while (SIGSTOP) and go on with what they believed before: a leader that has been replaced
-//! meanwhile must not answer from the past.
+//! Members are paused (SIGSTOP) and resume with outdated state. A leader that was replaced in the meantime must not serve stale
+//! reads.
 
 use std::thread;
 use std::time::Duration;
 
 use crate::history::assert_sound;
 use crate::members::{Cluster, Plan, forms_clusters, name};
-use crate::support::random::Random;
-use crate::support::{rounds, turn};
+use reeve_testing::random::Random;
+use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, work_for_a_while};
 
@@ -16,7 +16,7 @@ fn pause_length(random: &mut Random) -> Duration {
     Duration::from_millis(1500 + random.below(2000))
 }
 
-fn pause_again_and_again(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
+fn pause_repeatedly(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
     let mut random = Random::announced(test);
     let mut cluster = Plan::new(3).start();
     let workload = begin(&cluster, &mut random);
@@ -36,32 +36,32 @@ fn pause_again_and_again(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
         cluster.resume(member);
         assert_writes(&workload, &mut cluster, &format!("after pause {pause}"));
     }
-    cluster.assert_all_live();
+    cluster.assert_all_running();
     assert_sound(test, &workload.finish(), &cluster);
 }
 
 #[test]
 fn leaders_are_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("leaders_are_paused") {
         return;
     }
-    pause_again_and_again("leaders_are_paused", Cluster::leader);
+    pause_repeatedly("leaders_are_paused", Cluster::leader);
 }
 
 #[test]
 fn followers_are_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("followers_are_paused") {
         return;
     }
-    pause_again_and_again("followers_are_paused", Cluster::follower);
+    pause_repeatedly("followers_are_paused", Cluster::follower);
 }
 
-/// Too few members are left; when they go on, so do the clients.
+/// Writes stop without a quorum, and continue when the members resume.
 #[test]
 fn a_majority_is_paused() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     if !forms_clusters("a_majority_is_paused") {
         return;
     }

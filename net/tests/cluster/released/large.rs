@@ -12,8 +12,8 @@ use reeve_api::etcdserverpb::{
     kv_methods, maintenance_methods,
 };
 
-use super::past::{compact, delete, put};
-use crate::support::grpc::Client;
+use super::workload::{compact, delete, put};
+use reeve_testing::grpc::Client;
 
 /// The prefix of the keys that make the store large.
 pub const PREFIX: &str = "many/";

@@ -15,11 +15,11 @@ use super::{
 use crate::faults::{assert_writes, begin};
 use crate::history::{Workload, assert_sound};
 use crate::members::{Cluster, Plan, name};
-use crate::secured::certificates::{Authority, Subject};
-use crate::support::programs::{self, Oracle};
-use crate::support::random::Random;
-use crate::support::server::Membership;
-use crate::support::{ports, turn};
+use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::random::Random;
+use reeve_testing::server::Membership;
+use reeve_testing::{ports, scheduler};
 
 const FORWARDING: &str = "forwarding clients to etcd";
 const WAITING: &str = "waiting for a majority";
@@ -92,9 +92,8 @@ fn advance(cluster: &Cluster, member: usize, stages: &[Stage]) -> u64 {
 #[test]
 fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let test = "switch::three";
-    let _turn = turn::shared();
-    let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::beside_the_tests("reeveutl"))
-    else {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::built_program("reeveutl")) else {
         return;
     };
     let (etcd, reeve) = (oracle.etcd(), programs::under_test());
@@ -107,7 +106,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let mut cluster = etcd_cluster(&oracle, 3);
     let workload = start_load(&cluster, &mut Random::announced(test));
 
-    // In standby, the member forwards clients, and putting etcd back is free.
+    // In standby, the member forwards clients, and etcd can be put back without a rollback.
     replace(&mut cluster, 0, &reeve);
     await_log(&cluster.members[0], FORWARDING);
     assert_writes(&workload, &mut cluster, "with one member in standby");
@@ -165,7 +164,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
 #[test]
 fn five_members_are_replaced_while_they_are_killed() {
     let test = "switch::five";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut random = Random::announced(test);
@@ -203,7 +202,7 @@ fn five_members_are_replaced_while_they_are_killed() {
 #[test]
 fn all_members_are_replaced_at_once() {
     let test = "switch::at_once";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut cluster = etcd_cluster(&oracle, 3);
@@ -231,7 +230,7 @@ fn all_members_are_replaced_at_once() {
 #[test]
 fn members_restored_by_etcdutl_form_a_cluster() {
     let test = "switch::restored";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let mut cluster = Plan::new(3).directly().start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -246,13 +245,13 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     for member in 0..3 {
         cluster.kill(member);
         let launch = cluster.members[member].launch();
-        let (data, told) = (launch.folder(), launch.told());
+        let (data, config) = (launch.folder(), launch.cluster_config());
         std::fs::remove_dir_all(data.join("member")).expect("a directory");
         let flags = [
             data_flag(data),
-            format!("--name={}", told.name),
-            format!("--initial-cluster={}", told.initial_cluster),
-            format!("--initial-advertise-peer-urls={}", told.peer_url),
+            format!("--name={}", config.name),
+            format!("--initial-cluster={}", config.initial_cluster),
+            format!("--initial-advertise-peer-urls={}", config.peer_url),
         ];
         let mut arguments = vec!["snapshot", "restore", &snapshot];
         arguments.extend(flags.iter().map(String::as_str));
@@ -278,7 +277,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
 #[test]
 fn a_cluster_with_tls_and_auth_is_replaced() {
     let test = "switch::secured";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let authority = Authority::new("ca");
@@ -374,7 +373,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
 #[test]
 fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
     let test = "switch::forced";
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let mut cluster = etcd_cluster(&oracle, 3);
     ctl(&oracle, &cluster.members[0], "put a 1");

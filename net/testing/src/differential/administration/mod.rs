@@ -1,0 +1,314 @@
+//! Compares random administrative requests: users, roles, permissions, members, alarms, locks, elections and maintenance. Several
+//! users send them over gRPC and the JSON gateway, with auth enabled and disabled.
+
+mod requests;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use reeve_api::etcdserverpb::{auth_methods, cluster_methods, maintenance_methods};
+use reeve_api::schema;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::gateway::{self, ErrorStatus};
+use super::servers::Servers;
+use super::tally::Tally;
+use super::{Setup, translate};
+use crate::grpc::Client;
+use crate::programs::{Oracle, under_test};
+use crate::random::Random;
+use crate::{run, scheduler};
+
+use requests::{AdminRequest, CALLERS, LEASES, Requests};
+
+/// None of these requests blocks on another client.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Fields whose values legitimately differ between servers.
+const VARYING: &[&str] = &[
+    "dbSize",
+    "dbSizeInUse",
+    "TTL",
+    "hash",
+    "raftAppliedIndex",
+    "raftIndex",
+    "raftTerm",
+    "raft_term",
+    "token",
+];
+
+/// Errors that a long run must produce.
+const ERRORS: &[&str] = &[
+    "Peer URLs already exists",
+    "authentication failed, invalid user ID or password",
+    "authentication is not enabled",
+    "bad leader transferee",
+    "can only promote a learner member",
+    "can only promote a learner member which is in sync with leader",
+    "cluster has a downgrade job in progress",
+    "corrupt cluster",
+    "given member URLs are invalid",
+    "invalid auth management",
+    "invalid auth token",
+    "invalid downgrade target version",
+    "member not found",
+    "mvcc: database space exceeded",
+    "permission denied",
+    "permission is not granted to the role",
+    "permission not given",
+    "request is too large",
+    "role is not granted to the user",
+    "role name already exists",
+    "role name is empty",
+    "role name not found",
+    "root user does not exist",
+    "root user does not have root role",
+    "too many learner members in cluster",
+    "user name already exists",
+    "user name is empty",
+    "user name not found",
+    "wrong downgrade target version format",
+];
+
+/// An additional error for single-member clusters, whose only member cannot be removed.
+const SINGLE_MEMBER_ERRORS: &[&str] =
+    &["re-configuration failed due to not enough started members"];
+
+/// etcd or the server under test, with the state of all callers.
+struct Side {
+    servers: Servers,
+    /// A connection to each member, without a token.
+    anonymous_clients: Vec<Client>,
+    /// Each caller's token.
+    tokens: Vec<Option<String>>,
+    /// Maps this side's IDs and ports to the placeholders used in requests and responses.
+    names: Vec<(String, String)>,
+    learners: usize,
+}
+
+impl Side {
+    async fn new(setup: &Setup, program: PathBuf) -> Side {
+        let arguments = ["--bcrypt-cost=4", "--auth-token-ttl=100000"];
+        let mut side = Side {
+            servers: Servers::start(setup, program, &arguments),
+            anonymous_clients: Vec::new(),
+            tokens: vec![None; CALLERS.len()],
+            names: Vec::new(),
+            learners: 0,
+        };
+        for (member, server) in side.servers.members.servers().iter().enumerate() {
+            let ports = [
+                (server.client_port(), "CLIENT"),
+                (server.peer_port(), "PEER"),
+            ];
+            let ports = ports.map(|(port, name)| (format!(":{port}"), format!(":{name}-{member}")));
+            side.names.extend(ports);
+            side.anonymous_clients
+                .push(Client::connect(&server.endpoint()).await);
+        }
+        let nothing = json!({});
+        for member in 0..side.anonymous_clients.len() {
+            side.servers.select(member);
+            let status = side.send(maintenance_methods::STATUS, &nothing, 0, false);
+            let header = status.await.expect("a status")["header"].clone();
+            let id = |field: &str| header[field].as_str().expect("an id").to_owned();
+            let own = (id("member_id"), format!("@MEMBER-{member}"));
+            let cluster = (id("cluster_id"), "@CLUSTER".to_owned());
+            side.names.extend([own, cluster]);
+        }
+        for lease in LEASES {
+            let grant = json!({"ID": lease, "TTL": "100000"});
+            let path = reeve_api::etcdserverpb::lease_methods::LEASE_GRANT;
+            let granted = side.send(path, &grant, 0, false).await;
+            granted.expect("a lease");
+        }
+        side
+    }
+
+    /// Sends a request without substituting placeholders.
+    async fn send(
+        &mut self,
+        path: &str,
+        request: &Value,
+        caller: usize,
+        as_json: bool,
+    ) -> Result<Value, ErrorStatus> {
+        let method = schema::method(path).expect("a method");
+        let token = self.tokens[caller].clone();
+        if as_json && gateway::has_path(self.servers.routes, method) {
+            return gateway::call(&mut self.servers, token.as_deref(), method, request);
+        }
+        let mut client = self.anonymous_clients[self.servers.asked()].clone();
+        if let Some(token) = token {
+            client = client.with("token", token);
+        }
+        let answer = client.call_raw(path, translate::to_wire(method.request, request));
+        match timeout(REQUEST_TIMEOUT, answer).await {
+            Ok(Ok(answer)) => Ok(translate::to_json(method.response, answer)),
+            Ok(Err(status)) => Err((status.code() as i32, status.message().to_owned())),
+            Err(_) => panic!("timed out: {path} {request} gets no answer"),
+        }
+    }
+
+    /// Sends a request to one member. IDs and ports in the response are replaced with placeholders.
+    async fn response(
+        &mut self,
+        member: usize,
+        step: &AdminRequest,
+        as_json: bool,
+    ) -> Result<Value, ErrorStatus> {
+        self.servers.select(member);
+        let mut request = step.request.clone();
+        self.fill_in(&mut request);
+        let mut answer = self.send(step.path, &request, step.caller, as_json).await;
+        match &mut answer {
+            Ok(result) => {
+                self.learn(step, result);
+                self.mask(result);
+            }
+            // A member ID is derived from its URLs and the current second. Either server reports a duplicate ID if the same member
+            // is added twice within one second.
+            Err((_, text)) => {
+                *text = text.replace("member ID already exist", "Peer URLs already exists");
+            }
+        }
+        answer
+    }
+
+    /// Records tokens and the IDs of new members.
+    fn learn(&mut self, step: &AdminRequest, result: &Value) {
+        if step.path == auth_methods::AUTHENTICATE {
+            let mut callers = CALLERS.iter();
+            let caller = callers.position(|name| step.request["name"] == *name);
+            let token = result["token"].as_str().expect("a token");
+            if let Some(caller) = caller {
+                self.tokens[caller] = Some(token.to_owned());
+            }
+        }
+        if step.path == cluster_methods::MEMBER_ADD {
+            let id = result["member"]["ID"].as_str().expect("an id").to_owned();
+            self.names.push((id, format!("@LEARNER-{}", self.learners)));
+            self.learners += 1;
+        }
+    }
+
+    fn fill_in(&self, request: &mut Value) {
+        match request {
+            Value::String(text) if text.starts_with('@') => {
+                let mut names = self.names.iter();
+                let found = names.find(|(_, name)| name == text);
+                *text = found.expect("a known name").0.clone();
+            }
+            Value::Object(fields) => fields.values_mut().for_each(|item| self.fill_in(item)),
+            _ => {}
+        }
+    }
+
+    fn mask(&self, result: &mut Value) {
+        match result {
+            Value::String(text) => {
+                for (own, name) in &self.names {
+                    if text == own || (own.starts_with(':') && text.ends_with(own.as_str())) {
+                        *text = text.replace(own.as_str(), name);
+                    }
+                }
+                // Go's protobuf library puts one or two spaces between fields, depending on the build.
+                *text = text.replace("  ", " ");
+            }
+            Value::Array(items) => items.iter_mut().for_each(|item| self.mask(item)),
+            Value::Object(fields) => {
+                for (name, value) in fields.iter_mut() {
+                    if VARYING.contains(&name.as_str()) {
+                        *value = json!("varies");
+                    }
+                    self.mask(value);
+                    // These lists are ordered by ID or unordered.
+                    if let ("members" | "alarms" | "errors" | "keys", Some(items)) =
+                        (name.as_str(), value.as_array_mut())
+                    {
+                        items.sort_by_key(Value::to_string);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Runs the comparison, or skips it if etcd is not built.
+pub fn test(setup: &Setup) {
+    let _permit = scheduler::shared();
+    let Some(oracle) = Oracle::find("differential::administration") else {
+        return;
+    };
+    let mut random = Random::announced("differential::administration");
+    run(compare(setup, &oracle, &mut random, setup.requests));
+}
+
+async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64) {
+    let mut pair = Pair {
+        etcd: Side::new(setup, oracle.etcd()).await,
+        own: Side::new(setup, under_test()).await,
+        random: Random::new(random.next()),
+        tally: Tally::new("differential::administration"),
+    };
+    pair.etcd.servers.members.settle();
+    pair.own.servers.members.settle();
+    let members = pair.own.anonymous_clients.len();
+    let mut requests = Requests::new(random.next(), members);
+    for _ in 0..count {
+        let step = requests.next();
+        let as_json = random.chance(20);
+        let result = pair.count(&step, as_json).await;
+        requests.learn(&step, &result);
+        if step.path == auth_methods::AUTH_ENABLE && result.is_ok() {
+            for log_in in requests.log_ins() {
+                let _token = pair.send(&log_in, false).await;
+            }
+        }
+    }
+    for step in requests.downgrade() {
+        let _said = pair.count(&step, false).await;
+    }
+    let more = if members == 1 {
+        SINGLE_MEMBER_ERRORS
+    } else {
+        &[]
+    };
+    pair.tally.finish(&[ERRORS, more].concat());
+}
+
+/// Both sides.
+struct Pair {
+    etcd: Side,
+    own: Side,
+    /// Chooses the member for each request.
+    random: Random,
+    tally: Tally,
+}
+
+impl Pair {
+    /// Sends a request to both sides, counts it, and returns the common response.
+    async fn count(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
+        let result = self.send(step, as_json).await;
+        let error = result.as_ref().err().map(|(_, text)| text.as_str());
+        self.tally.count(step.path, error);
+        result
+    }
+
+    async fn send(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
+        let member = self.random.below(self.own.anonymous_clients.len() as u64) as usize;
+        let expected = self.etcd.response(member, step, as_json).await;
+        let actual = self.own.response(member, step, as_json).await;
+        assert!(
+            expected == actual,
+            "{}\n{} {} by {:?} to member {member} (as JSON: {as_json}) got different responses\netcd:       {expected:?}\nunder test: {actual:?}",
+            self.own.servers.printed(),
+            step.path,
+            step.request,
+            CALLERS[step.caller],
+        );
+        expected
+    }
+}

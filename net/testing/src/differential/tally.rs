@@ -1,0 +1,77 @@
+//! Counts requests and errors, to check that a run covers the cases that it is meant to compare.
+
+use std::collections::BTreeMap;
+
+use crate::notice;
+
+/// A run with this many requests must produce every expected error.
+const LONG: u64 = 20_000;
+/// A run with fewer requests is too short for checks of proportions.
+const SHORT: u64 = 900;
+
+/// Counts of one run.
+pub(super) struct Tally {
+    test: &'static str,
+    total: u64,
+    kinds: BTreeMap<&'static str, u64>,
+    errors: BTreeMap<String, u64>,
+}
+
+impl Tally {
+    pub(super) fn new(test: &'static str) -> Tally {
+        Tally {
+            test,
+            total: 0,
+            kinds: BTreeMap::new(),
+            errors: BTreeMap::new(),
+        }
+    }
+
+    /// Counts a request by its method, and its error by message.
+    pub(super) fn count(&mut self, path: &'static str, error: Option<&str>) {
+        self.total += 1;
+        let kind = path.rsplit('/').next().unwrap_or(path);
+        *self.kinds.entry(kind).or_default() += 1;
+        if let Some(text) = error {
+            *self.errors.entry(text.to_owned()).or_default() += 1;
+        }
+    }
+
+    /// Prints the counts and checks coverage. Each method must make up 1% of the requests, and errors 10%. A long run must produce
+    /// all of `expected`, which are messages without the `etcdserver: ` prefix.
+    pub(super) fn finish(&self, expected: &[&str]) {
+        let mut text = format!("{}: {} responses matched", self.test, self.total);
+        for (kind, count) in &self.kinds {
+            text += &format!("\n  {count:>8} {kind}");
+        }
+        let refused: u64 = self.errors.values().sum();
+        text += &format!("\n  of them {refused} with an error:");
+        for (error, count) in &self.errors {
+            text += &format!("\n  {count:>8} {error}");
+        }
+        let missing: Vec<&str> = expected
+            .iter()
+            .filter(|text| !self.errors.contains_key(&format!("etcdserver: {text}")))
+            .copied()
+            .collect();
+        if !missing.is_empty() {
+            text += &format!("\n  expected errors that did not occur: {missing:?}");
+        }
+        notice(&text);
+        if self.total < SHORT {
+            return;
+        }
+        let rare = self
+            .kinds
+            .iter()
+            .find(|(_, count)| **count < self.total / 100);
+        assert!(rare.is_none(), "{}: {rare:?} of {}", self.test, self.total);
+        assert!(refused >= self.total / 10, "{refused} of {}", self.total);
+        assert!(
+            missing.is_empty() || self.total < LONG,
+            "{}: no {missing:?} in {} requests",
+            self.test,
+            self.total
+        );
+    }
+}

@@ -1,0 +1,154 @@
+//! A gRPC client that exposes the raw message bytes, so that tests see fields that a generated client would drop.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse, kv_methods};
+use reeve_client::Raw;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream::Stream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status, Streaming};
+
+/// One connection to a server.
+#[derive(Clone)]
+pub struct Client {
+    grpc: tonic::client::Grpc<Channel>,
+    requires_leader: bool,
+    /// Extra metadata for every request.
+    metadata: Vec<(&'static str, String)>,
+}
+
+impl Client {
+    /// Connects to `127.0.0.1:port`.
+    pub async fn connect(endpoint: &str) -> Client {
+        let connected = Client::try_connect(endpoint, Duration::from_secs(60)).await;
+        connected.expect("the server accepts connections")
+    }
+
+    /// Connects to `127.0.0.1:port`, with a timeout.
+    pub async fn try_connect(
+        endpoint: &str,
+        timeout: Duration,
+    ) -> Result<Client, tonic::transport::Error> {
+        let channel = Endpoint::from_shared(format!("http://{endpoint}"))?
+            .connect_timeout(timeout)
+            .connect()
+            .await?;
+        Ok(Client {
+            grpc: tonic::client::Grpc::new(channel).max_decoding_message_size(i32::MAX as usize),
+            requires_leader: false,
+            metadata: Vec::new(),
+        })
+    }
+
+    /// Sets `hasleader` on all requests, so that they fail if the member has no leader.
+    pub fn require_leader(mut self) -> Client {
+        self.requires_leader = true;
+        self
+    }
+
+    /// Adds a metadata entry to all requests.
+    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Client {
+        self.metadata.push((name, value.into()));
+        self
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if self.requires_leader {
+            let value = tonic::metadata::MetadataValue::from_static("true");
+            request.metadata_mut().insert("hasleader", value);
+        }
+        for (name, value) in &self.metadata {
+            let value = value.parse().expect("a header's value");
+            request.metadata_mut().append(*name, value);
+        }
+        request
+    }
+
+    async fn ready(&mut self) -> Result<(), Status> {
+        self.grpc
+            .ready()
+            .await
+            .map_err(|error| Status::unavailable(format!("not connected: {error}")))
+    }
+
+    /// Sends a unary request as raw bytes.
+    pub async fn call_raw(&mut self, path: &str, request: Bytes) -> Result<Bytes, Status> {
+        self.ready().await?;
+        let path = PathAndQuery::try_from(path).expect("a path");
+        let request = self.request(request);
+        let response = self.grpc.unary(request, path, Raw).await?;
+        Ok(response.into_inner())
+    }
+
+    /// Sends a unary request. Panics if the response has unknown fields.
+    pub async fn call<R: Message + Default>(
+        &mut self,
+        path: &str,
+        request: &impl Message,
+    ) -> Result<R, Status> {
+        let request = Bytes::from(request.encode_to_vec());
+        let bytes = self.call_raw(path, request).await?;
+        Ok(decode(path, bytes))
+    }
+
+    /// Puts a key and returns the revision of the write.
+    pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<i64, Status> {
+        let request = PutRequest {
+            key: Bytes::copy_from_slice(key),
+            value: Bytes::copy_from_slice(value),
+            ..PutRequest::default()
+        };
+        let answer: PutResponse = self.call(kv_methods::PUT, &request).await?;
+        Ok(answer.header.map_or(0, |header| header.revision))
+    }
+
+    /// Reads one key.
+    pub async fn get(&mut self, key: &[u8]) -> Result<RangeResponse, Status> {
+        let request = RangeRequest {
+            key: Bytes::copy_from_slice(key),
+            ..RangeRequest::default()
+        };
+        self.call(kv_methods::RANGE, &request).await
+    }
+
+    /// Counts the keys in `key..end`. A zero byte for both bounds counts all keys.
+    pub async fn count(&mut self, key: &[u8], end: &[u8]) -> Result<i64, Status> {
+        let request = RangeRequest {
+            key: Bytes::copy_from_slice(key),
+            range_end: Bytes::copy_from_slice(end),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        let answer: RangeResponse = self.call(kv_methods::RANGE, &request).await?;
+        Ok(answer.count)
+    }
+
+    /// Opens a bidirectional stream.
+    pub async fn stream_raw(
+        &mut self,
+        path: &str,
+        requests: impl Stream<Item = Bytes> + Send + 'static,
+    ) -> Result<Streaming<Bytes>, Status> {
+        self.ready().await?;
+        let path = PathAndQuery::try_from(path).expect("a path");
+        let requests = self.request(requests);
+        let response = self.grpc.streaming(requests, path, Raw).await?;
+        Ok(response.into_inner())
+    }
+}
+
+/// Decodes a response. Detects unknown fields by checking that it encodes to the same length again.
+pub fn decode<R: Message + Default>(path: &str, bytes: Bytes) -> R {
+    let answer = R::decode(bytes.clone())
+        .unwrap_or_else(|error| panic!("{path} answers what is no message: {error}: {bytes:?}"));
+    assert_eq!(
+        answer.encoded_len(),
+        bytes.len(),
+        "{path} answers fields that reeve-api does not know: {bytes:?}"
+    );
+    answer
+}

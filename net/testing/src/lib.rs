@@ -1,0 +1,62 @@
+//! Support for tests that run servers: processes, clients, certificates, and comparisons with etcd.
+//!
+//! The test targets in `net/tests` share this crate. It does not depend on `reeve-net`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::print_stderr,
+    missing_docs,
+    reason = "test support"
+)]
+
+pub mod background_client;
+pub mod certificates;
+pub mod differential;
+pub mod etcdctl;
+pub mod grpc;
+pub mod http1;
+pub mod http2;
+pub mod ports;
+pub mod process;
+pub mod programs;
+pub mod random;
+pub mod scheduler;
+pub mod server;
+pub mod session;
+pub mod slow_disk;
+pub mod small_disk;
+mod target;
+pub mod watch;
+
+use std::io::Write as _;
+
+/// Prints a line that bypasses libtest's output capture, such as a skipped test or a seed.
+pub fn notice(text: &str) {
+    let _ = std::io::stderr().write_all(format!("note: {text}\n").as_bytes());
+}
+
+/// Reads a number from an environment variable, with a default.
+pub fn setting(name: &str, default: u64) -> u64 {
+    match std::env::var(name) {
+        Ok(text) => text
+            .parse()
+            .unwrap_or_else(|error| panic!("{name}={text}: {error}")),
+        Err(_) => default,
+    }
+}
+
+/// The iteration count of a randomized test: the variable `name` if it is set, `many` if `REEVE_THOROUGH` is set (as in CI), and
+/// otherwise `few`.
+pub fn rounds(name: &str, few: u64, many: u64) -> u64 {
+    let thorough = std::env::var_os("REEVE_THOROUGH").is_some();
+    setting(name, if thorough { many } else { few })
+}
+
+/// Runs a future on a single-threaded tokio runtime.
+pub fn run<T>(clients: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime")
+        .block_on(clients)
+}

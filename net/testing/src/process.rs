@@ -1,0 +1,79 @@
+//! Process and disk statistics from the kernel, signals and resource limits.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Current anonymous resident memory in bytes. Mapped files are excluded because the kernel can reclaim them.
+pub fn resident_bytes(pid: u32) -> u64 {
+    status_kilobytes(pid, "RssAnon:") * 1024
+}
+
+/// Peak resident memory in bytes, including mapped files.
+pub fn peak_resident_bytes(pid: u32) -> u64 {
+    status_kilobytes(pid, "VmHWM:") * 1024
+}
+
+fn status_kilobytes(pid: u32, field: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process lives");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field))
+        .expect("the kernel names the field");
+    let number = line.split_whitespace().next().expect("a number");
+    number.parse().expect("a number")
+}
+
+/// Sends a signal. The process may already have exited.
+pub fn signal(pid: u32, signal: Signal) {
+    let pid = Pid::from_raw(pid as i32).expect("a process id");
+    let _ = kill_process(pid, signal);
+}
+
+/// The number of flush requests completed by the block device that holds `path`, or `None` if there is no such device.
+pub fn completed_flushes(path: &Path) -> Option<u64> {
+    let device = rustix::fs::stat(path).expect("the path exists").st_dev;
+    let numbers = format!(
+        "{}:{}",
+        rustix::fs::major(device),
+        rustix::fs::minor(device)
+    );
+    let mut folder = fs::canonicalize(format!("/sys/dev/block/{numbers}")).ok()?;
+    if folder.join("partition").exists() {
+        // Flushes are counted for the whole disk only.
+        folder.pop();
+    }
+    let statistics = fs::read_to_string(folder.join("stat")).ok()?;
+    // 11 fields of reads and writes, 4 of discards, then flush requests completed (kernel iostats, since 5.5).
+    statistics.split_whitespace().nth(15)?.parse().ok()
+}
+
+/// Raises this process's open file limit to the hard limit, and returns the new limit.
+pub fn allow_many_files() -> u64 {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = setrlimit(Resource::Nofile, limit);
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Lowers the open file limit of process `pid`, so that it can open only `more` additional files.
+pub fn limit_files(pid: u32, more: u64) {
+    use rustix::process::{Resource, Rlimit, prlimit};
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("its open files");
+    let numbers = open.flatten().map(|file| file.file_name());
+    let open: HashSet<u64> = numbers
+        .filter_map(|name| name.to_str()?.parse().ok())
+        .collect();
+    // The limit applies to descriptor numbers. The process may have inherited a high one, with free numbers below it.
+    let free = |number: &u64| !open.contains(number);
+    let limit = (0..).filter(free).nth(more as usize);
+    let limit = Rlimit {
+        current: limit,
+        maximum: limit,
+    };
+    let pid = Pid::from_raw(pid as i32).expect("a process id");
+    prlimit(Some(pid), Resource::Nofile, limit).expect("a lower limit");
+}

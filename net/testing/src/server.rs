@@ -1,0 +1,524 @@
+//! Starts, monitors and stops server processes.
+
+use std::io::{BufRead as _, BufReader, Read};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::etcdctl::wait;
+use super::{ports, process, programs, target};
+
+/// Time limit for a server to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a server to exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The captured lines of a process's stdout or stderr.
+#[derive(Clone)]
+pub struct Log(Arc<(Mutex<Lines>, Condvar)>);
+
+#[derive(Default)]
+struct Lines {
+    text: Vec<String>,
+    ended: bool,
+}
+
+impl Log {
+    /// Reads lines on a background thread until end of file.
+    pub fn read(from: impl Read + Send + 'static) -> Log {
+        let log = Log(Arc::default());
+        let writer = log.clone();
+        thread::spawn(move || {
+            let mut from = BufReader::new(from);
+            let mut line = Vec::new();
+            while let Ok(1..) = from.read_until(b'\n', &mut line) {
+                let text = String::from_utf8_lossy(&line).into_owned();
+                writer.change(|lines| lines.text.push(text));
+                line.clear();
+            }
+            writer.change(|lines| lines.ended = true);
+        });
+        log
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Lines)) {
+        let (lines, changed) = &*self.0;
+        change(&mut lines.lock().expect("no reader panics"));
+        changed.notify_all();
+    }
+
+    /// Waits until `done` returns `true` for the lines. Returns `false` on timeout or at end of file.
+    pub fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
+        let (lines, changed) = &*self.0;
+        let end = Instant::now() + timeout;
+        let mut lines = lines.lock().expect("no reader panics");
+        loop {
+            if done(&lines.text) {
+                return true;
+            }
+            let left = end.saturating_duration_since(Instant::now());
+            if lines.ended || left.is_zero() {
+                return false;
+            }
+            lines = changed
+                .wait_timeout(lines, left)
+                .expect("no reader panics")
+                .0;
+        }
+    }
+
+    /// Waits for end of file, without a timeout, and returns all output.
+    pub fn finished(&self) -> String {
+        let (lines, changed) = &*self.0;
+        let mut lines = lines.lock().expect("no reader panics");
+        while !lines.ended {
+            lines = changed.wait(lines).expect("no reader panics");
+        }
+        lines.text.concat()
+    }
+
+    /// The lines so far.
+    pub fn so_far(&self) -> Vec<String> {
+        self.0.0.lock().expect("no reader panics").text.clone()
+    }
+}
+
+/// A builder for a server's command line and environment.
+#[derive(Clone)]
+pub struct Launch {
+    program: PathBuf,
+    data_dir: PathBuf,
+    /// Removed when the last launch or server that uses it is dropped.
+    _temporary: Arc<TempDir>,
+    client_port: u16,
+    peer_port: u16,
+    membership: Membership,
+    arguments: Vec<String>,
+    environment: Vec<(String, String)>,
+    user: Option<u32>,
+    memory_megabytes: Option<u64>,
+    cgroup: Option<PathBuf>,
+    subcommand: Option<&'static str>,
+    /// The value of `--io`. `None` leaves the choice to the server.
+    io: Option<String>,
+}
+
+/// The flags that describe a server's initial cluster.
+#[derive(Clone)]
+pub struct Membership {
+    pub name: String,
+    /// The advertised peer URL.
+    pub peer_url: String,
+    /// The value of `--initial-cluster`. Empty if the members use discovery.
+    pub initial_cluster: String,
+}
+
+impl Launch {
+    /// Launches `program` with a new data directory and free ports.
+    pub fn program(program: PathBuf) -> Launch {
+        let temporary = tempfile::Builder::new()
+            .prefix("server-")
+            .tempdir_in(target::tmp_dir())
+            .expect("a temporary folder");
+        let peer_port = ports::free();
+        let peer_url = format!("http://127.0.0.1:{peer_port}");
+        let membership = Membership {
+            name: "default".to_string(),
+            initial_cluster: format!("default={peer_url}"),
+            peer_url,
+        };
+        Launch {
+            program,
+            data_dir: temporary.path().join("data"),
+            _temporary: Arc::new(temporary),
+            client_port: ports::free(),
+            peer_port,
+            membership,
+            arguments: Vec::new(),
+            environment: Vec::new(),
+            user: None,
+            memory_megabytes: None,
+            cgroup: None,
+            subcommand: None,
+            io: None,
+        }
+    }
+
+    /// Launches the server under test.
+    pub fn under_test() -> Launch {
+        Launch::program(programs::under_test())
+    }
+
+    /// Sets `--io`. Ignored for servers other than Reeve.
+    pub fn io(mut self, io_backend: &str) -> Launch {
+        self.io = Some(io_backend.to_string());
+        self
+    }
+
+    /// Gives every second member of a cluster the thread pool for disk I/O, unless `REEVE_IO` is set.
+    pub fn io_of_member(self, member: usize) -> Launch {
+        match programs::io_backend() {
+            None if member % 2 == 1 => self.io("epoll"),
+            _ => self,
+        }
+    }
+
+    /// The effective value of `--io`: this launch's, or else `REEVE_IO`. `None` for servers that lack the flag.
+    fn io_backend(&self) -> Option<String> {
+        let io_backend = self.io.clone().or_else(programs::io_backend);
+        io_backend
+            .filter(|_| self.program == programs::under_test() && programs::under_test_is_reeve())
+    }
+
+    /// Whether the server is configured to use the thread pool instead of io_uring.
+    pub fn has_disk_threads(&self) -> bool {
+        self.io_backend().as_deref() == Some("epoll")
+    }
+
+    /// Replaces the program.
+    pub fn run_by(mut self, program: &Path) -> Launch {
+        self.program = program.to_path_buf();
+        self
+    }
+
+    /// Appends an argument.
+    pub fn argument(mut self, argument: impl Into<String>) -> Launch {
+        self.arguments.push(argument.into());
+        self
+    }
+
+    /// Sets an environment variable, replacing any earlier value.
+    pub fn environment(mut self, name: &str, value: &str) -> Launch {
+        self.environment.retain(|(known, _)| known != name);
+        self.environment.push((name.to_string(), value.to_string()));
+        self
+    }
+
+    /// Makes Reeve start a checkpoint after 1 MiB of dirty pages, so one is running most of the time and dirty pages use little
+    /// memory. Ignored for other servers.
+    pub fn small_checkpoints(self) -> Launch {
+        if programs::under_test_is_reeve() {
+            self.argument("--checkpoint-bytes=1048576")
+        } else {
+            self
+        }
+    }
+
+    /// Uses this data directory, which is not removed afterwards.
+    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Launch {
+        self.data_dir = path.into();
+        self
+    }
+
+    /// Sets the client port.
+    pub fn client_port(mut self, port: u16) -> Launch {
+        self.client_port = port;
+        self
+    }
+
+    /// Sets the peer port.
+    pub fn peer_port(mut self, port: u16) -> Launch {
+        self.peer_port = port;
+        self
+    }
+
+    /// Makes the server a member of this cluster instead of a single-member cluster.
+    pub fn membership(mut self, membership: Membership) -> Launch {
+        self.membership = membership;
+        self
+    }
+
+    /// Runs the server as this user. Requires root.
+    pub fn user(mut self, id: u32) -> Launch {
+        self.user = Some(id);
+        self
+    }
+
+    /// Sets the memory limit from which Reeve derives its cache sizes. The kernel does not enforce it.
+    pub fn memory(mut self, megabytes: u64) -> Launch {
+        self.memory_megabytes = Some(megabytes);
+        self
+    }
+
+    /// Runs the server in this cgroup, which overrides [`Launch::memory`].
+    pub fn cgroup(mut self, directory: &Path) -> Launch {
+        self.cgroup = Some(directory.to_owned());
+        self
+    }
+
+    /// Runs a subcommand instead of the server.
+    pub fn subcommand(mut self, name: &'static str) -> Launch {
+        self.subcommand = Some(name);
+        self
+    }
+
+    fn command(&self) -> Command {
+        let client = format!("http://127.0.0.1:{}", self.client_port);
+        let peer = format!("http://127.0.0.1:{}", self.peer_port);
+        let Membership {
+            name,
+            peer_url,
+            initial_cluster,
+        } = &self.membership;
+        let mut command = match (&self.cgroup, self.memory_megabytes) {
+            (None, None) => Command::new(&self.program),
+            (Some(cgroup), _) => {
+                let mut shell = Command::new("sh");
+                shell.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
+                shell.arg(cgroup.join("cgroup.procs")).arg(&self.program);
+                shell
+            }
+            (None, Some(megabytes)) => {
+                let script = format!("ulimit -m {} && exec \"$0\" \"$@\"", megabytes << 10);
+                let mut shell = Command::new("sh");
+                shell.arg("-c").arg(script).arg(&self.program);
+                shell
+            }
+        };
+        command.args(self.subcommand);
+        if !initial_cluster.is_empty() {
+            command.arg(format!("--initial-cluster={initial_cluster}"));
+        }
+        command
+            .arg(format!("--data-dir={}", self.data_dir.display()))
+            .arg(format!("--listen-client-urls={client}"))
+            .arg(format!("--advertise-client-urls={client}"))
+            .arg(format!("--listen-peer-urls={peer}"))
+            .arg(format!("--name={name}"))
+            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
+            .args(
+                self.io_backend()
+                    .map(|io_backend| format!("--io={io_backend}")),
+            )
+            .args(&self.arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        for (name, _) in std::env::vars() {
+            if name.starts_with("ETCD") {
+                command.env_remove(name);
+            }
+        }
+        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
+        if let Some(id) = self.user {
+            command.uid(id).gid(id);
+        }
+        command
+    }
+
+    /// Starts the process without waiting for it to become ready.
+    pub fn spawn(self) -> Server {
+        let mut child = self
+            .command()
+            .spawn()
+            .unwrap_or_else(|error| panic!("{}: {error}", self.program.display()));
+        let stdout = Log::read(child.stdout.take().expect("a pipe"));
+        let stderr = Log::read(child.stderr.take().expect("a pipe"));
+        Server {
+            child,
+            stdout,
+            stderr,
+            launch: self,
+        }
+    }
+
+    /// Starts the server and waits until it logs that it is ready.
+    pub fn start(self) -> Server {
+        let server = self.spawn();
+        let ready = server.becomes_ready();
+        assert!(
+            ready,
+            "timed out: {} does not serve:\n{}",
+            server.launch.program.display(),
+            server.stderr.so_far().concat()
+        );
+        server
+    }
+
+    /// Starts a server that is expected to fail at startup, and waits for it to exit.
+    pub fn refused(self) -> Refusal {
+        self.spawn().refusal()
+    }
+
+    /// The initial cluster configuration.
+    pub fn cluster_config(&self) -> Membership {
+        self.membership.clone()
+    }
+
+    /// The peer port.
+    pub fn peer_listen_port(&self) -> u16 {
+        self.peer_port
+    }
+
+    /// The data directory.
+    pub fn folder(&self) -> &Path {
+        &self.data_dir
+    }
+}
+
+/// The exit code of a server whose data needs repair before it can start again.
+pub const EXIT_CORRUPT: Option<i32> = Some(65);
+
+/// The exit code and stderr of a server that exited by itself.
+#[derive(Debug)]
+pub struct Refusal {
+    pub code: Option<i32>,
+    pub stderr: String,
+}
+
+/// A running server; dropping it kills it.
+pub struct Server {
+    child: Child,
+    pub stdout: Log,
+    pub stderr: Log,
+    launch: Launch,
+}
+
+impl Server {
+    /// Waits until the server logs that it is ready. Returns `false` if it exits or times out.
+    pub fn becomes_ready(&self) -> bool {
+        let ready = |line: &String| line.contains("ready to serve client requests");
+        self.stderr
+            .wait(START_TIMEOUT, |lines| lines.iter().any(ready))
+    }
+
+    /// Waits for the server to exit by itself. Panics if it keeps running.
+    pub fn refusal(&mut self) -> Refusal {
+        let status = wait(&mut self.child, STOP_TIMEOUT);
+        let refusal = Refusal {
+            code: status.and_then(|status| status.code()),
+            stderr: self.stderr.finished(),
+        };
+        assert!(
+            status.is_some(),
+            "the server is still running:\n{}",
+            refusal.stderr
+        );
+        refusal
+    }
+
+    /// The output so far without info lines, plus the exit status if there is one. For assertion messages.
+    pub fn printed(&mut self) -> String {
+        let lines = self.stdout.so_far().into_iter().chain(self.stderr.so_far());
+        let mut text: String = lines
+            .filter(|line| !line.contains(r#""level":"info""#))
+            .collect();
+        if let Ok(Some(status)) = self.child.try_wait() {
+            text.push_str(&format!("The server has ended: {status}\n"));
+        }
+        text
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub fn client_port(&self) -> u16 {
+        self.launch.client_port
+    }
+
+    pub fn peer_port(&self) -> u16 {
+        self.launch.peer_port
+    }
+
+    /// The member's name.
+    pub fn name(&self) -> &str {
+        &self.launch.membership.name
+    }
+
+    pub fn data_dir(&self) -> &Path {
+        &self.launch.data_dir
+    }
+
+    /// The client endpoint, as `127.0.0.1:port`.
+    pub fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.launch.client_port)
+    }
+
+    /// Whether the process still runs.
+    pub fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Shuts the server down gracefully (SIGTERM).
+    pub fn terminate(&mut self) {
+        self.end_with(Signal::TERM);
+    }
+
+    /// Sends a signal that must stop the server, and returns the exit status.
+    pub fn end_with(&mut self, signal: Signal) -> ExitStatus {
+        process::signal(self.pid(), signal);
+        wait(&mut self.child, STOP_TIMEOUT).unwrap_or_else(|| {
+            panic!(
+                "timed out: {signal:?} did not stop the server:\n{}",
+                self.printed()
+            )
+        })
+    }
+
+    /// Kills the server (SIGKILL).
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Restarts a stopped server with the same ports and data.
+    pub fn start_again(&mut self) {
+        assert!(
+            !self.is_running(),
+            "only a server that has ended starts again"
+        );
+        *self = self.launch.clone().start();
+    }
+
+    /// A copy of this server's launch configuration.
+    pub fn launch(&self) -> Launch {
+        self.launch.clone()
+    }
+
+    /// Asserts that every log line is JSON with etcd's keys, and that none has level error or higher.
+    pub fn assert_log_is_clean(&self) {
+        for line in self.stderr.so_far() {
+            let value: serde_json::Value = serde_json::from_str(&line)
+                .unwrap_or_else(|error| panic!("not a JSON line: {error}: {line}"));
+            for key in ["level", "ts", "caller", "msg"] {
+                assert!(value.get(key).is_some(), "no {key} in {line}");
+            }
+            let level = value["level"].as_str().unwrap_or("");
+            // etcd logs this error during a normal shutdown.
+            let normal = value["msg"] == "setting up serving from embedded etcd failed.";
+            assert!(
+                matches!(level, "debug" | "info" | "warn") || normal,
+                "{line}"
+            );
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // CI reruns a test that timed out, unless this output shows that it was waiting for a crashed server.
+        if thread::panicking() {
+            let status = self.child.try_wait().ok().flatten();
+            let was_stopped = |status: &ExitStatus| {
+                status.success() || matches!(status.signal(), Some(2 | 9 | 15))
+            };
+            let has_panicked = self
+                .stderr
+                .so_far()
+                .iter()
+                .any(|line| line.contains(" panicked at "));
+            if has_panicked || status.is_some_and(|status| !was_stopped(&status)) {
+                let printed = self.printed();
+                eprintln!("server failed: {}\n{printed}", self.name());
+            }
+        }
+        self.kill();
+    }
+}

@@ -1,0 +1,68 @@
+//! A small tmpfs for disk-full tests.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+
+use rustix::fs::FallocateFlags;
+use tempfile::TempDir;
+
+use super::notice;
+
+/// A mounted tmpfs, which is unmounted on drop.
+pub struct SmallDisk {
+    folder: TempDir,
+    megabytes: u64,
+}
+
+impl SmallDisk {
+    /// Mounts a tmpfs. Prints a skip notice and returns `None` if mounting is not permitted.
+    pub fn mount(test: &str, megabytes: u64) -> Option<SmallDisk> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let options = format!("size={megabytes}m");
+        let mounted = mount(&["-t", "tmpfs", "-o", &options, "tmpfs"], folder.path());
+        if !mounted {
+            notice(&format!(
+                "skipped {test}: mounting a small file system is not permitted here"
+            ));
+        }
+        mounted.then_some(SmallDisk { folder, megabytes })
+    }
+
+    /// The mount point.
+    pub fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Fills the file system until only `megabytes` are free.
+    pub fn leave(&self, megabytes: u64) {
+        let found = rustix::fs::statvfs(self.path()).expect("a file system");
+        let free = found.f_bavail * found.f_frsize;
+        let taken = free
+            .checked_sub(megabytes << 20)
+            .expect("enough free space");
+        let file = File::create(self.path().join("taken")).expect("a file");
+        let flags = FallocateFlags::empty();
+        rustix::fs::fallocate(&file, flags, 0, taken).expect("there is free space");
+    }
+
+    /// Grows the file system to four times its original size.
+    pub fn grow(&self) {
+        let options = format!("remount,size={}m", self.megabytes * 4);
+        assert!(mount(&["-o", &options], self.folder.path()));
+    }
+}
+
+fn mount(arguments: &[&str], at: &Path) -> bool {
+    let output = Command::new("mount").args(arguments).arg(at).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount")
+            .arg("--lazy")
+            .arg(self.folder.path())
+            .output();
+    }
+}

@@ -1,0 +1,93 @@
+//! Members that have lost their data. With their old IDs they could forget votes and acknowledged entries.
+
+use std::fs;
+use std::thread;
+use std::time::Duration;
+
+use reeve_api::etcdserverpb::{
+    MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberRemoveResponse, cluster_methods,
+};
+
+use crate::members::{self, Cluster, Plan, forms_clusters, name};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::server::EXIT_CORRUPT;
+use reeve_testing::{ports, run, scheduler};
+
+use super::{LeaderView, identifiers};
+
+/// Adds a member with this peer port through the first member, and returns its ID.
+fn add(cluster: &Cluster, peer_port: u16) -> u64 {
+    run(async {
+        let mut client = Client::connect(&cluster.members[0].endpoint()).await;
+        let request = MemberAddRequest {
+            peer_ur_ls: vec![members::url(peer_port)],
+            is_learner: false,
+        };
+        let added: Result<MemberAddResponse, _> =
+            client.call(cluster_methods::MEMBER_ADD, &request).await;
+        added
+            .expect("a member is added")
+            .member
+            .map_or(0, |member| member.id)
+    })
+}
+
+fn remove(cluster: &Cluster, id: u64) {
+    run(async {
+        let mut client = Client::connect(&cluster.members[0].endpoint()).await;
+        let request = MemberRemoveRequest { id };
+        let removed: Result<MemberRemoveResponse, _> =
+            client.call(cluster_methods::MEMBER_REMOVE, &request).await;
+        removed.expect("a member is removed");
+    });
+}
+
+/// Kills a member, deletes its data and restarts it with the same flags. It must refuse to start, without disturbing the others.
+fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
+    let others: Vec<usize> = (0..cluster.members.len())
+        .filter(|member| *member != emptied)
+        .collect();
+    cluster.lead(others[0]);
+    cluster.kill(emptied);
+    let folder = cluster.members[emptied].data_dir().to_path_buf();
+    fs::remove_dir_all(folder).expect("its data");
+    let before = LeaderView::of(cluster, &others);
+    let refusal = cluster.members[emptied].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+    }
+    run(async {
+        let mut client = Client::connect(&cluster.members[others[0]].endpoint()).await;
+        client.put(b"key", b"value").await.expect("a put");
+    });
+    assert_eq!(LeaderView::of(cluster, &others), before);
+}
+
+/// Covers a member that joined (`--initial-cluster-state=existing`) and a founding member (`new`).
+#[test]
+fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
+    let test = "a_member_that_lost_its_data_cannot_restart_with_its_old_id";
+    let _permit = scheduler::shared();
+    if !forms_clusters(test) || !only_for_reeve(test) {
+        return;
+    }
+    // Skip the check that members have been connected for long enough.
+    let mut cluster = Plan::new(3)
+        .directly()
+        .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
+    let launch = members::new_member(&cluster, &name(3), ports::free(), ports::free());
+    let added = add(&cluster, launch.peer_listen_port());
+    let new_member = cluster.adopt(launch);
+    assert_eq!(identifiers(&cluster).1[new_member], added);
+    assert_cannot_rejoin(&mut cluster, new_member);
+    // With a new ID it can join with the same flags. The ID depends on the second in which it is added.
+    remove(&cluster, added);
+    thread::sleep(Duration::from_secs(1));
+    let again = add(&cluster, cluster.members[new_member].peer_port());
+    assert_ne!(again, added);
+    cluster.start_again(new_member);
+    assert_eq!(identifiers(&cluster).1[new_member], again);
+    assert_cannot_rejoin(&mut cluster, 2);
+}

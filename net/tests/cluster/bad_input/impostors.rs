@@ -1,0 +1,259 @@
+//! Processes that use a member's address without being that member.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use reeve_api::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse, cluster_methods};
+use reeve_peer::Refusal;
+
+use crate::members::{Cluster, Plan, forms_clusters};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{Oracle, only_for_reeve};
+use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::{run, scheduler};
+
+use super::raw_peer::{RawPeer, hello};
+use super::{LeaderView, assert_logs, identifiers};
+
+/// Starts three directly connected members and kills the last one.
+fn two_of_three() -> (Cluster, Launch) {
+    let mut plan = Plan::new(3);
+    plan.through_network = false;
+    let mut cluster = plan.start();
+    cluster.leader();
+    cluster.kill(2);
+    cluster.leader_other_than(Some(2));
+    let launch = cluster.members[2].launch();
+    (cluster, launch)
+}
+
+/// Like [`two_of_three`], but returns the ID of the third member.
+fn two_of_three_known() -> (Cluster, u64) {
+    let mut plan = Plan::new(3);
+    plan.through_network = false;
+    let mut cluster = plan.start();
+    cluster.leader();
+    let (_, members) = identifiers(&cluster);
+    cluster.kill(2);
+    cluster.leader_other_than(Some(2));
+    (cluster, members[2])
+}
+
+fn empty_folder() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+}
+
+/// Starts a process at the third member's address. Checks that both sides log the problem and that the other two members are
+/// unaffected.
+fn assert_refused(cluster: &mut Cluster, impostor: Launch, words: &[&str]) -> Server {
+    let before = LeaderView::of(cluster, &[0, 1]);
+    let impostor = impostor.spawn();
+    assert_logs(&impostor, words);
+    assert_logs(&cluster.members[0], words);
+    assert_logs(&cluster.members[1], words);
+    assert_eq!(LeaderView::of(cluster, &[0, 1]), before);
+    run(async {
+        let mut client = Client::connect(&cluster.members[0].endpoint()).await;
+        client.put(b"key", b"value").await.expect("a put");
+    });
+    impostor
+}
+
+#[test]
+fn a_different_cluster_token_is_rejected() {
+    let _permit = scheduler::shared();
+    if !forms_clusters("a_different_cluster_token_is_rejected")
+        || !only_for_reeve("a_different_cluster_token_is_rejected")
+    {
+        return;
+    }
+    let (mut cluster, launch) = two_of_three();
+    let folder = empty_folder();
+    let impostor = launch
+        .data_dir(folder.path().join("data"))
+        .argument("--initial-cluster-token=another");
+    let refused = impostor.refused().stderr;
+    assert!(refused.contains("serve already, as cluster"), "{refused}");
+    // The real member can still rejoin.
+    cluster.start_again(2);
+    assert_eq!(LeaderView::of(&cluster, &[2]).0.len(), 1);
+}
+
+#[test]
+fn the_data_directory_of_another_cluster() {
+    let _permit = scheduler::shared();
+    let test = "the_data_directory_of_another_cluster";
+    if !forms_clusters(test) || !only_for_reeve(test) {
+        return;
+    }
+    let mut other = Launch::under_test().start();
+    other.terminate();
+    let (mut cluster, launch) = two_of_three();
+    let impostor = launch.data_dir(other.data_dir());
+    assert_refused(&mut cluster, impostor, &["cluster ID mismatch"]);
+}
+
+#[test]
+fn a_copied_data_directory() {
+    let _permit = scheduler::shared();
+    let test = "a_copied_data_directory";
+    if !forms_clusters(test) || !only_for_reeve(test) {
+        return;
+    }
+    let (mut cluster, launch) = two_of_three();
+    cluster.kill(1);
+    let folder = empty_folder();
+    let copy = folder.path().join("data");
+    copy_folder(cluster.members[1].data_dir(), &copy);
+    cluster.start_again(1);
+    cluster.leader_other_than(Some(2));
+    let before = LeaderView::of(&cluster, &[0, 1]);
+    // The second member runs twice: at its own address and at the third member's.
+    let double = launch.data_dir(&copy).spawn();
+    assert_logs(&double, &["the same member runs twice"]);
+    assert_logs(&cluster.members[0], &["the same member runs twice"]);
+    assert_logs(&cluster.members[0], &["member ID mismatch"]);
+    assert_logs(&double, &["member ID mismatch"]);
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    let status = Command::new("cp").arg("-r").arg(from).arg(to).status();
+    assert!(status.is_ok_and(|status| status.success()));
+    assert!(fs::read_dir(to).is_ok());
+}
+
+/// Hand-built handshakes, each with one wrong field.
+#[test]
+fn invalid_handshakes_are_rejected() {
+    let _permit = scheduler::shared();
+    if !forms_clusters("invalid_handshakes_are_rejected")
+        || !only_for_reeve("invalid_handshakes_are_rejected")
+    {
+        return;
+    }
+    let mut plan = Plan::new(3);
+    plan.through_network = false;
+    let mut cluster = plan.start();
+    cluster.leader();
+    let (id, members) = identifiers(&cluster);
+    let before = LeaderView::of(&cluster, &[0, 1, 2]);
+    let right = hello(id, members[1], members[0]);
+    let mut wrong = Vec::new();
+    let mut other = right.clone();
+    other.from.cluster ^= 1;
+    wrong.push((other, "cluster ID mismatch"));
+    let mut other = right.clone();
+    other.to = members[2];
+    wrong.push((other, "member ID mismatch"));
+    let mut other = right.clone();
+    other.from.member ^= 1;
+    wrong.push((other.clone(), "is not in the cluster"));
+    // It is not mistaken for a recently added member either, because the leader would know of one.
+    let url = vec!["http://127.0.0.1:1".to_string()];
+    wrong.push((other.with_peer_urls(url), "is not in the cluster"));
+    let mut other = right.clone();
+    other.from.member = members[0];
+    wrong.push((other, "the same member runs twice"));
+    // The real member is already connected.
+    wrong.push((right.clone(), "the same member runs twice"));
+    let mut other = right;
+    (other.protocol_oldest, other.protocol_newest) = (900, 901);
+    wrong.push((other, "no common version of the peer protocol"));
+    for (hello, text) in wrong {
+        let port = cluster.members[0].peer_port();
+        let (mut raw_peer, response) = RawPeer::handshake(port, &hello);
+        let refusal: Refusal = response.expect_err(text);
+        assert!(refusal.to_string().contains(text), "{refusal}");
+        assert!(raw_peer.is_closed_within(super::LOG_TIMEOUT), "{text}");
+        assert_logs(&cluster.members[0], &["rejected", text]);
+    }
+    assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
+}
+
+/// As in etcd, conflicts on the command line are startup errors.
+#[test]
+fn two_members_with_one_name_or_url() {
+    let _permit = scheduler::shared();
+    let test = "two_members_with_one_name_or_url";
+    if !forms_clusters(test) {
+        return;
+    }
+    let launch = |launch: Launch, other: &str| {
+        let own = "http://127.0.0.1:1";
+        launch.membership(Membership {
+            name: "m1".to_string(),
+            peer_url: own.to_string(),
+            initial_cluster: format!("m1={own},{other}"),
+        })
+    };
+    for (other, text) in [
+        ("m2=http://127.0.0.1:1", "duplicate url"),
+        ("m1=http://127.0.0.1:2", "--initial-advertise-peer-urls"),
+    ] {
+        let refusal = launch(Launch::under_test(), other).refused();
+        assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
+        if let Some(oracle) = Oracle::find(test) {
+            let expected = launch(Launch::program(oracle.etcd()), other).refused();
+            assert_eq!(refusal.code, expected.code, "{}", refusal.stderr);
+        }
+    }
+}
+
+/// Removes a member through the first one, once the others have been connected long enough to pass the quorum check.
+fn remove(cluster: &Cluster, id: u64) {
+    let end = Instant::now() + super::LOG_TIMEOUT;
+    loop {
+        let removed: Result<MemberRemoveResponse, _> = run(async {
+            let mut client = Client::connect(&cluster.members[0].endpoint()).await;
+            let request = MemberRemoveRequest { id };
+            client.call(cluster_methods::MEMBER_REMOVE, &request).await
+        });
+        match removed {
+            Ok(_) => return,
+            Err(status) => {
+                let is_early = status.message() == "etcdserver: unhealthy cluster";
+                assert!(is_early, "{status}");
+                assert!(Instant::now() < end, "{status}");
+            }
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_removed_member_that_returns() {
+    let _permit = scheduler::shared();
+    let test = "a_removed_member_that_returns";
+    if !forms_clusters(test) || !only_for_reeve(test) {
+        return;
+    }
+    let (mut cluster, removed) = two_of_three_known();
+    remove(&cluster, removed);
+    let before = LeaderView::of(&cluster, &[0, 1]);
+    // The member was down during its removal, so it can learn of it only from its peers.
+    cluster.spawn_again(2);
+    let text = "permanently removed from the cluster";
+    assert_logs(&cluster.members[2], &[text]);
+    // It exits after the first peer's rejection, possibly before it has dialed the other.
+    let sends = |member: usize| {
+        let lines = cluster.members[member].stderr.so_far();
+        lines.iter().any(|line| line.contains(text))
+    };
+    let end = Instant::now() + super::LOG_TIMEOUT;
+    while !sends(0) && !sends(1) {
+        assert!(Instant::now() < end, "neither says that it was removed");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let end = cluster.members[2].refusal();
+    assert_eq!(end.code, Some(0), "{}", end.stderr);
+    assert!(
+        end.stderr
+            .contains("data-dir used by this member must be removed"),
+        "{}",
+        end.stderr
+    );
+    assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
+}

@@ -1,0 +1,245 @@
+//! A member whose page file holds a write that no other member has. The engine writes the file with valid checksums, so only the
+//! corruption check between members can detect it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use reeve_engine::apply::{Applier, ApplyTask};
+use reeve_engine::btree::{Store, StoreOptions};
+use reeve_engine::command::{Body, Encoder, Header, Put};
+use reeve_engine::disk::{FileDisk, Operation};
+use reeve_engine::mvcc::{Answer, Budget, Events, State, Step};
+use reeve_engine::pages::{MappedSource, WritePlan, drive};
+
+use super::{await_listed, run};
+use crate::members::{Cluster, Plan, name};
+use crate::rebuild::{await_three_voters, members, write};
+use reeve_testing::server::{EXIT_CORRUPT, Launch};
+use reeve_testing::{programs, scheduler};
+
+/// The possible exit codes of a diverged member, at startup or while serving.
+const FENCED_EXIT_CODES: [Option<i32>; 3] = [EXIT_CORRUPT, Some(1), Some(126)];
+/// Address space for the page file.
+const RANGE_BYTES: u64 = 1 << 40;
+
+/// Adds a write to the page file of a stopped member, without advancing its applied index.
+fn inject_write(pages: &Path) {
+    let mut disk = FileDisk::for_this_host().expect("a ring");
+    let source = MappedSource::open(pages, RANGE_BYTES).expect("the file can be mapped");
+    let options = StoreOptions::default();
+    let opened = Store::open(&mut disk, pages, Box::new(source), &options, |_| true);
+    let opened = opened.expect("the file can be opened");
+    let mut store = opened.store;
+    let space = Arc::clone(store.space());
+    if let Some(request) = store.space_wanted() {
+        let allocate = Operation::Allocate {
+            file: opened.file,
+            offset: request.offset,
+            length: request.length,
+        };
+        drive::perform(&mut disk, allocate).expect("there is free space");
+        store.space_granted(request);
+    }
+    let applier = space.with_pages(|| Applier::open(&store));
+    let mut applier = applier.expect("the file is intact");
+    let before = applier.state();
+    let put = Body::Put(Put {
+        key: b"nobody else has this",
+        value: b"v",
+        ..Put::default()
+    });
+    let command = Encoder::new().encode(&Header::default(), &put);
+    let (index, term) = (before.applied_index, before.applied_term);
+    let command = command.expect("a command");
+    let mut task = ApplyTask::new(index + 1, term, &command, Answer::Unwanted).expect("a command");
+    let step = space.with_pages(|| {
+        let mut events = Events::new();
+        task.step(
+            &mut applier,
+            &mut store,
+            &mut Budget::unlimited(),
+            &mut events,
+        )
+    });
+    assert!(matches!(step, Ok(Step::Done(_))));
+    let state = State {
+        applied_index: index,
+        ..applier.state()
+    };
+    let saved = space.with_pages(|| state.save(&mut store));
+    saved.expect("the file is intact");
+    store.publish();
+    let plan = WritePlan {
+        file: opened.file,
+        token: 1,
+        sync_bytes: 1 << 20,
+    };
+    let mut job = store
+        .begin_checkpoint((index, term), plan)
+        .expect("a checkpoint");
+    drive::run_job(&mut disk, &mut job);
+    store.finish_write_out(job).expect("it is written");
+}
+
+/// The id of a member.
+fn id(cluster: &Cluster, asked: usize, member: usize) -> u64 {
+    let listed = run(members(&cluster.endpoints()[asked]));
+    let found = listed.iter().find(|entry| entry.name == name(member));
+    found.expect("it is listed").id
+}
+
+#[test]
+fn a_diverged_member_is_reported_fenced_and_rebuilt() {
+    let _permit = scheduler::shared();
+    let test = "a_diverged_member_is_reported_fenced_and_rebuilt";
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).start_with(|_, launch| {
+        launch
+            .argument("--corrupt-check-time=1h")
+            .argument("--feature-gates=CompactHashCheck=true")
+            .argument("--compact-hash-check-time=500ms")
+    });
+    let leader = cluster.leader();
+    let (differing, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let healthy = [leader, other];
+    let endpoints = cluster.endpoints();
+    run(write(&endpoints[leader], 0));
+    let old = id(&cluster, leader, differing);
+    cluster.members[differing].terminate();
+    let data = cluster.members[differing].data_dir().to_path_buf();
+    inject_write(&data.join("member/reeve.pages"));
+    cluster.spawn_again(differing);
+    run(write(&endpoints[leader], 500));
+
+    let end = cluster.members[differing].refusal();
+    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
+    let message = format!("{old:x} found data inconsistency with peers");
+    assert!(end.stderr.contains(&message), "{}", end.stderr);
+    assert!(data.join("member/reeve.fenced").exists());
+    await_listed(&mut cluster, &healthy, &[old]);
+    let named = format!("member {old:x} differs from the majority of the members");
+    for member in healthy {
+        let lines = cluster.members[member].stderr.so_far().concat();
+        assert!(lines.contains(&named), "{lines}");
+    }
+    // The other members keep serving, even after a restart.
+    for member in healthy {
+        run(write(&endpoints[member], 1000));
+    }
+    for member in healthy {
+        cluster.kill(member);
+    }
+    for member in healthy {
+        cluster.spawn_again(member);
+    }
+    cluster.leader();
+    await_listed(&mut cluster, &healthy, &[old]);
+    run(write(&endpoints[other], 1500));
+
+    let refusal = cluster.members[differing].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    assert!(
+        refusal.stderr.contains("reeve rebuild"),
+        "{}",
+        refusal.stderr
+    );
+    let rebuild = cluster.members[differing].launch().subcommand("rebuild");
+    let done = rebuild.refused();
+    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    cluster.start_again(differing);
+    await_three_voters(&mut cluster, leader, old);
+    // The rebuilt member also lists the alarm, until an operator disarms it.
+    await_listed(&mut cluster, &[0, 1, 2], &[old]);
+    let ended = run(super::change(
+        &endpoints[differing],
+        super::AlarmAction::Deactivate,
+        old,
+    ));
+    assert_eq!(ended.expect("it is ended").len(), 1);
+    await_listed(&mut cluster, &[0, 1, 2], &[]);
+    run(write(&endpoints[differing], 2000));
+    std::thread::sleep(Duration::from_secs(2));
+    await_listed(&mut cluster, &[0, 1, 2], &[]);
+    cluster.assert_all_running();
+}
+
+#[test]
+fn the_initial_corruption_check_stops_a_diverged_member() {
+    let _permit = scheduler::shared();
+    let test = "the_initial_corruption_check_stops_a_diverged_member";
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    // Keep the periodic check from detecting the divergence first.
+    let mut cluster = Plan::new(3).start_with(|_, launch| {
+        launch
+            .argument("--feature-gates=InitialCorruptCheck=true")
+            .argument("--corrupt-check-time=1h")
+    });
+    let leader = cluster.leader();
+    let differing = (leader + 1) % 3;
+    let endpoints = cluster.endpoints();
+    run(write(&endpoints[leader], 0));
+    let own = id(&cluster, leader, differing);
+    let restart = |cluster: &mut Cluster| {
+        cluster.members[differing].terminate();
+        run(write(&endpoints[leader], 500));
+    };
+    restart(&mut cluster);
+    cluster.start_again(differing);
+    let lines = cluster.members[differing].stderr.so_far().concat();
+    let passed = "initial corruption checking passed; no corruption";
+    assert!(lines.contains(passed), "{lines}");
+    // The check must not have passed merely because no peer responded.
+    assert!(!lines.contains("cannot fetch hash"), "{lines}");
+
+    restart(&mut cluster);
+    let data = cluster.members[differing].data_dir().to_path_buf();
+    let pages = data.join("member/reeve.pages");
+    inject_write(&pages);
+    cluster.spawn_again(differing);
+    let refusal = cluster.members[differing].refusal();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let message = format!("{own:x} found data inconsistency with peers");
+    for message in [&message[..], "checkInitialHashKV failed", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(message), "{}", refusal.stderr);
+    }
+    run(write(&endpoints[leader], 1000));
+    let done = cluster.members[differing]
+        .launch()
+        .subcommand("rebuild")
+        .refused();
+    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    cluster.start_again(differing);
+    await_three_voters(&mut cluster, leader, own);
+}
+
+#[test]
+fn corruption_checks_follow_the_configured_interval() {
+    let _permit = scheduler::shared();
+    let test = "corruption_checks_follow_the_configured_interval";
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let hourly = |_, launch: Launch| launch.argument("--corrupt-check-time=1h");
+    let mut cluster = Plan::new(3).directly().start_with(hourly);
+    let leader = cluster.leader();
+    let (differing, next) = ((leader + 1) % 3, (leader + 2) % 3);
+    let endpoints = cluster.endpoints();
+    run(write(&endpoints[leader], 0));
+    cluster.members[differing].terminate();
+    let data = cluster.members[differing].data_dir().to_path_buf();
+    inject_write(&data.join("member/reeve.pages"));
+    cluster.start_again(differing);
+    run(write(&endpoints[leader], 500));
+    // With the default interval, a check would have run by now.
+    std::thread::sleep(Duration::from_secs(7));
+    cluster.assert_all_running();
+    // A new leader runs a check immediately.
+    cluster.lead(next);
+    let end = cluster.members[differing].refusal();
+    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
+}

@@ -1,0 +1,204 @@
+//! A member that needs entries that the leader's Raft log no longer holds gets a snapshot.
+
+use reeve_testing::random::incompressible;
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use super::{PAUSE, add, new_member, promote};
+use crate::faults::{assert_writes, begin};
+use crate::history::assert_sound;
+use crate::members::{Cluster, Plan, forms_clusters, name};
+use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
+
+const VALUE: usize = 16 << 10;
+/// In total, far more than the Raft log retains: see [`short_log`].
+const LARGE_VALUES: u64 = 400;
+/// How long a snapshot may take on a busy machine.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Takes a checkpoint after each MiB of dirty pages, and retains very few entries before it.
+fn short_log(launch: Launch) -> Launch {
+    launch
+        .small_checkpoints()
+        .argument("--snapshot-catchup-entries=10")
+}
+
+/// Writes large values through a member.
+async fn write_large_values(endpoint: &str, round: u64) {
+    let mut client = Client::connect(endpoint).await;
+    let value = incompressible(VALUE);
+    for number in 0..LARGE_VALUES {
+        let key = format!("large {round} {number}");
+        client.put(key.as_bytes(), &value).await.expect("a write");
+    }
+}
+
+/// Asserts that this member has all the values.
+async fn assert_has_values(endpoint: &str, rounds: u64) {
+    let mut client = Client::connect(endpoint).await;
+    for round in 0..rounds {
+        for number in (0..LARGE_VALUES).step_by(37) {
+            let key = format!("large {round} {number}");
+            let response = client.get(key.as_bytes()).await.expect("a read");
+            let length = response.kvs.first().map(|pair| pair.value.len());
+            assert_eq!(length, Some(VALUE), "{key} on {endpoint}");
+        }
+    }
+}
+
+fn assert_installed(cluster: &mut Cluster, member: usize) {
+    let installed = |line: &String| line.contains("installed a snapshot of entry");
+    let seen = |lines: &[String]| lines.iter().any(installed);
+    let log = cluster.members[member].stderr.clone();
+    assert!(
+        log.wait(SNAPSHOT_TIMEOUT, seen),
+        "{} got no snapshot:\n{}",
+        name(member),
+        cluster.printed()
+    );
+}
+
+/// One member is killed and another is paused, while the others write more than their Raft logs retain.
+#[test]
+fn members_far_behind_get_snapshots() {
+    let test = "members_far_behind_get_snapshots";
+    let _permit = scheduler::shared();
+    if !forms_clusters(test) {
+        return;
+    }
+    let mut random = Random::announced(test);
+    let mut cluster = Plan::new(3)
+        .directly()
+        .start_with(|_, launch| short_log(launch));
+    let workload = begin(&cluster, &mut random);
+    let away = cluster.follower();
+    cluster.kill(away);
+    let leader = cluster.leader();
+    run(write_large_values(&cluster.endpoints()[leader], 0));
+    cluster.start_again(away);
+    assert_installed(&mut cluster, away);
+    assert_writes(&workload, &mut cluster, "after the first snapshot");
+    let paused = cluster.follower();
+    let before = cluster.members[paused].stderr.so_far().len();
+    let leader = cluster.leader();
+    let leader_lines = cluster.members[leader].stderr.so_far().len();
+    cluster.pause(paused);
+    // Messages for the member stay buffered until the sender gives up on the connection.
+    let given_up = |lines: &[String]| {
+        let mut new = lines.iter().skip(leader_lines);
+        new.any(|line| line.contains("became inactive"))
+    };
+    let log = cluster.members[leader].stderr.clone();
+    assert!(
+        log.wait(SNAPSHOT_TIMEOUT, given_up),
+        "{}",
+        cluster.printed()
+    );
+    run(write_large_values(&cluster.endpoints()[leader], 1));
+    cluster.resume(paused);
+    let installed = |lines: &[String]| {
+        let mut new = lines.iter().skip(before);
+        new.any(|line| line.contains("installed a snapshot of entry"))
+    };
+    let log = cluster.members[paused].stderr.clone();
+    assert!(
+        log.wait(SNAPSHOT_TIMEOUT, installed),
+        "{}",
+        cluster.printed()
+    );
+    for endpoint in cluster.endpoints() {
+        run(assert_has_values(&endpoint, 2));
+    }
+    assert_sound(test, &workload.finish(), &cluster);
+}
+
+/// A member joins after the Raft log has been truncated. It is killed during its first snapshot transfer, and completes a later
+/// one.
+#[test]
+fn a_new_member_begins_with_a_snapshot() {
+    let test = "a_new_member_begins_with_a_snapshot";
+    let _permit = scheduler::shared();
+    if !forms_clusters(test) {
+        return;
+    }
+    let mut random = Random::announced(test);
+    let mut cluster = Plan::new(3)
+        .directly()
+        .start_with(|_, launch| short_log(launch));
+    run(write_large_values(&cluster.endpoints()[0], 0));
+    run(write_large_values(&cluster.endpoints()[1], 1));
+    let workload = begin(&cluster, &mut random);
+    let launch = short_log(new_member(&cluster, 3));
+    let asked = cluster.members[0].endpoint();
+    let added = add(&asked, launch.peer_listen_port(), true);
+    for _ in 0..3 {
+        let mut starting = launch.clone().spawn();
+        std::thread::sleep(Duration::from_millis(100 + random.below(400)));
+        starting.kill();
+    }
+    let place = cluster.adopt(launch);
+    promote(&asked, added.id);
+    assert_writes(&workload, &mut cluster, "with the new member");
+    run(assert_has_values(&cluster.endpoints()[place], 2));
+    assert_sound(test, &workload.finish(), &cluster);
+}
+
+/// Even idle reactors must release the store that a snapshot has replaced. Until they do, its unlinked file occupies disk space.
+#[test]
+fn the_page_file_replaced_by_a_snapshot_is_released() {
+    let test = "the_page_file_replaced_by_a_snapshot_is_released";
+    let _permit = scheduler::shared();
+    if !forms_clusters(test) || !only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3)
+        .directly()
+        .start_with(|_, launch| short_log(launch).argument("--reactors=4"));
+    let away = cluster.follower();
+    cluster.kill(away);
+    let leader = cluster.leader();
+    run(write_large_values(&cluster.endpoints()[leader], 0));
+    cluster.start_again(away);
+    assert_installed(&mut cluster, away);
+    let maps = format!("/proc/{}/maps", cluster.members[away].pid());
+    let end = Instant::now() + SNAPSHOT_TIMEOUT;
+    loop {
+        let maps = fs::read_to_string(&maps).expect("the member runs");
+        let mut pages = maps.lines().filter(|line| line.contains("/reeve.pages"));
+        assert!(pages.clone().count() > 0, "no page file in:\n{maps}");
+        let Some(held) = pages.find(|line| line.ends_with("(deleted)")) else {
+            break;
+        };
+        assert!(Instant::now() < end, "still there: {held}");
+        std::thread::sleep(PAUSE);
+    }
+    let counts = |member: usize| {
+        let mut http = Http::connect(&cluster.members[member].endpoint());
+        let text = http.request("GET", "/metrics", &[], "").body;
+        let snapshots = text.lines().filter(|line| line.contains("_snapshot_"));
+        let counts = snapshots.filter_map(|line| {
+            let (name, value) = line.rsplit_once(' ')?;
+            let name = name.split('{').next().unwrap_or(name);
+            Some((name.to_owned(), value.to_owned()))
+        });
+        counts.collect::<BTreeMap<_, _>>()
+    };
+    let received = counts(away);
+    assert_eq!(received["etcd_network_snapshot_receive_success"], "1");
+    let installing = "etcd_server_snapshot_apply_in_progress_total";
+    assert_eq!(received[installing], "0");
+    let sent = |counts: BTreeMap<String, String>| {
+        let count = counts.get("etcd_network_snapshot_send_success");
+        count.is_some_and(|count| count == "1")
+    };
+    while !sent(counts(leader)) {
+        assert!(Instant::now() < end, "{:?}", counts(leader));
+        std::thread::sleep(PAUSE);
+    }
+}

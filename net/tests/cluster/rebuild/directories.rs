@@ -1,0 +1,206 @@
+//! Rebuilds with unusual or incomplete data directories.
+
+use std::fs;
+
+use super::{await_three_voters, id_of, rebuild, waiting, write};
+use crate::members::Plan;
+use crate::membership::{add, new_member};
+use reeve_testing::server::EXIT_CORRUPT;
+use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{programs, run, scheduler};
+
+/// Enough space for the segments of both the corrupt WAL and the new one.
+const LOG_MEGABYTES: u64 = 600;
+
+/// A mount point cannot be renamed.
+#[test]
+fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
+    let test = "a_wal_on_a_separate_disk_is_quarantined_on_that_disk";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let Some(disk) = SmallDisk::mount(test, LOG_MEGABYTES) else {
+        return;
+    };
+    let wal = format!("--wal-dir={}", disk.path().display());
+    let mut cluster = Plan::new(3)
+        .directly()
+        .start_with(|member, launch| match member {
+            1 => launch.argument(wal.clone()),
+            _ => launch,
+        });
+    cluster.lead(0);
+    run(write(&cluster.endpoints()[0], 0));
+    let old = id_of(&cluster, 0, 1);
+    cluster.members[1].terminate();
+    let folders = || -> Vec<String> {
+        let entries = fs::read_dir(disk.path()).expect("the disk");
+        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        let mut names: Vec<String> = names
+            .map(|name| name.to_string_lossy().into_owned())
+            .collect();
+        // The lock file stays in place while the other files are moved.
+        names.retain(|name| name != "reeve-wal.lock");
+        names.sort();
+        names
+    };
+    let segments = folders();
+    assert!(!segments.is_empty());
+    rebuild(&cluster, 1);
+    let left = folders();
+    assert_eq!(left.len(), 1, "{left:?}");
+    assert!(left[0].starts_with("damaged-"), "{left:?}");
+    let kept = fs::read_dir(disk.path().join(&left[0])).expect("the old log");
+    assert_eq!(kept.count(), segments.len());
+    cluster.start_again(1);
+    await_three_voters(&mut cluster, 0, old);
+    cluster.members[1].terminate();
+    cluster.start_again(1);
+    cluster.kill(2);
+    run(write(&cluster.endpoints()[1], 0));
+}
+
+/// A crash during the creation of the first WAL segment leaves a partial one.
+#[test]
+fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
+    let test = "a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    let leader = cluster.leader();
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    let place = waiting(&cluster, leader);
+    let wal = cluster.members[corrupted]
+        .data_dir()
+        .join("member/reeve-wal");
+    fs::create_dir_all(&wal).expect("a folder");
+    fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("a file");
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, old);
+    assert_eq!(id_of(&cluster, leader, corrupted), place);
+}
+
+/// The WAL is lost but the bootstrap record survives. The member must not use its ID a second time.
+#[test]
+fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
+    let test = "a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    let leader = cluster.leader();
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, old);
+    let lost = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    let member = cluster.members[corrupted].data_dir().join("member");
+    fs::remove_dir_all(member.join("reeve-wal")).expect("the log");
+    fs::remove_file(member.join("reeve.pages")).expect("the pages");
+    let refused = |fragment: &str| {
+        let refusal = cluster.members[corrupted].launch().refused();
+        assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+        for fragment in [fragment, "reeve rebuild"] {
+            assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+        }
+    };
+    refused("there is none any more");
+    // If the bootstrap record is an old copy, the other members still know that the ID has been used.
+    let note = member.join("reeve.entrance");
+    let text = fs::read_to_string(&note).expect("a note");
+    let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
+    assert_ne!(unused, text);
+    fs::write(&note, unused).expect("the note is writable");
+    refused("has already been bootstrapped");
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, lost);
+}
+
+/// The bootstrap record is lost too, and the original flags yield the ID that was removed.
+#[test]
+fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
+    let test = "a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    let leader = cluster.leader();
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, old);
+    let lost = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("a disk that is gone");
+    let refusal = cluster.members[corrupted].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+    }
+    rebuild(&cluster, corrupted);
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, lost);
+}
+
+/// Simulates a crash between the last two steps of a rebuild: the old directory is gone, and the new one has not been renamed.
+#[test]
+fn startup_completes_a_rebuild_interrupted_in_its_last_step() {
+    let test = "startup_completes_a_rebuild_interrupted_in_its_last_step";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    let leader = cluster.leader();
+    let corrupted = (leader + 1) % 3;
+    let old = id_of(&cluster, leader, corrupted);
+    cluster.members[corrupted].terminate();
+    rebuild(&cluster, corrupted);
+    let place = waiting(&cluster, leader);
+    let data = cluster.members[corrupted].data_dir();
+    fs::rename(data.join("member"), data.join("member.new")).expect("it is renamed");
+    cluster.start_again(corrupted);
+    await_three_voters(&mut cluster, leader, old);
+    assert_eq!(id_of(&cluster, leader, corrupted), place);
+}
+
+/// The flags of a member that joined later would let it join again after losing its disk.
+#[test]
+fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
+    let test = "a_member_that_joined_and_has_lost_its_disk_does_not_join_again";
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    cluster.leader();
+    let launch = new_member(&cluster, 3);
+    let asked = cluster.endpoints()[0].clone();
+    add(&asked, launch.peer_listen_port(), false);
+    let joined = cluster.adopt(launch);
+    cluster.kill(joined);
+    fs::remove_dir_all(cluster.members[joined].data_dir()).expect("a disk that is gone");
+    let refusal = cluster.members[joined].launch().refused();
+    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    for fragment in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+    }
+    let old = id_of(&cluster, 0, joined);
+    rebuild(&cluster, joined);
+    cluster.start_again(joined);
+    assert_ne!(id_of(&cluster, 0, joined), old);
+}

@@ -1,0 +1,178 @@
+//! Startup with a corrupt data file. The server must either start with every acknowledged write, or name the file and offset, exit
+//! and change nothing.
+//!
+//! The parsers have their own exhaustive tests on small files. This test covers the behavior of the process.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::startup::contents;
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
+use reeve_testing::{notice, rounds, run, scheduler};
+
+const KEYS: u64 = 1000;
+
+fn value(number: u64) -> Vec<u8> {
+    format!("value {number} ").repeat(20).into_bytes()
+}
+
+async fn write(server: &Server) {
+    let mut client = Client::connect(&server.endpoint()).await;
+    for number in 0..KEYS {
+        let key = format!("key {}", number % (KEYS / 2));
+        client
+            .put(key.as_bytes(), &value(number))
+            .await
+            .expect("a put");
+    }
+}
+
+/// Whether every key has the value that was written.
+async fn complete(server: &Server) -> bool {
+    let mut client = Client::connect(&server.endpoint()).await;
+    for number in KEYS / 2..KEYS {
+        let key = format!("key {}", number % (KEYS / 2));
+        let response = client.get(key.as_bytes()).await.expect("a get");
+        let right = response.kvs.first().is_some_and(|pair| {
+            pair.value == value(number) && pair.mod_revision == number as i64 + 2
+        });
+        if !right {
+            return false;
+        }
+    }
+    true
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let found = contents(folder).into_iter();
+    found
+        .filter(|(_, bytes)| !bytes.is_empty())
+        // These only mark the directory for etcd's scripts, and hold no data.
+        .filter(|(path, _)| !path.ancestors().any(|above| above.ends_with("member/wal")))
+        .filter(|(path, _)| !path.ends_with("member/snap/db"))
+        .map(|(path, _)| path)
+        .collect()
+}
+
+/// Copies a directory, keeping the unused parts of the WAL sparse.
+fn copy(from: &Path, to: &Path) {
+    let mut command = Command::new("cp");
+    command.args(["-r", "--sparse=always"]).arg(from).arg(to);
+    assert!(command.status().is_ok_and(|status| status.success()));
+}
+
+/// Chooses offsets to corrupt. Every used 4 KiB block is equally likely.
+fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
+    let used: Vec<usize> = (0..bytes.len())
+        .step_by(512)
+        .filter(|start| {
+            // Compare whole slices: byte by byte, a debug build takes seconds for the empty part of a WAL.
+            ![0; 512].starts_with(&bytes[*start..bytes.len().min(start + 512)])
+        })
+        .collect();
+    // A WAL segment that had only just been created.
+    if used.is_empty() {
+        return vec![0];
+    }
+    let place = |random: &mut Random| {
+        let start = *random.pick(&used);
+        let length = bytes.len().min(start + 512) - start;
+        start + random.below(length as u64) as usize
+    };
+    let mut places = vec![0];
+    places.extend((0..count).map(|_| place(random)));
+    places
+}
+
+fn start_with_corruption(clean: bool) {
+    let mut random = Random::announced("damage");
+    let mut server = Launch::under_test().start();
+    run(write(&server));
+    if clean {
+        server.terminate();
+    } else {
+        server.kill();
+    }
+    let original = server.data_dir().to_path_buf();
+    let (mut refused, mut survived) = (0, 0);
+    let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
+    for file in files(&original) {
+        let bytes = fs::read(&file).expect("the file is readable");
+        for place in places(&bytes, per_file, &mut random) {
+            let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+            let data = folder.path().join("data");
+            copy(&original, &data);
+            let target = data.join(file.strip_prefix(&original).expect("below the folder"));
+            let changed = [bytes[place] ^ 1 << random.below(8)];
+            let file = File::options().write(true).open(&target);
+            let written = file.and_then(|file| file.write_all_at(&changed, place as u64));
+            written.expect("the file is writable");
+            if starts_complete_or_refuses(server.launch().data_dir(&data), &target, place) {
+                survived += 1;
+            } else {
+                refused += 1;
+            }
+        }
+    }
+    assert!(refused > 0, "no corruption was detected");
+    notice(&format!(
+        "corruption: clean stop {clean}: {refused} starts refused by name, {survived} with everything in place"
+    ));
+}
+
+/// Returns whether the server started with all data. If it refuses, it must name the file and offset and change nothing.
+fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool {
+    let data = launch.folder().to_path_buf();
+    let before = contents(&data);
+    let mut server = launch.spawn();
+    if server.becomes_ready() {
+        assert!(
+            run(complete(&server)),
+            "{}: byte {place} was changed, and data is lost",
+            file.display()
+        );
+        return true;
+    }
+    let refusal = server.refusal();
+    // The server does not report corruption for a file that appears to be from another release or another program.
+    let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&refusal.code);
+    assert!(is_refusal, "{refusal:?}");
+    let name = file.file_name().expect("a name").to_string_lossy();
+    let wanted = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
+    assert!(
+        regex::Regex::new(&wanted)
+            .expect("a pattern")
+            .is_match(&refusal.stderr),
+        "{}: byte {place}: does not name the file and the offset:\n{}",
+        file.display(),
+        refusal.stderr
+    );
+    let after = contents(&data);
+    assert!(
+        before == after,
+        "{}: byte {place}: files changed",
+        file.display()
+    );
+    false
+}
+
+#[test]
+fn corruption_after_a_clean_shutdown() {
+    let _permit = scheduler::shared();
+    if only_for_reeve("corruption_after_a_clean_shutdown") {
+        start_with_corruption(true);
+    }
+}
+
+#[test]
+fn corruption_after_a_kill() {
+    let _permit = scheduler::shared();
+    if only_for_reeve("corruption_after_a_kill") {
+        start_with_corruption(false);
+    }
+}

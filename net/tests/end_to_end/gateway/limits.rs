@@ -1,0 +1,103 @@
+//! Gateway limits: unfinished requests, unread responses and oversized bodies.
+
+use super::fresh;
+use reeve_testing::http1::Http;
+use reeve_testing::process::{allow_many_files, resident_bytes};
+use reeve_testing::scheduler;
+use std::time::{Duration, Instant};
+
+const CONNECTIONS: usize = 1_000;
+/// The allowed server memory per connection.
+const BYTES_EACH: u64 = 256 << 10;
+
+#[test]
+fn requests_that_never_end_cost_little() {
+    let _permit = scheduler::alone();
+    allow_many_files();
+    let (mut server, mut background) = fresh();
+    let before = resident_bytes(server.pid());
+    let beginnings = [
+        "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"key\":\"".to_owned(),
+        "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"key\":\"\r\n".to_owned(),
+        format!("GET /health HTTP/1.1\r\nA: {}", "a".repeat(10_000)),
+        "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{\"create_request\":".to_owned(),
+    ];
+    let mute: Vec<Http> = (0..CONNECTIONS)
+        .map(|number| {
+            let mut http = Http::connect(&server.endpoint());
+            assert!(http.send(beginnings[number % beginnings.len()].as_bytes()));
+            http
+        })
+        .collect();
+    let begun = Instant::now();
+    assert_eq!(background.request("GET", "/health", &[], "").status, 200);
+    assert!(
+        begun.elapsed() < Duration::from_secs(5),
+        "{:?}",
+        begun.elapsed()
+    );
+    let grown = resident_bytes(server.pid()).saturating_sub(before);
+    assert!(grown <= CONNECTIONS as u64 * BYTES_EACH, "{grown} bytes");
+    drop(mute);
+    assert!(server.is_running());
+    server.assert_log_is_clean();
+}
+
+#[test]
+fn unread_responses_are_not_buffered() {
+    let _permit = scheduler::shared();
+    let (server, mut http) = fresh();
+    let value = "A".repeat(1 << 16);
+    for number in 0..512 {
+        let put = format!(r#"{{"key":"A{number:03}","value":"{value}"}}"#);
+        assert_eq!(http.request("POST", "/v3/kv/put", &[], &put).status, 200);
+    }
+    let before = resident_bytes(server.pid());
+    let body = r#"{"key":"AA==","range_end":"AA=="}"#;
+    let request = format!(
+        "POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mute: Vec<Http> = (0..40)
+        .map(|_| {
+            let mut http = Http::connect(&server.endpoint());
+            assert!(http.send(request.as_bytes()));
+            assert_eq!(http.head().status, 200);
+            http
+        })
+        .collect();
+    // Each response is 32 MiB of JSON.
+    let grown = resident_bytes(server.pid()).saturating_sub(before);
+    assert!(grown < 400 << 20, "{grown} bytes");
+    drop(mute);
+}
+
+#[test]
+fn oversized_and_deeply_nested_bodies_are_rejected_early() {
+    let _permit = scheduler::shared();
+    let (mut server, _) = fresh();
+    let fetch = |body: &str| {
+        let mut http = Http::connect(&server.endpoint());
+        http.request("POST", "/v3/kv/txn", &[], body)
+    };
+    let large = fetch(&format!(
+        r#"{{"success":[{{"request_put":{{"value":"{}"}}}}]}}"#,
+        "A".repeat(3 << 20)
+    ));
+    assert_eq!(large.status, 429);
+    assert!(large.body.contains("larger than max"), "{}", large.body);
+    let deep = fetch(&format!("{{\"x\":{}", "[".repeat(1 << 20)));
+    assert_eq!(
+        (deep.status, &*deep.body),
+        (400, r#"{"code":3,"message":"exceeded max depth"}"#)
+    );
+    let begun = Instant::now();
+    let endless = fetch(&format!("{{\"x\":\"{}", "x".repeat(10 << 20)));
+    assert_eq!(endless.status, 429, "{}", endless.body);
+    assert!(
+        begun.elapsed() < Duration::from_secs(20),
+        "{:?}",
+        begun.elapsed()
+    );
+    assert!(server.is_running());
+}
