@@ -100,7 +100,7 @@ async fn who_was_not_reached_is_told() {
         "context deadline exceeded ({}: i/o timeout)",
         address(&silent)
     );
-    assert_eq!(described(&status), told);
+    assert_eq!(describe_status(&status), told);
 }
 
 #[tokio::test]
@@ -123,8 +123,8 @@ async fn whoever_wants_to_waits_for_a_server() {
         "context deadline exceeded ({}: connection refused)",
         nobody[0]
     );
-    assert_eq!(described(&status), told);
-    assert!(is_lost(&status));
+    assert_eq!(describe_status(&status), told);
+    assert!(is_unavailable(&status));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! How a cluster is reached.
 
-use crate::described;
+use crate::describe_status;
 use std::path::PathBuf;
 use std::time::Duration;
 use tonic::Status;
@@ -69,6 +69,6 @@ pub enum ConnectError {
     #[error("{0}")]
     Settings(String),
     /// The server does not let the user in.
-    #[error("{}", described(.0))]
+    #[error("{}", describe_status(.0))]
     Login(Status),
 }

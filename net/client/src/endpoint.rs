@@ -1,9 +1,9 @@
 //! One endpoint: where it is, how it is reached, and the connection to it.
 
 use crate::error_text::deepest;
-use crate::greeting::Dialled;
+use crate::preface::Dialled;
 use crate::tls::Tls;
-use crate::{Address, ConnectError, Connection, plain};
+use crate::{Address, ConnectError, Connection, describe_io_error};
 use hyper_util::rt::TokioIo;
 use std::cell::RefCell;
 use std::error::Error;
@@ -125,7 +125,7 @@ impl Endpoint {
             }
         }
         let why = match deepest.downcast_ref::<io::Error>() {
-            Some(error) => plain(error),
+            Some(error) => describe_io_error(error),
             None => deepest.to_string(),
         };
         Trouble {

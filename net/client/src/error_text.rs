@@ -14,14 +14,14 @@ pub(crate) struct Unreached(pub(crate) String);
 
 /// Text that somebody else has chosen, in which nothing steers a terminal. Lines stay lines.
 #[must_use]
-pub fn harmless(text: &str) -> String {
+pub fn escape_controls(text: &str) -> String {
     let steers = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
     text.replace(steers, "\u{fffd}")
 }
 
 /// An error of the system in the words that Go's programs have for it: without its number.
 #[must_use]
-pub fn plain(error: &io::Error) -> String {
+pub fn describe_io_error(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::TimedOut && error.raw_os_error().is_none() {
         return "i/o timeout".to_owned();
     }
@@ -34,18 +34,19 @@ pub fn plain(error: &io::Error) -> String {
 
 /// Whether a failure means that the server could not be asked.
 #[must_use]
-pub fn is_lost(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Cancelled) || comes_from::<Unreached>(status)
+pub fn is_unavailable(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Cancelled)
+        || is_caused_by::<Unreached>(status)
 }
 
 /// A server's answer as etcd's client shows it: its own words, or else with the code.
 #[must_use]
-pub fn described(status: &Status) -> String {
-    let text = harmless(status.message());
+pub fn describe_status(status: &Status) -> String {
+    let text = escape_controls(status.message());
     let is_known = text.starts_with("etcdserver: ") && text != "etcdserver: unknown method";
     match status.code() {
         _ if is_known => text,
-        Code::DeadlineExceeded if comes_from::<Unreached>(status) => text,
+        Code::DeadlineExceeded if is_caused_by::<Unreached>(status) => text,
         Code::DeadlineExceeded => TIME_IS_OVER.to_owned(),
         Code::OutOfRange => match too_long(&text) {
             Some((bytes, most)) => format!(
@@ -55,7 +56,7 @@ pub fn described(status: &Status) -> String {
         },
         // The transport's own words say nothing.
         code if text == "transport error" => {
-            let why = harmless(&deepest(status).to_string());
+            let why = escape_controls(&deepest(status).to_string());
             format!("rpc error: code = {code:?} desc = {text}: {why}")
         }
         code => format!("rpc error: code = {code:?} desc = {text}"),
@@ -71,7 +72,7 @@ fn too_long(text: &str) -> Option<(&str, &str)> {
 
 /// Whether an error of this kind is what a status comes from.
 #[must_use]
-pub fn comes_from<T: Error + 'static>(status: &Status) -> bool {
+pub fn is_caused_by<T: Error + 'static>(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {
         if error.is::<T>() {
@@ -98,7 +99,7 @@ mod tests {
     #[test]
     fn foreign_text_cannot_steer_a_terminal() {
         assert_eq!(
-            harmless("a\x1b[2J\u{9b}b\r\nc"),
+            escape_controls("a\x1b[2J\u{9b}b\r\nc"),
             "a\u{fffd}[2J\u{fffd}b\u{fffd}\nc"
         );
     }
@@ -106,9 +107,9 @@ mod tests {
     #[test]
     fn errors_of_the_system_have_no_numbers() {
         let missing = std::fs::read("/nowhere/file").unwrap_err();
-        assert_eq!(plain(&missing), "no such file or directory");
-        assert_eq!(plain(&io::Error::other("TLS")), "tLS");
+        assert_eq!(describe_io_error(&missing), "no such file or directory");
+        assert_eq!(describe_io_error(&io::Error::other("TLS")), "tLS");
         let late = io::Error::new(io::ErrorKind::TimedOut, "deadline has elapsed");
-        assert_eq!(plain(&late), "i/o timeout");
+        assert_eq!(describe_io_error(&late), "i/o timeout");
     }
 }

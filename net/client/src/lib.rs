@@ -3,9 +3,11 @@
 
 mod address;
 mod connection;
+mod deprecated;
 mod endpoint;
 mod error_text;
-mod greeting;
+mod http;
+mod preface;
 mod race;
 mod raw;
 mod size;
@@ -13,11 +15,16 @@ mod tls;
 
 pub use address::{Address, with_default_host};
 pub use connection::{ConnectError, Connection};
-pub use error_text::{comes_from, described, harmless, is_lost, plain};
+#[allow(deprecated)]
+pub use deprecated::{anybody, comes_from, described, harmless, is_lost, plain};
+pub use error_text::{
+    describe_io_error, describe_status, escape_controls, is_caused_by, is_unavailable,
+};
+pub use http::http_get;
 pub use raw::Raw;
 pub use reeve_tls::AnyCertificate;
 pub use size::human_bytes;
-pub use tls::anybody;
+pub use tls::insecure_tls_config;
 
 use bytes::Bytes;
 use endpoint::Endpoint;
@@ -36,7 +43,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// For how long a cluster that has answered before is asked again, by [`Client::call_again`].
+/// For how long a cluster that has answered before is asked again, by [`Client::call_with_retry`].
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Between two attempts to connect.
@@ -138,21 +145,21 @@ impl Client {
 
     /// The same without a limit of time for each answer. Somebody has to be reached in time all the same.
     #[must_use]
-    pub fn patient(mut self) -> Self {
+    pub fn without_timeout(mut self) -> Self {
         self.limit = UNLIMITED;
         self
     }
 
     /// The same, but with less time to reach somebody: for looks at servers that may well be down.
     #[must_use]
-    pub fn reached_within(mut self, reach: Duration) -> Self {
+    pub fn with_connect_timeout(mut self, reach: Duration) -> Self {
         self.reach = self.reach.min(reach);
         self
     }
 
     /// The same user on connections of their own.
     #[must_use]
-    pub fn apart(&self) -> Self {
+    pub fn with_new_connections(&self) -> Self {
         let client = self.clone();
         client.endpoints.iter().for_each(Endpoint::forget);
         client
@@ -172,7 +179,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub async fn call_again(
+    pub async fn call_with_retry(
         &self,
         path: &'static str,
         request: &impl Message,
@@ -366,7 +373,7 @@ fn unreadable(error: prost::DecodeError) -> Status {
 
 /// Whether a request has never left, because there was no connection.
 fn is_unsent(status: &Status) -> bool {
-    comes_from::<tonic::ConnectError>(status)
+    is_caused_by::<tonic::ConnectError>(status)
 }
 
 /// Whether a server does not know the user, or not any more: tokens run out, and rights may have been switched on since.
@@ -389,7 +396,7 @@ fn is_of_endpoint(status: &Status) -> bool {
 
 /// Whether nobody was reached, or nobody answered in time.
 fn is_away(status: &Status) -> bool {
-    is_lost(status) || status.code() == Code::DeadlineExceeded
+    is_unavailable(status) || status.code() == Code::DeadlineExceeded
 }
 
 #[cfg(test)]

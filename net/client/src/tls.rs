@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 ///
 /// # Errors
 /// A file cannot be used.
-pub fn anybody(identity: Option<&(PathBuf, PathBuf)>) -> Result<ClientConfig, String> {
+pub fn insecure_tls_config(identity: Option<&(PathBuf, PathBuf)>) -> Result<ClientConfig, String> {
     let options = ClientOptions {
         ca_file: None,
         identity: identity.cloned(),
@@ -44,7 +44,11 @@ impl Tls {
             .flat_map(|(certificate, key)| [certificate, key]);
         for path in identity.chain(&connection.cacert) {
             std::fs::metadata(path).map_err(|error| {
-                ConnectError::Settings(format!("open {}: {}", path.display(), crate::plain(&error)))
+                ConnectError::Settings(format!(
+                    "open {}: {}",
+                    path.display(),
+                    crate::describe_io_error(&error)
+                ))
             })?;
         }
         if !address.is_secure {

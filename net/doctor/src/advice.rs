@@ -1,8 +1,8 @@
 //! The checks, and the advice that goes with each finding.
 
 use super::certificates::Certificate;
+use super::cluster::{ClusterState, Member};
 use super::metrics;
-use super::picture::{Member, Picture};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
 use reeve_client::human_bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Weight {
+pub enum Severity {
     /// Something fails already, or will with the next fault.
     Problem,
     /// Needs attention soon.
@@ -23,7 +23,7 @@ pub enum Weight {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Its severity.
-    pub weight: Weight,
+    pub severity: Severity,
     /// What was observed.
     pub text: String,
     /// What to do about it.
@@ -45,39 +45,39 @@ const DAY: i64 = 86_400;
 
 /// All findings, the most severe first.
 #[must_use]
-pub fn findings(picture: &Picture) -> Vec<Finding> {
+pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(i64::MAX));
     let mut found = Findings(Vec::new());
-    found.of_quorum(picture);
-    found.of_leader(picture);
-    picture.alarms.iter().for_each(|it| found.of_alarm(it));
-    for member in &picture.members {
-        found.of_member(picture, member);
-        let whose = member.shown_name();
+    found.of_quorum(cluster);
+    found.of_leader(cluster);
+    cluster.alarms.iter().for_each(|it| found.of_alarm(it));
+    for member in &cluster.members {
+        found.of_member(cluster, member);
+        let whose = member.display_name();
         found.of_certificates(&whose, &member.certificates, now);
     }
-    found.of_certificates("--cert or --cacert", &picture.own_certificates, now);
-    found.of_versions(picture);
-    found.of_clocks(picture);
-    found.0.sort_by_key(|finding| finding.weight);
+    found.of_certificates("--cert or --cacert", &cluster.own_certificates, now);
+    found.of_versions(cluster);
+    found.of_clocks(cluster);
+    found.0.sort_by_key(|finding| finding.severity);
     found.0
 }
 
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(&mut self, weight: Weight, text: String, advice: &str) {
+    fn add(&mut self, severity: Severity, text: String, advice: &str) {
         let advice = advice.to_owned();
         self.0.push(Finding {
-            weight,
+            severity,
             text,
             advice,
         });
     }
 
-    fn of_quorum(&mut self, picture: &Picture) {
-        let voters = || picture.members.iter().filter(|it| !it.is_learner);
+    fn of_quorum(&mut self, cluster: &ClusterState) {
+        let voters = || cluster.members.iter().filter(|it| !it.is_learner);
         let all = voters().count();
         let well = voters()
             .filter(|voter| voter.status.is_ok() || voter.lacks_report)
@@ -87,12 +87,12 @@ impl Findings {
             let text =
                 format!("{well} of {all} voters are reachable: writes need a quorum of {needed}");
             let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster.";
-            self.add(Weight::Problem, text, advice);
+            self.add(Severity::Problem, text, advice);
         } else if well < all && well == needed {
             let text =
                 format!("{well} of {all} voters are reachable: one more failure loses the quorum");
             self.add(
-                Weight::Problem,
+                Severity::Problem,
                 text,
                 "Bring the missing member back or replace it.",
             );
@@ -100,18 +100,18 @@ impl Findings {
             let text =
                 "there is one voter: the cluster is unavailable whenever it is down".to_owned();
             self.add(
-                Weight::Note,
+                Severity::Note,
                 text,
                 "A cluster of three members tolerates one failure.",
             );
         } else if all.is_multiple_of(2) {
             let text = format!("{all} voters tolerate no more failures than {}", all - 1);
-            self.add(Weight::Note, text, "Use an odd number of voters.");
+            self.add(Severity::Note, text, "Use an odd number of voters.");
         }
     }
 
-    fn of_leader(&mut self, picture: &Picture) {
-        let answers = picture
+    fn of_leader(&mut self, cluster: &ClusterState) {
+        let answers = cluster
             .members
             .iter()
             .filter_map(|it| it.status.as_ref().ok());
@@ -119,12 +119,12 @@ impl Findings {
         if leaders.contains(&0) {
             let text = "a member has no leader".to_owned();
             let advice = "Check that the peer ports are reachable in both directions. An election takes about a second.";
-            self.add(Weight::Problem, text, advice);
+            self.add(Severity::Problem, text, advice);
         } else if leaders.len() > 1 {
             let text = "members report different leaders".to_owned();
             let advice =
                 "Check again in a few seconds. If this persists, the network is partitioned.";
-            self.add(Weight::Warning, text, advice);
+            self.add(Severity::Warning, text, advice);
         }
     }
 
@@ -145,35 +145,39 @@ impl Findings {
             ),
             _ => (format!("{member} has raised an alarm"), "See its log."),
         };
-        self.add(Weight::Problem, text, advice);
+        self.add(Severity::Problem, text, advice);
     }
 
-    fn of_member(&mut self, picture: &Picture, member: &Member) {
-        let name = member.shown_name();
+    fn of_member(&mut self, cluster: &ClusterState, member: &Member) {
+        let name = member.display_name();
         let status = match &member.status {
             Ok(status) => status,
             Err(_) if member.lacks_report => {
                 let text = format!(
                     "{name} runs an older release that does not report its status to peers"
                 );
-                return self.add(Weight::Note, text, "Upgrade it, or use `reevectl console`.");
+                return self.add(
+                    Severity::Note,
+                    text,
+                    "Upgrade it, or use `reevectl console`.",
+                );
             }
             Err(error) => {
                 let text = format!("member {:x} {name} is unreachable: {error}", member.id);
                 let advice = "Restart it, or replace it with `reevectl member replace`.";
-                return self.add(Weight::Problem, text, advice);
+                return self.add(Severity::Problem, text, advice);
             }
         };
-        if let Some(behind @ USUAL_DISTANCE..) = picture.behind(status) {
+        if let Some(behind @ USUAL_DISTANCE..) = cluster.behind(status) {
             let text = format!("{name} is {behind} entries behind");
             let advice =
                 "It may have started just now. If the lag grows, its disk or network is too slow.";
-            self.add(Weight::Warning, text, advice);
+            self.add(Severity::Warning, text, advice);
         }
         if member.is_learner {
             let text = format!("{name} is a learner: it has no vote");
             self.add(
-                Weight::Note,
+                Severity::Note,
                 text,
                 "Promote it with `reevectl member promote`.",
             );
@@ -184,7 +188,7 @@ impl Findings {
         if let Some((_, Err(error))) = member.pages.iter().find(|it| it.0 == "metrics") {
             let text = format!("cannot read the metrics of {name}: {error}");
             self.add(
-                Weight::Note,
+                Severity::Note,
                 text,
                 "Its disk latency and clock were not checked.",
             );
@@ -192,7 +196,7 @@ impl Findings {
     }
 
     fn of_space(&mut self, member: &Member, status: &pb::StatusResponse) {
-        let (name, is_reeve) = (member.shown_name(), member.is_reeve());
+        let (name, is_reeve) = (member.display_name(), member.is_reeve());
         // etcd counts the file, whose free pages come back by a defragmentation alone.
         let counted = if is_reeve {
             status.db_size_in_use
@@ -204,24 +208,24 @@ impl Findings {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
             let text = format!("{name} uses {percent} % of its quota of {quota}");
             let advice = "`reevectl du` shows usage by prefix. Delete keys, compact, or raise --quota-backend-bytes.";
-            let weight = if percent >= 95 {
-                Weight::Problem
+            let severity = if percent >= 95 {
+                Severity::Problem
             } else {
-                Weight::Warning
+                Severity::Warning
             };
-            self.add(weight, text, advice);
+            self.add(severity, text, advice);
         }
         let free = status.db_size - status.db_size_in_use;
         if !is_reeve && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
             let text = format!("{free} of the file of {name} are free");
             let advice = "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time.";
-            self.add(Weight::Note, text, advice);
+            self.add(Severity::Note, text, advice);
         }
     }
 
     fn of_disk(&mut self, member: &Member) {
-        let Some(times) = member.log_flush() else {
+        let Some(times) = member.wal_fsync_latency() else {
             return;
         };
         if times.count < ENOUGH_FLUSHES || times.slow <= USUAL_FLUSH {
@@ -233,15 +237,15 @@ impl Findings {
         };
         let text = format!(
             "the p99 WAL fsync latency of {} is {text}",
-            member.shown_name()
+            member.display_name()
         );
-        let weight = if times.slow > SLOW_FLUSH {
-            Weight::Warning
+        let severity = if times.slow > SLOW_FLUSH {
+            Severity::Warning
         } else {
-            Weight::Note
+            Severity::Note
         };
         let advice = "Every write waits for an fsync. Move the WAL to a dedicated or faster disk.";
-        self.add(weight, text, advice);
+        self.add(severity, text, advice);
     }
 
     fn of_elections(&mut self, member: &Member) {
@@ -255,10 +259,10 @@ impl Findings {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let hours = (now.map_or(0.0, |it| it.as_secs_f64()) - started).max(0.0) / 3600.0;
         if changes >= 5.0 && changes > hours {
-            let name = member.shown_name();
+            let name = member.display_name();
             let text = format!("{name} has seen {changes:.0} leader changes in {hours:.1} hours");
             let advice = "Slow disks, a slow network or CPU starvation cause election timeouts.";
-            self.add(Weight::Warning, text, advice);
+            self.add(Severity::Warning, text, advice);
         }
     }
 
@@ -276,25 +280,25 @@ impl Findings {
                 0..30 => format!("a certificate of {whose} expires in {days} days: {subject}"),
                 _ => continue,
             };
-            let weight = if days < 7 {
-                Weight::Problem
+            let severity = if days < 7 {
+                Severity::Problem
             } else {
-                Weight::Warning
+                Severity::Warning
             };
             self.add(
-                weight,
+                severity,
                 text,
                 "Renew the certificate; the files are reloaded without a restart.",
             );
         }
     }
 
-    fn of_versions(&mut self, picture: &Picture) {
+    fn of_versions(&mut self, cluster: &ClusterState) {
         let mut versions = BTreeMap::new();
-        for member in &picture.members {
+        for member in &cluster.members {
             if let Ok(status) = &member.status {
                 let known = versions.entry((&status.version, member.is_reeve()));
-                known.or_insert_with(Vec::new).push(member.shown_name());
+                known.or_insert_with(Vec::new).push(member.display_name());
             }
         }
         if versions.len() > 1 {
@@ -303,12 +307,12 @@ impl Findings {
             };
             let versions: Vec<String> = versions.iter().map(of).collect();
             let text = format!("members run different versions: {}", versions.join("; "));
-            self.add(Weight::Warning, text, "Finish the upgrade.");
+            self.add(Severity::Warning, text, "Finish the upgrade.");
         }
     }
 
-    fn of_clocks(&mut self, picture: &Picture) {
-        let clocks = picture.members.iter().filter_map(|it| it.clock);
+    fn of_clocks(&mut self, cluster: &ClusterState) {
+        let clocks = cluster.members.iter().filter_map(|it| it.clock);
         let (first, last) = clocks.fold((f64::MAX, f64::MIN), |(first, last), clock| {
             (first.min(clock), last.max(clock))
         });
@@ -317,7 +321,7 @@ impl Findings {
         if first <= last && apart >= CLOCKS_APART {
             let text = format!("clocks are {apart:.0} s apart, including this machine's");
             let advice = "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine.";
-            self.add(Weight::Warning, text, advice);
+            self.add(Severity::Warning, text, advice);
         }
     }
 }
@@ -349,24 +353,24 @@ mod tests {
         }
     }
 
-    fn texts(change: impl FnOnce(&mut Picture)) -> Vec<(Weight, String)> {
-        let mut picture = Picture {
+    fn texts(change: impl FnOnce(&mut ClusterState)) -> Vec<(Severity, String)> {
+        let mut cluster = ClusterState {
             members: (1..=3).map(member).collect(),
-            ..Picture::default()
+            ..ClusterState::default()
         };
-        change(&mut picture);
-        let found = findings(&picture).into_iter();
-        found.map(|it| (it.weight, it.text)).collect()
+        change(&mut cluster);
+        let found = findings(&cluster).into_iter();
+        found.map(|it| (it.severity, it.text)).collect()
     }
 
     /// The only finding after a change to the second member.
-    fn one(change: impl FnOnce(&mut Member)) -> (Weight, String) {
-        let mut found = texts(|picture| change(&mut picture.members[1]));
+    fn one(change: impl FnOnce(&mut Member)) -> (Severity, String) {
+        let mut found = texts(|cluster| change(&mut cluster.members[1]));
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
     }
 
-    fn with_status(change: impl FnOnce(&mut pb::StatusResponse)) -> (Weight, String) {
+    fn with_status(change: impl FnOnce(&mut pb::StatusResponse)) -> (Severity, String) {
         one(|member| change(member.status.as_mut().unwrap()))
     }
 
@@ -380,15 +384,21 @@ mod tests {
         let behind = with_status(|it| it.raft_applied_index = 1000);
         assert_eq!(
             behind,
-            (Weight::Warning, "m2 is 9000 entries behind".to_owned())
+            (Severity::Warning, "m2 is 9000 entries behind".to_owned())
         );
         assert!(
             with_status(|it| it.version = "3.6.0".to_owned())
                 .1
                 .contains("3.6.0 (m2)")
         );
-        assert_eq!(with_status(|it| it.db_size_in_use = 850).0, Weight::Warning);
-        assert_eq!(with_status(|it| it.db_size_in_use = 960).0, Weight::Problem);
+        assert_eq!(
+            with_status(|it| it.db_size_in_use = 850).0,
+            Severity::Warning
+        );
+        assert_eq!(
+            with_status(|it| it.db_size_in_use = 960).0,
+            Severity::Problem
+        );
         assert!(with_status(|it| it.leader = 0).1.contains("no leader"));
         assert!(one(|it| it.clock = Some(-3.0)).1.contains("3 s apart"));
         let ends = |ends| {
@@ -411,24 +421,24 @@ mod tests {
 
     #[test]
     fn a_member_without_a_report_still_counts_for_the_quorum() {
-        let (weight, text) = one(|member| {
+        let (severity, text) = one(|member| {
             member.status = Err("404".to_owned());
             member.lacks_report = true;
         });
-        assert_eq!(weight, Weight::Note);
+        assert_eq!(severity, Severity::Note);
         assert!(text.contains("m2 runs an older release"), "{text}");
     }
 
     #[test]
     fn members_that_are_away_count_by_the_majority() {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
-        let found = texts(|picture| lost(&mut picture.members[2]));
+        let found = texts(|cluster| lost(&mut cluster.members[2]));
         assert!(
             found[0].1.contains("2 of 3 voters are reachable: one more"),
             "{found:?}"
         );
         assert_eq!(found.len(), 2);
-        let found = texts(|picture| picture.members[1..].iter_mut().for_each(lost));
+        let found = texts(|cluster| cluster.members[1..].iter_mut().for_each(lost));
         assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
     }
 }

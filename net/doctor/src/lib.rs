@@ -1,9 +1,9 @@
-//! Cluster diagnostics. The caller collects a [`Picture`] of the cluster; [`findings`] says what is wrong with it.
+//! Cluster diagnostics. The caller collects a [`ClusterState`] of the cluster; [`findings`] says what is wrong with it.
 
 mod advice;
 pub mod certificates;
 pub mod metrics;
-mod picture;
+mod state;
 
-pub use advice::{Finding, Weight, findings};
-pub use picture::{Member, Picture};
+pub use advice::{Finding, Severity, findings};
+pub use state::{ClusterState, Member};

@@ -2,7 +2,7 @@
 
 /// A summary of a latency histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Times {
+pub struct Latency {
     /// The number of observations.
     pub count: f64,
     /// The upper bound of the bucket with the 99th percentile, in seconds.
@@ -41,13 +41,13 @@ pub fn value(text: &str, name: &str) -> Option<f64> {
     lines(text, name).next().map(|(_, value)| value)
 }
 
-pub(crate) fn times(text: &str, name: &str) -> Option<Times> {
+pub(crate) fn times(text: &str, name: &str) -> Option<Latency> {
     let count = value(text, &format!("{name}_count"))?;
     let buckets = format!("{name}_bucket");
     let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
     let bound = label(found.0, "le")?;
     let slow = bound.parse().ok()?;
-    (count > 0.0).then_some(Times { count, slow })
+    (count > 0.0).then_some(Latency { count, slow })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Finding the members of a cluster by the SRV records of its domain.
 
-use crate::log;
+use reeve_log as log;
 use reeve_names::{ClientEndpoint, Lookup, client_endpoints};
 use std::time::Duration;
 use tokio::net::TcpStream;

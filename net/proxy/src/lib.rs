@@ -5,10 +5,8 @@
 //! HTTP/2 and gRPC to hyper and tonic.
 
 mod discovery;
-mod duration;
 mod gateway;
 mod grpc;
-mod log;
 mod namespace;
 mod options;
 mod process;
@@ -17,6 +15,7 @@ mod upstream;
 mod watch;
 
 use options::{Command, GatewayCommand, GrpcProxyCommand};
+use reeve_log as log;
 use reeve_names::Lookup;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -54,7 +53,7 @@ pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
                         gateway::run(options, lookup).await
                     }
                     Command::GrpcProxy(GrpcProxyCommand::Start(options)) => {
-                        log::show_debug(options.debug);
+                        log::set_synchronous_debug(options.debug);
                         pass_over(&options.words);
                         grpc::run(*options, lookup).await
                     }
@@ -78,7 +77,7 @@ pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
 /// Shows the help that was asked for, or says what is wrong with a command line.
 fn refuse(error: &clap::Error) -> ExitCode {
     // A closed pipe is the reader's choice.
-    match options::described(error) {
+    match options::usage_error(error) {
         Some(reason) => {
             let _ = writeln!(
                 std::io::stderr(),

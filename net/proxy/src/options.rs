@@ -1,8 +1,8 @@
 //! The command lines: etcd's.
 
-use crate::duration::GoDuration;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use reeve_duration::GoDuration;
 
 /// Proxies for Reeve and etcd clusters
 #[derive(Debug, Parser)]
@@ -266,7 +266,7 @@ fn find_start(program: &clap::Command, words: &[String]) -> Option<usize> {
 }
 
 /// What is wrong with a command line, in a line of etcd's words; `None` if the answer is a text for help.
-pub(crate) fn described(error: &clap::Error) -> Option<String> {
+pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
     let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let argument = part(ContextKind::InvalidArg);
     let flag = argument.split([' ', '=', '[']).next().unwrap_or_default();
@@ -373,15 +373,15 @@ mod tests {
             ),
             (
                 "gateway start --retry-delay=5",
-                "invalid argument \"5\" for \"--retry-delay\" flag: a number needs a unit, as in 1m30s",
+                "invalid argument \"5\" for \"--retry-delay\" flag: time: missing unit in duration \"5\"",
             ),
         ] {
             let error = read_words(&format!("reeve {words}")).unwrap_err();
-            assert_eq!(described(&error).as_deref(), Some(reason));
+            assert_eq!(usage_error(&error).as_deref(), Some(reason));
         }
         for words in ["gateway", "grpc-proxy start --help"] {
             let error = read_words(&format!("reeve {words}")).unwrap_err();
-            assert_eq!(described(&error), None);
+            assert_eq!(usage_error(&error), None);
         }
     }
 

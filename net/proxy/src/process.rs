@@ -1,6 +1,6 @@
 //! What surrounds the proxies: open files, signals, the service manager.
 
-use crate::log;
+use reeve_log as log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;

@@ -37,12 +37,12 @@ impl<What: Ord> RepeatedLines<What> {
     }
 
     /// Whether this is worth a line now; and then, how often the same was left out since the last one.
-    pub(crate) fn tell(&self, what: What) -> Option<u64> {
-        self.tell_at(what, Instant::now())
+    pub(crate) fn should_log(&self, what: What) -> Option<u64> {
+        self.should_log_at(what, Instant::now())
     }
 
     /// The same as of a given time.
-    pub(crate) fn tell_at(&self, what: What, now: Instant) -> Option<u64> {
+    pub(crate) fn should_log_at(&self, what: What, now: Instant) -> Option<u64> {
         let mut told = self.told.borrow_mut();
         let is_recent = |last: &Told| now.saturating_duration_since(last.since) < self.pause;
         if let Some(last) = told.get_mut(&what) {
@@ -82,7 +82,7 @@ mod tests {
         let lines = RepeatedLines::default();
         let begin = Instant::now();
         let at = |seconds, text: &str| {
-            lines.tell_at(text.to_owned(), begin + Duration::from_secs(seconds))
+            lines.should_log_at(text.to_owned(), begin + Duration::from_secs(seconds))
         };
         assert_eq!(at(0, "a"), Some(0));
         assert_eq!(at(1, "a"), None);

@@ -4,13 +4,13 @@ use crate::failure::Failure;
 use crate::options::Globals;
 use bytes::Bytes;
 use prost::Message;
-use reeve_utl::client::{self, ConnectError, Connection};
+use reeve_cli::client::{self, ConnectError, Connection};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-pub(crate) use reeve_utl::client::{UNLIMITED, is_lost};
+pub(crate) use reeve_cli::client::{UNLIMITED, is_unavailable};
 
 /// A method's answer.
 #[derive(Clone, Debug)]
@@ -58,18 +58,18 @@ impl Client {
     }
 
     /// The same without a limit of time for each request.
-    pub(crate) fn patient(self) -> Self {
-        Client(self.0.patient())
+    pub(crate) fn without_timeout(self) -> Self {
+        Client(self.0.without_timeout())
     }
 
     /// The same, for a look at a server that may well be down.
-    pub(crate) fn reached_within(self, reach: Duration) -> Self {
-        Client(self.0.reached_within(reach))
+    pub(crate) fn with_connect_timeout(self, reach: Duration) -> Self {
+        Client(self.0.with_connect_timeout(reach))
     }
 
     /// The same user on connections of their own.
-    pub(crate) fn apart(&self) -> Self {
-        Client(self.0.apart())
+    pub(crate) fn with_new_connections(&self) -> Self {
+        Client(self.0.with_new_connections())
     }
 
     /// The client below, for what the tools have in common.
@@ -96,14 +96,17 @@ impl Client {
         Ok(Answer { path, bytes })
     }
 
-    /// Asks again while a cluster that has answered before is away: see [`client::Client::call_again`].
-    pub(crate) async fn call_again(
+    /// Asks again while a cluster that has answered before is away: see [`client::Client::call_with_retry`].
+    pub(crate) async fn call_with_retry(
         &self,
         path: &'static str,
         request: &impl Message,
         largest_answer: usize,
     ) -> Result<Answer, Status> {
-        let bytes = self.0.call_again(path, request, largest_answer).await?;
+        let bytes = self
+            .0
+            .call_with_retry(path, request, largest_answer)
+            .await?;
         Ok(Answer { path, bytes })
     }
 

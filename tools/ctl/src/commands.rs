@@ -85,7 +85,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Cp(it) => copy::copy(context, it).await,
         Command::Mv(it) => copy::rename(context, it).await,
         Command::Completion { shell } => {
-            let script = reeve_utl::completion(&program(), shell);
+            let script = reeve_cli::completion(&program(), shell);
             print(script.trim_end());
             Ok(())
         }

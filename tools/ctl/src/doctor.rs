@@ -16,8 +16,8 @@ use crate::failure::Failure;
 use crate::go_json::{Ordered, escaped};
 use crate::options::{Doctor, Format};
 use crate::output::{Text, columns, print};
-use reeve_doctor::{Finding, Member, Picture, Weight};
-use reeve_utl::human_bytes;
+use reeve_cli::human_bytes;
+use reeve_doctor::{ClusterState, Finding, Member, Severity};
 
 pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Failure> {
     let display = context.display()?;
@@ -40,14 +40,14 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
             path.display()
         ));
     }
-    match findings.iter().any(|it| it.weight == Weight::Problem) {
+    match findings.iter().any(|it| it.severity == Severity::Problem) {
         true => Err(Failure::said(1)),
         false => Ok(()),
     }
 }
 
 /// What there is to know of a member, as a row.
-fn row(picture: &Picture, member: &Member) -> [String; 9] {
+fn row(picture: &ClusterState, member: &Member) -> [String; 9] {
     let unknown = || "-".to_owned();
     let status = member.status.as_ref().ok();
     let bytes = |bytes: i64| human_bytes(bytes.unsigned_abs());
@@ -59,7 +59,7 @@ fn row(picture: &Picture, member: &Member) -> [String; 9] {
     };
     let behind = status.and_then(|status| picture.behind(status));
     let flush = member
-        .log_flush()
+        .wal_fsync_latency()
         .map(|it| format!("{:.0} ms", it.slow * 1000.0));
     [
         format!("{:x}", member.id),
@@ -73,7 +73,7 @@ fn row(picture: &Picture, member: &Member) -> [String; 9] {
         behind.map_or_else(unknown, |it| it.to_string()),
         member.clock.map_or_else(unknown, clock),
         flush.unwrap_or_else(unknown),
-        member.shown_name(),
+        member.display_name(),
     ]
 }
 
@@ -89,24 +89,24 @@ const NAMES: [&str; 9] = [
     "ID", "ROLE", "VERSION", "IN USE", "QUOTA", "BEHIND", "CLOCK", "FLUSH", "NAME",
 ];
 
-fn report(picture: &Picture, findings: &[Finding], paint: Paint) -> Text {
+fn report(picture: &ClusterState, findings: &[Finding], paint: Paint) -> Text {
     let members = picture.members.iter();
     let rows: Vec<_> = members.map(|member| row(picture, member)).collect();
     let mut text = columns(NAMES, &rows);
     text.line("");
     for finding in findings {
-        let (colour, weight) = match finding.weight {
-            Weight::Problem => (Colour::Red, "problem"),
-            Weight::Warning => (Colour::Yellow, "warning"),
-            Weight::Note => (Colour::Green, "note"),
+        let (colour, severity) = match finding.severity {
+            Severity::Problem => (Colour::Red, "problem"),
+            Severity::Warning => (Colour::Yellow, "warning"),
+            Severity::Note => (Colour::Green, "note"),
         };
-        let weight = paint.paint(colour, &format!("{weight:<8}"));
-        text.line(format!("{weight}{}", finding.text));
+        let severity = paint.paint(colour, &format!("{severity:<8}"));
+        text.line(format!("{severity}{}", finding.text));
         if !finding.advice.is_empty() {
             text.line(format!("        {}", finding.advice));
         }
     }
-    let is_well = findings.iter().all(|it| it.weight == Weight::Note);
+    let is_well = findings.iter().all(|it| it.severity == Severity::Note);
     if is_well {
         let well = paint.paint(Colour::Green, "No problems found.");
         text.line(well);
@@ -114,7 +114,7 @@ fn report(picture: &Picture, findings: &[Finding], paint: Paint) -> Text {
     text
 }
 
-fn json(picture: &Picture, findings: &[Finding]) -> String {
+fn json(picture: &ClusterState, findings: &[Finding]) -> String {
     let text = |text: &str| escaped(&text.into());
     let number = |number: Option<f64>| number.map_or("null".to_owned(), |it| format!("{it:.3}"));
     let list = |parts: Vec<String>| format!("[{}]", parts.join(","));
@@ -127,7 +127,7 @@ fn json(picture: &Picture, findings: &[Finding]) -> String {
             .with("clock_difference_s", number(member.clock))
             .with(
                 "log_flush_p99_s",
-                number(member.log_flush().map(|it| it.slow)),
+                number(member.wal_fsync_latency().map(|it| it.slow)),
             );
         match &member.status {
             Err(error) => object.with("error", text(error)),
@@ -148,13 +148,13 @@ fn json(picture: &Picture, findings: &[Finding]) -> String {
         .to_string()
     };
     let finding = |finding: &Finding| {
-        let weight = match finding.weight {
-            Weight::Problem => "\"problem\"",
-            Weight::Warning => "\"warning\"",
-            Weight::Note => "\"note\"",
+        let severity = match finding.severity {
+            Severity::Problem => "\"problem\"",
+            Severity::Warning => "\"warning\"",
+            Severity::Note => "\"note\"",
         };
         Ordered::default()
-            .with("weight", weight)
+            .with("weight", severity)
             .with("text", text(&finding.text))
             .with("advice", text(&finding.advice))
             .to_string()

@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-pub(crate) use reeve_utl::client::described;
+pub(crate) use reeve_cli::client::describe_status;
 
 /// Ends the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,6 @@ impl Failure {
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        Failure::error(described(&status))
+        Failure::error(describe_status(&status))
     }
 }

@@ -7,7 +7,6 @@ mod console;
 mod context;
 mod discovery;
 mod doctor;
-mod duration;
 mod failure;
 mod go_json;
 mod go_text;
@@ -15,6 +14,7 @@ mod key_range;
 mod options;
 mod output;
 mod progress;
+mod ttl;
 mod v2;
 
 use clap::error::ErrorKind;
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     let outcome = words.and_then(|words| match read(words) {
         Ok(options) => run(options),
         Err(error) => {
-            if let Some(text) = options::described(&error) {
+            if let Some(text) = options::usage_error(&error) {
                 output::say(&format!("Error: {text}"));
             }
             let _ = error.print();

@@ -7,7 +7,7 @@ mod examples;
 mod integer;
 mod wrong;
 
-pub(crate) use wrong::described;
+pub(crate) use wrong::usage_error;
 
 pub(crate) use added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
 pub(crate) use arguments::{
@@ -16,10 +16,10 @@ pub(crate) use arguments::{
     UserCommand, Watch,
 };
 
-use crate::duration::GoDuration;
 use crate::failure::Failure;
 use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
-use reeve_utl::client;
+use reeve_cli::client;
+use reeve_duration::GoDuration;
 use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -140,7 +140,7 @@ impl Globals {
     /// What counts for each option, under the names of the variables that say the same. Secrets stay out.
     pub(crate) fn settings(&self) -> Vec<String> {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let time = |time: GoDuration| crate::duration::format(time.0);
+        let time = |time: GoDuration| reeve_duration::format_duration(time.0);
         let secret = |text: &Option<String>| text.as_ref().map_or("", |_| "***").to_owned();
         let user = self.user.as_deref().and_then(|it| it.split(':').next());
         let limit = self.command_timeout.unwrap_or(COMMAND_TIMEOUT);

@@ -56,7 +56,7 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 fn fitting(header: &[&str], rows: &[Vec<String>], columns: usize) -> String {
-    let drawn = reeve_utl::table(header, rows);
+    let drawn = reeve_cli::table(header, rows);
     let width = drawn.lines().next().map_or(0, |line| line.chars().count());
     if width <= columns || rows.is_empty() {
         return drawn;

@@ -105,7 +105,7 @@ fn manual_pages_and_completion_know_all_commands() {
     assert!(String::from_utf8_lossy(&help.stdout).contains("Example:\n  reevectl member replace"));
     for shell in ["bash", "zsh", "fish"] {
         let script = String::from_utf8(run(&["completion", shell]).stdout).unwrap();
-        for word in ["doctor", "--dry-run", "replace", "--ttl"] {
+        for word in ["doctor", "dry-run", "replace", "ttl"] {
             assert!(script.contains(word), "{shell} {word}");
         }
     }

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     let (text, code) = match run(&options) {
         Ok(text) => (text, ExitCode::SUCCESS),
         Err(failure) => {
-            let text = reeve_utl::harmless(&failure.to_string());
+            let text = reeve_cli::escape_controls(&failure.to_string());
             let _ = writeln!(std::io::stderr(), "Error: {text}");
             return ExitCode::from(failure.code());
         }
@@ -67,7 +67,7 @@ fn run(options: &Options) -> Result<String, Failure> {
         Command::Rollback(rollback) => migrate::roll_back(rollback),
         Command::Verify { data_dir, wal_dir } => verify::verify(data_dir, wal_dir.as_deref()),
         Command::Dump { command } => dump::dump(command, format == Format::Json),
-        Command::Completion { shell } => Ok(reeve_utl::completion(&Options::command(), *shell)),
+        Command::Completion { shell } => Ok(reeve_cli::completion(&Options::command(), *shell)),
         Command::Version => Ok(output::version()),
     }
 }

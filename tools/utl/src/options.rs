@@ -2,9 +2,9 @@
 
 use crate::failure::Failure;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use reeve_cli::Shell;
+use reeve_cli::client::{Connection, ask_password, login};
 use reeve_engine::btree::TreeId;
-use reeve_utl::Shell;
-use reeve_utl::client::{Connection, ask_password, login};
 use std::path::{Path, PathBuf};
 
 /// Offline administration tool for Reeve and etcd data directories and snapshots.

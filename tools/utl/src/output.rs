@@ -4,8 +4,8 @@ use crate::failure::Failure;
 use crate::hash::HistoryHash;
 use crate::options::Format;
 use crate::status::Status;
+use reeve_cli::{human_bytes, table};
 use reeve_node::CLUSTER_VERSION;
-use reeve_utl::{human_bytes, table};
 
 /// The version of etcd whose etcdutl this one is like.
 const ETCDUTL_VERSION: &str = "3.7.3";

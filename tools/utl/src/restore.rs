@@ -67,7 +67,11 @@ fn convert(pages: &Path, places: &NewDirectory) -> Result<SnapshotFile, Failure>
 }
 
 fn warn(text: &str) {
-    let _ = writeln!(std::io::stderr(), "Warning: {}", reeve_utl::harmless(text));
+    let _ = writeln!(
+        std::io::stderr(),
+        "Warning: {}",
+        reeve_cli::escape_controls(text)
+    );
 }
 
 /// Makes a data directory. Nothing of it is left if that fails.

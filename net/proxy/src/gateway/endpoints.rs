@@ -1,6 +1,6 @@
 //! Which member a connection goes to. One that fails is left alone for a while.
 
-use crate::log;
+use reeve_log as log;
 use reeve_names::{Service, authority};
 use std::io;
 use std::sync::Arc;

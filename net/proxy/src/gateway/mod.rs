@@ -7,11 +7,11 @@ mod connection;
 mod endpoints;
 
 use crate::discovery::discover;
-use crate::log;
 use crate::options::Gateway;
 use crate::process::{ACCEPT_PAUSE, asked_to_stop, listen, tell_ready, with_host};
 use connection::Connections;
 use endpoints::{Endpoint, Endpoints};
+use reeve_log as log;
 use reeve_names::{Lookup, authority};
 use std::net::IpAddr;
 use std::sync::Arc;

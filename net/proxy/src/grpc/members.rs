@@ -3,7 +3,6 @@
 
 use super::Proxy;
 use super::methods::Method;
-use crate::log;
 use crate::upstream::{Call, Cluster};
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,6 +10,7 @@ use reeve_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, Member, MemberListRequest, MemberListResponse,
     PutRequest, RangeRequest, RangeResponse, cluster_methods, kv_methods, lease_methods,
 };
+use reeve_log as log;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

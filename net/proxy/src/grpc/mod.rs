@@ -14,7 +14,6 @@ mod router;
 mod serve;
 
 use crate::discovery::discover;
-use crate::log;
 use crate::namespace::Namespace;
 use crate::options::GrpcProxy;
 use crate::process::{asked_to_stop, listen, tell_ready};
@@ -25,6 +24,7 @@ use cache::Cache;
 use leases::Renewals;
 use members::Own;
 use metrics::Metrics;
+use reeve_log as log;
 use reeve_names::{ClientEndpoint, Lookup};
 use serve::Server;
 use std::sync::atomic::AtomicI64;

@@ -36,7 +36,7 @@ pub(super) async fn answer(proxy: &Proxy, request: &Parts) -> Response<Body> {
         "/metrics" => match proxy.cluster.get("/metrics").await {
             Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4", text),
             Err(error) => {
-                crate::log::warn!("the cluster's metrics cannot be read", "error" => error);
+                reeve_log::warn!("the cluster's metrics cannot be read", "error" => error);
                 page(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     TEXT,

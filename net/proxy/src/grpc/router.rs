@@ -3,11 +3,11 @@
 use super::methods::{Kind, Method};
 use super::metrics::OfMethod;
 use super::{Proxy, pages};
-use crate::log;
 use crate::upstream::{Call, Message, Raw, plain};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods};
+use reeve_log as log;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

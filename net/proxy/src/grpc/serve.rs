@@ -1,13 +1,13 @@
 //! Connections of clients: gRPC by HTTP/2, pages by HTTP/1.1 and HTTP/2, on the same port.
 
 use super::{Proxy, router};
-use crate::log;
 use crate::options::GrpcProxy;
 use crate::process::ACCEPT_PAUSE;
 use crate::tls::Accepting;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use reeve_log as log;
 use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! TLS towards clients. Changed files are reloaded, so certificates can be renewed without a restart.
 
 use super::if_set;
-use crate::log;
 use crate::options::GrpcProxy;
+use reeve_log as log;
 use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! TLS towards the members of the cluster.
 
-use crate::log;
 use crate::options::GrpcProxy;
+use reeve_log as log;
 use reeve_tls::{ClientOptions, read_certificates};
 use rustls::ClientConfig;
 use std::path::Path;

@@ -7,11 +7,11 @@ mod node;
 pub(crate) use message::{Message, Raw};
 pub(crate) use node::Dialling;
 
-use crate::log;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use node::{Node, Place};
-use reeve_client::comes_from;
+use reeve_client::is_caused_by;
+use reeve_log as log;
 use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -279,7 +279,7 @@ impl Cluster {
                 }
                 Err(status) => status,
             };
-            let is_unsent = comes_from::<tonic::ConnectError>(&status);
+            let is_unsent = is_caused_by::<tonic::ConnectError>(&status);
             let is_absent = status.code() == Code::Unavailable || is_lost(&status);
             if is_unsent || is_absent {
                 self.leave(at, is_lost(&status).then(|| status.message()));
@@ -362,7 +362,7 @@ pub(crate) fn plain(status: &Status) -> Status {
 
 /// The client's time is over.
 fn is_late(status: &Status) -> bool {
-    comes_from::<tonic::TimeoutExpired>(status)
+    is_caused_by::<tonic::TimeoutExpired>(status)
 }
 
 /// The connection has failed: what a member says has no source.

@@ -1,11 +1,10 @@
 //! One member: its address and the connection to it.
 
-use crate::log;
 use crate::tls::Dialled;
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http::{StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use reeve_log as log;
 use reeve_names::authority;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use rustls::pki_types::ServerName;
@@ -202,35 +201,11 @@ impl Node {
                 .dial(&dialling.tls.pages)
                 .await
                 .map_err(|error| error.to_string())?;
-            let failed = |error: hyper::Error| error.to_string();
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(stream))
-                    .await
-                    .map_err(failed)?;
-            let request = Request::get(path)
-                .header("host", authority(&self.address.host, self.address.port))
-                .header("connection", "close")
-                .body(Empty::<Bytes>::new())
-                .map_err(|error| error.to_string())?;
-            let answer = async {
-                let answer = sender.send_request(request).await.map_err(failed)?;
-                if answer.status() != StatusCode::OK {
-                    return Err(format!("the server answers {}", answer.status()));
-                }
-                let body = Limited::new(answer.into_body(), LARGEST_PAGE)
-                    .collect()
-                    .await;
-                body.map(|body| body.to_bytes())
-                    .map_err(|error| error.to_string())
-            };
-            tokio::pin!(connection, answer);
-            tokio::select! {
-                answer = &mut answer => answer,
-                ended = &mut connection => match ended {
-                    // What has arrived is still there to be read.
-                    Ok(()) => answer.await,
-                    Err(error) => Err(error.to_string()),
-                },
+            let host = authority(&self.address.host, self.address.port);
+            let response = reeve_client::http_get(stream, &host, path, LARGEST_PAGE).await?;
+            match response.status() {
+                StatusCode::OK => Ok(response.into_body()),
+                status => Err(format!("unexpected HTTP status {status}")),
             }
         };
         let answer = timeout(PAGE_PATIENCE, asked).await;

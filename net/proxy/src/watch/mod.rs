@@ -6,7 +6,6 @@ mod group;
 
 pub(crate) use client::Responses;
 
-use crate::log;
 use crate::namespace::Namespace;
 use crate::upstream::{Call, Cluster, Message};
 use client::Client;
@@ -16,6 +15,7 @@ use reeve_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
     watch_request::RequestUnion,
 };
+use reeve_log as log;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

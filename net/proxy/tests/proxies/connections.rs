@@ -138,7 +138,7 @@ fn a_gateway_that_cannot_work_says_why() {
             "failed to validate listen address",
         ),
         (&[&taken], "in use"),
-        (&["--retry-delay=5"], "a number needs a unit"),
+        (&["--retry-delay=5"], "missing unit in duration"),
     ] {
         let output = proxy(&[&["gateway", "start"][..], flags].concat())
             .output()

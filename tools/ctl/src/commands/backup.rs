@@ -3,7 +3,7 @@
 use super::Context;
 use crate::failure::Failure;
 use reeve_backup::Options;
-use reeve_utl::client::save_snapshot;
+use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failure> {
@@ -13,7 +13,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failu
         // A login ends long before the next backup is due.
         let connected = context.connect().await;
         let (client, _) = connected.map_err(|failure| failure.text)?;
-        let client = client.patient();
+        let client = client.without_timeout();
         save_snapshot(client.plain(), path, |_, _| {})
             .await
             .map(drop)

@@ -9,7 +9,7 @@ use crate::output::print;
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, maintenance_methods};
-use reeve_utl::together;
+use reeve_cli::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -141,7 +141,7 @@ async fn written(
     let outcome = RefCell::new(Outcome::default());
     let count = Cell::new(0_u64);
     let write = async || {
-        let client = client.apart().patient();
+        let client = client.with_new_connections().without_timeout();
         while let Some(due) = next() {
             sleep_until(due).await;
             count.set(count.get() + 1);
@@ -162,7 +162,7 @@ async fn written(
     let begun = Instant::now();
     let mut stopped = super::session::stopped()?;
     tokio::select! {
-        _ = together((0..clients).map(|_| write())) => {}
+        _ = join_all((0..clients).map(|_| write())) => {}
         _ = &mut stopped => {}
     }
     let took = begun.elapsed();
@@ -249,9 +249,9 @@ async fn memory(
     amount: u32,
     http: &Http,
 ) -> Result<(Outcome, f64), Failure> {
-    let resident = |when: &str| {
+    let resident = async |when: &str| {
         let name = "process_resident_memory_bytes";
-        let page = http.get("/metrics");
+        let page = http.get("/metrics").await;
         let found = page.map(|page| metric(&page.body, name));
         let failed = |why: &str| {
             let text = format!("Could not read {name} {when} the put operations{why}.");
@@ -261,7 +261,7 @@ async fn memory(
             .map_err(|why| failed(&format!(" ({why})")))?
             .ok_or_else(|| failed(""))
     };
-    let before = resident("before")?;
+    let before = resident("before").await?;
     print(format!(
         "Start data scale check for work load [{amount} key-value pairs, 1024 bytes per key-value, {clients} concurrent clients]."
     ));
@@ -275,13 +275,13 @@ async fn memory(
     };
     let outcome = written(client, check, clients, (512, 512), &next).await;
     drop(progress);
-    Ok((outcome?, resident("after")? - before))
+    Ok((outcome?, resident("after").await? - before))
 }
 
 /// Deletes what was written, and gives its space back if that is wanted.
 async fn clean(context: &Context, client: &Client, check: &Check) -> Result<(), Failure> {
     // Much was written.
-    let client = client.apart().patient();
+    let client = client.with_new_connections().without_timeout();
     let (key, range_end) = interval(&check.prefix, true, false);
     let request = pb::DeleteRangeRequest {
         key,
@@ -304,7 +304,7 @@ async fn clean(context: &Context, client: &Client, check: &Check) -> Result<(), 
     for endpoint in endpoints.filter(|_| check.auto_defrag) {
         print(format!("Defragmenting {endpoint:?}"));
         let client = Client::new(&context.globals, std::slice::from_ref(endpoint)).await?;
-        let client = client.patient();
+        let client = client.without_timeout();
         let request = pb::DefragmentRequest::default();
         client
             .call(maintenance_methods::DEFRAGMENT, &request)

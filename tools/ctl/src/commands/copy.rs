@@ -14,7 +14,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request, response_op::Response};
 use reeve_api::mvccpb::KeyValue;
-use reeve_utl::together;
+use reeve_cli::join_all;
 use std::cell::RefCell;
 
 /// Pairs of a transaction: each takes two comparisons or requests, of which etcd allows 128.
@@ -80,7 +80,7 @@ async fn run(context: &Context, copy: Copy, removes: bool) -> Result<(), Failure
                     .by_ref()
                     .take(if copy.dry_run { 1 } else { AT_ONCE });
                 let some: Vec<&[KeyValue]> = some.collect();
-                let done = together(some.iter().map(|batch| renaming.batch(batch))).await;
+                let done = join_all(some.iter().map(|batch| renaming.batch(batch))).await;
                 done.into_iter().collect::<Result<(), Failure>>()?;
                 if let Some(progress) = &progress {
                     progress.add(some.iter().map(|batch| batch.len() as u64).sum());
@@ -227,7 +227,7 @@ impl Renaming<'_> {
         };
         let answer = self
             .client
-            .call_again(kv_methods::TXN, &request, usize::MAX);
+            .call_with_retry(kv_methods::TXN, &request, usize::MAX);
         let answer: pb::TxnResponse = answer.await?.read()?;
         let pairs = answer.responses.into_iter().map(|it| match it.response {
             Some(Response::ResponseRange(found)) => found.kvs.into_iter().next(),
@@ -291,7 +291,7 @@ impl Renaming<'_> {
             };
             let answer = self
                 .client
-                .call_again(kv_methods::TXN, &request, usize::MAX);
+                .call_with_retry(kv_methods::TXN, &request, usize::MAX);
             if !answer.await?.read::<pb::TxnResponse>()?.succeeded {
                 return Ok(false);
             }

@@ -2,15 +2,14 @@
 
 use super::Context;
 use crate::client::{Answer, Client};
-use crate::duration;
-use crate::failure::{Failure, described};
+use crate::failure::{Failure, describe_status};
 use crate::go_json::{self, Ordered};
 use crate::go_text::quoted;
 use crate::options::{EndpointCommand, Format};
 use crate::output::{Text, header, print, say, table};
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_api::schema::method;
-use reeve_utl::{human_bytes, together};
+use reeve_cli::{human_bytes, join_all};
 use std::time::Instant;
 
 const STATUS_HEADER: [&str; 16] = [
@@ -64,7 +63,7 @@ async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Fail
 /// A client of one endpoint, which may well be down.
 async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
     let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
-    Ok(client.reached_within(context.globals.dial_timeout.0))
+    Ok(client.with_connect_timeout(context.globals.dial_timeout.0))
 }
 
 /// How an endpoint is.
@@ -77,7 +76,7 @@ struct Health {
 async fn health(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let endpoints = endpoints(context, cluster).await?;
-    let all = together(endpoints.into_iter().map(|it| asked(context, it))).await;
+    let all = join_all(endpoints.into_iter().map(|it| asked(context, it))).await;
     display.written(|text| {
         write_health(display.format, &all, text).map_err(|()| display.unsupported())
     })?;
@@ -97,10 +96,10 @@ async fn asked(context: &Context, endpoint: String) -> Health {
         };
         // Who may not read it has got an answer all the same.
         let answer = client.try_call(kv_methods::RANGE, &request).await;
-        let took = duration::format(begun.elapsed());
+        let took = reeve_duration::format_duration(begun.elapsed());
         match answer {
             Err(status) if status.code() != tonic::Code::PermissionDenied => {
-                return Ok((took, described(&status)));
+                return Ok((took, describe_status(&status)));
             }
             _ => {}
         }
@@ -213,7 +212,7 @@ async fn each(
     let questions = endpoints
         .iter()
         .map(|endpoint| ask(context, endpoint, path, request));
-    let told = together(questions).await;
+    let told = join_all(questions).await;
     for (endpoint, answer) in endpoints.into_iter().zip(told) {
         match answer? {
             Ok(answer) => answers.push((endpoint, answer)),
@@ -381,7 +380,7 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
         let begun = Instant::now();
         let request = pb::DefragmentRequest::default();
         let done = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-        let took = duration::format(begun.elapsed());
+        let took = reeve_duration::format_duration(begun.elapsed());
         match done {
             Ok(_) => print(format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"

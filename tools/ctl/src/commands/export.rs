@@ -10,7 +10,7 @@ use crate::output::{print, say};
 use crate::progress::{Progress, Unit};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_api::mvccpb::KeyValue;
-use reeve_utl::WholeFile;
+use reeve_cli::AtomicFile;
 use std::collections::HashMap;
 use std::io::{BufWriter, ErrorKind, IsTerminal as _, Write};
 
@@ -64,7 +64,7 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
             Err(ExportError::Failure(failure)) => Err(failure),
         };
     };
-    let mut file = WholeFile::create(path).map_err(Failure::file)?;
+    let mut file = AtomicFile::create(path).map_err(Failure::file)?;
     let counts = writing.run(&mut file).await.map_err(|stop| match stop {
         ExportError::Output(error) => Failure::file(file.named(&error)),
         ExportError::Failure(failure) => failure,
@@ -179,7 +179,10 @@ impl Leases<'_> {
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
-        let answer = self.client.call_again(path, &request, usize::MAX).await?;
+        let answer = self
+            .client
+            .call_with_retry(path, &request, usize::MAX)
+            .await?;
         let answer: pb::LeaseTimeToLiveResponse = answer.read()?;
         let ttl = if answer.ttl < 0 {
             0

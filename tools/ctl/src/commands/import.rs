@@ -9,7 +9,7 @@ use crate::output::{print, say};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op::Request};
-use reeve_utl::together;
+use reeve_cli::join_all;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -201,7 +201,7 @@ impl Importing<'_> {
         let request = pb::LeaseGrantRequest { ttl, id };
         let answer = self
             .client
-            .call_again(lease_methods::LEASE_GRANT, &request, usize::MAX);
+            .call_with_retry(lease_methods::LEASE_GRANT, &request, usize::MAX);
         match answer.await {
             Ok(answer) if id == 0 => return Ok(answer.read::<pb::LeaseGrantResponse>()?.id),
             Ok(_) => {}
@@ -219,7 +219,7 @@ impl Importing<'_> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let answer =
             self.client
-                .call_again(lease_methods::LEASE_TIME_TO_LIVE, &request, usize::MAX);
+                .call_with_retry(lease_methods::LEASE_TIME_TO_LIVE, &request, usize::MAX);
         let answer = answer.await.map_err(|status| self.failed(&status))?;
         let exists = answer.read::<pb::LeaseTimeToLiveResponse>()?.ttl >= 0;
         self.remember_lease(id, exists);
@@ -241,7 +241,7 @@ impl Importing<'_> {
         Failure::error(format!(
             "{}: {}",
             self.position(),
-            crate::failure::described(status)
+            crate::failure::describe_status(status)
         ))
     }
 
@@ -260,10 +260,10 @@ impl Importing<'_> {
             .map(|batch| (batch.last, batch.puts.len() as u64))
             .collect();
         let client = self.client;
-        let answers = together(batches.into_iter().map(|batch| written(client, batch))).await;
+        let answers = join_all(batches.into_iter().map(|batch| written(client, batch))).await;
         for ((last, count), answer) in ends.into_iter().zip(answers) {
             answer.map_err(|status| {
-                let why = crate::failure::described(&status);
+                let why = crate::failure::describe_status(&status);
                 let first = self.done.load(Ordering::Relaxed) + 1;
                 Failure::error(format!("{}s {first} to {last}: {why}", self.records.unit()))
             })?;
@@ -285,6 +285,6 @@ async fn written(client: &Client, batch: Batch) -> Result<(), Status> {
         success: batch.puts.into_iter().map(operation).collect(),
         ..pb::TxnRequest::default()
     };
-    let answer = client.call_again(kv_methods::TXN, &request, usize::MAX);
+    let answer = client.call_with_retry(kv_methods::TXN, &request, usize::MAX);
     answer.await.map(drop)
 }

@@ -2,10 +2,10 @@
 
 use super::{Context, interval, is_serializable, lease, lease_id, only, removal};
 use crate::client::Answer;
-use crate::duration::Seconds;
 use crate::failure::Failure;
 use crate::options::{Delete, Format, Get, Put};
 use crate::output::{print, say};
+use crate::ttl::Seconds;
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::range_request::{SortOrder, SortTarget};

@@ -67,7 +67,9 @@ impl<'a> Pages<'a> {
             } else {
                 usize::MAX
             };
-            let answer = self.client.call_again(kv_methods::RANGE, &request, most);
+            let answer = self
+                .client
+                .call_with_retry(kv_methods::RANGE, &request, most);
             match answer.await {
                 // Larger values than before.
                 Err(status) if is_too_long(&status) && self.limit > 1 => {

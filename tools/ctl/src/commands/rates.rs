@@ -10,7 +10,7 @@ use crate::output::{Text, columns, say, terminal};
 use bytes::Bytes;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::mvccpb::{Event, event::EventType};
-use reeve_utl::human_bytes;
+use reeve_cli::human_bytes;
 use std::collections::HashMap;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -72,8 +72,8 @@ impl Round {
     /// The busiest prefixes, and all others in one.
     fn rows(&self, limit: usize) -> (Vec<(&Writes, &Bytes)>, Writes) {
         let mut rows: Vec<_> = self.writes.iter().map(|(key, sum)| (sum, key)).collect();
-        let weight = |writes: &Writes| writes.puts + writes.deletes;
-        rows.sort_by_key(|(writes, key)| (std::cmp::Reverse(weight(writes)), *key));
+        let severity = |writes: &Writes| writes.puts + writes.deletes;
+        rows.sort_by_key(|(writes, key)| (std::cmp::Reverse(severity(writes)), *key));
         let mut others = self.others.clone();
         for (writes, _) in rows.drain(limit.min(rows.len())..) {
             others.add(writes);

@@ -64,7 +64,7 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
 
 async fn list(client: &Client) -> Result<Vec<pb::Member>, Failure> {
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = client.call_again(cluster_methods::MEMBER_LIST, &request, usize::MAX);
+    let answer = client.call_with_retry(cluster_methods::MEMBER_LIST, &request, usize::MAX);
     Ok(answer.await?.read::<pb::MemberListResponse>()?.members)
 }
 
@@ -183,7 +183,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
                 Err(status) if FOR_NOW.iter().any(|it| status.message().starts_with(it)) => {}
                 // Somebody else may have done it, or the cluster elects; the next look tells.
                 Err(status) if status.message().starts_with("etcdserver: can only promote") => {}
-                Err(status) if crate::client::is_lost(&status) => {}
+                Err(status) if crate::client::is_unavailable(&status) => {}
                 Err(status) => return Err(status.into()),
             }
         }

@@ -10,7 +10,7 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_api::v3electionpb::{self, election_methods};
 use reeve_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, lock_methods};
-use reeve_utl::client::plain;
+use reeve_cli::client::describe_io_error;
 use signal_hook::consts::{SIGINT, SIGKILL, SIGTERM};
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
@@ -95,7 +95,7 @@ pub(super) async fn lock(context: &Context, ttl: i64, words: Vec<String>) -> Res
     let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
     let (client, display) = context.connect().await?;
     let lease = granted(&client, ttl).await?;
-    let client = client.patient();
+    let client = client.without_timeout();
     let mut stopped = stopped()?;
     let kept = keep(&client, lease, ttl);
     tokio::pin!(kept);
@@ -171,7 +171,7 @@ async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failur
             ErrorKind::NotFound if !program.contains('/') => {
                 format!("exec: {program:?}: executable file not found in $PATH")
             }
-            _ => format!("fork/exec {program}: {}", plain(&error)),
+            _ => format!("fork/exec {program}: {}", describe_io_error(&error)),
         })),
         Err(_) => Err(Failure::error("the command was lost")),
     }
@@ -206,7 +206,7 @@ pub(super) async fn elect(
     let (client, display) = context.connect().await?;
     let name = Bytes::from(name.clone());
     match proposal {
-        None => observe(&client.patient(), &display, name).await,
+        None => observe(&client.without_timeout(), &display, name).await,
         Some(value) => campaign(client, &display, name, value.clone().into()).await,
     }
 }
@@ -246,7 +246,7 @@ async fn campaign(
     value: Bytes,
 ) -> Result<(), Failure> {
     let lease = granted(&client, ELECTION_TTL).await?;
-    let client = client.patient();
+    let client = client.without_timeout();
     let mut stopped = stopped()?;
     let kept = keep(&client, lease, ELECTION_TTL);
     tokio::pin!(kept);
@@ -294,7 +294,7 @@ mod tests {
             .unwrap();
         let ended = runtime.block_on(async {
             let client = Client::new(&globals, &[address]).await.ok().unwrap();
-            let client = client.patient();
+            let client = client.without_timeout();
             let patience = Duration::from_secs(20);
             tokio::time::timeout(patience, keep(&client, 1, 1)).await
         });

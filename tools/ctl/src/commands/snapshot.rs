@@ -6,14 +6,14 @@ use crate::failure::Failure;
 use crate::options::SnapshotCommand;
 use crate::output::print;
 use crate::progress::{Progress, Unit};
-use reeve_utl::client::save_snapshot;
+use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     let SnapshotCommand::Save { words } = command;
     let path = super::only(&words, "snapshot save expects one argument <filename>")?;
     let (client, _) = context.connect().await?;
-    let client = client.patient();
+    let client = client.without_timeout();
     let mut progress: Option<Progress> = None;
     let received = move |bytes: u64, remaining: u64| {
         let total = Some(bytes.saturating_add(remaining));

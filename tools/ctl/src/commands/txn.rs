@@ -4,7 +4,6 @@ use super::Context;
 use super::keys::{delete_request, put_request, range};
 use crate::BYTES;
 use crate::client::UNLIMITED;
-use crate::duration::GoDuration;
 use crate::failure::Failure;
 use crate::go_text::{quoted, unquoted};
 use crate::options::{Delete, Get, Put, read};
@@ -12,6 +11,7 @@ use crate::output::print;
 use clap::{Parser, Subcommand};
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
+use reeve_duration::GoDuration;
 use std::io::BufRead;
 
 /// A request in a transaction.

@@ -10,7 +10,7 @@ use crate::output::{Text, columns};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::mvccpb::KeyValue;
-use reeve_utl::human_bytes;
+use reeve_cli::human_bytes;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 

@@ -1,11 +1,11 @@
 //! `watch`, for one interval or for many that are named on the standard input.
 
 use super::{Context, txn};
-use crate::client::{Answer, Client, is_lost};
+use crate::client::{Answer, Client, is_unavailable};
 use crate::failure::{self, Failure};
 use crate::go_json::{self, Ordered};
 use crate::go_text::quoted;
-use crate::options::{Format, Watch, described, read};
+use crate::options::{Format, Watch, read, usage_error};
 use crate::output::{Display, print, say};
 use bytes::Bytes;
 use clap::Parser;
@@ -13,7 +13,7 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, watch_methods, watch_request::RequestUnion};
 use reeve_api::mvccpb::{Event, event::EventType};
 use reeve_api::schema::{Kind, method};
-use reeve_utl::client::plain;
+use reeve_cli::client::describe_io_error;
 use std::collections::BTreeMap;
 use std::io::BufRead as _;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -182,11 +182,11 @@ impl<'a> Follower<'a> {
                         return Ok(news);
                     }
                 }
-                Err(status) if is_lost(&status) => {
+                Err(status) if is_unavailable(&status) => {
                     if self.watching.take().is_none() && !self.is_waiting {
                         say(&format!(
                             "{}: waiting for the server",
-                            failure::described(&status)
+                            failure::describe_status(&status)
                         ));
                         self.is_waiting = true;
                     }
@@ -286,7 +286,7 @@ fn requested(line: &str, named: &[String]) -> Result<Option<Requested>, Failure>
                 return Err(Failure::arguments(NO_COMMANDS));
             }
             let parsed = read::<Line>(words).map_err(|error| {
-                let text = described(&error).unwrap_or_else(|| error.to_string());
+                let text = usage_error(&error).unwrap_or_else(|| error.to_string());
                 Failure::arguments(text)
             })?;
             match request(&parsed.watch, named) {
@@ -400,7 +400,7 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
     let why = match ran {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => super::session::exit_text(status),
-        Err(error) => plain(&error),
+        Err(error) => describe_io_error(&error),
     };
     say(&format!("command {command:?} error ({why})"));
     Err(Failure::said(1))

@@ -3,14 +3,14 @@
 use crate::client::Client;
 use crate::context::Context;
 use crate::doctor;
-use crate::failure::{Failure, described};
+use crate::failure::{Failure, describe_status};
 use crate::options::Globals;
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
+use reeve_cli::client;
 use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES};
-use reeve_doctor::{Member, Picture, certificates};
-use reeve_utl::client;
+use reeve_doctor::{ClusterState, Member, certificates};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::Path;
@@ -117,7 +117,7 @@ impl Caller {
         )
         .await
         {
-            Ok(status) => status.map_err(|status| described(&status)),
+            Ok(status) => status.map_err(|status| describe_status(&status)),
             Err(_) => Err(format!("{endpoint}: no response within {STATUS_TIMEOUT:?}")),
         }
     }
@@ -148,12 +148,8 @@ impl Caller {
             member.endpoint = endpoint;
             if member.status.is_ok() {
                 let http = doctor::Http::new(&self.cluster.globals, &member.endpoint);
-                let mut with_pages = member.clone();
-                let read = move || {
-                    doctor::read_pages(http, &["metrics"], &mut with_pages);
-                    with_pages
-                };
-                return tokio::task::spawn_blocking(read).await.unwrap_or(member);
+                doctor::read_pages(http, &["metrics"], &mut member).await;
+                break;
             }
         }
         member
@@ -169,7 +165,7 @@ impl Backend for Caller {
         }
         match timeout(
             READ_TIMEOUT,
-            client.call_again(method, &request, MAX_PAGE_BYTES),
+            client.call_with_retry(method, &request, MAX_PAGE_BYTES),
         )
         .await
         {
@@ -185,7 +181,7 @@ impl Backend for Caller {
         }
     }
 
-    async fn picture(&self) -> Result<Picture, ApiError> {
+    async fn picture(&self) -> Result<ClusterState, ApiError> {
         // Without this, a denial would make every member look unreachable.
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
         let list = self
@@ -210,9 +206,9 @@ impl Backend for Caller {
         let queries: Vec<_> = members
             .map(|member| spawn_local(self.clone().query(member)))
             .collect();
-        let mut picture = Picture {
+        let mut picture = ClusterState {
             own_certificates: doctor::own_certificates(&self.cluster.globals),
-            ..Picture::default()
+            ..ClusterState::default()
         };
         for query in queries {
             picture
@@ -225,7 +221,7 @@ impl Backend for Caller {
 }
 
 fn api_error(status: Status) -> ApiError {
-    let code = if client::is_lost(&status) {
+    let code = if client::is_unavailable(&status) {
         Code::Unavailable
     } else {
         status.code()

@@ -3,8 +3,8 @@
 use crate::output::Text;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use reeve_doctor::{Member, Picture};
-use reeve_utl::WholeFile;
+use reeve_cli::AtomicFile;
+use reeve_doctor::{ClusterState, Member};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,17 +13,22 @@ use tar::{Builder, Header};
 /// Writes the archive; it appears when it is whole.
 pub(super) fn write(
     path: &Path,
-    picture: &Picture,
+    picture: &ClusterState,
     report: &Text,
     json: &str,
 ) -> Result<(), String> {
-    let mut file = WholeFile::create(path)?;
+    let mut file = AtomicFile::create(path)?;
     let written = archive(&mut file, picture, report, json);
     written.map_err(|error| file.named(&error))?;
     file.finish()
 }
 
-fn archive(file: &mut WholeFile, picture: &Picture, report: &Text, json: &str) -> io::Result<()> {
+fn archive(
+    file: &mut AtomicFile,
+    picture: &ClusterState,
+    report: &Text,
+    json: &str,
+) -> io::Result<()> {
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |it| it.as_secs());

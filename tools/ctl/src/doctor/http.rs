@@ -1,38 +1,42 @@
-//! The pages that a member serves beside gRPC, and the certificates that it shows.
+//! Reads a member's HTTP endpoints and its TLS certificates.
 
 use super::certificates::{self, Certificate};
 use crate::options::Globals;
-use reeve_utl::client::{Address, anybody};
+use bytes::Bytes;
+use hyper::Response;
+use reeve_client::{Address, http_get, insecure_tls_config};
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs as _};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 
-/// The longest page that is read.
-const LONGEST: u64 = 16 << 20;
+const MAX_BODY_BYTES: usize = 16 << 20;
 
-/// For each step of a page.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for the TLS handshake and the request, after the connection is established.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The response of an HTTP endpoint.
 pub(crate) struct Page {
     pub(crate) body: String,
-    /// What the clock of the member says, in whole seconds.
+    /// The member's clock according to the `Date` header, in whole seconds.
     pub(super) date: Option<SystemTime>,
 }
 
-/// A connection, of whichever kind.
-trait Stream: Read + Write {}
+/// A TCP, Unix socket or TLS connection.
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
-impl<T: Read + Write> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// A member's address.
+/// An HTTP client for one endpoint.
 pub(crate) struct Http {
     address: Address,
     tls: Option<Arc<rustls::ClientConfig>>,
-    limit: Duration,
+    dial_timeout: Duration,
 }
 
 impl Http {
@@ -43,104 +47,94 @@ impl Http {
         Ok(Http {
             address,
             tls,
-            limit: globals.dial_timeout.0.max(Duration::from_millis(100)),
+            dial_timeout: globals.dial_timeout.0.max(Duration::from_millis(100)),
         })
     }
 
-    fn connect(&self) -> Result<Box<dyn Stream>, String> {
-        let text = |error: std::io::Error| error.to_string();
+    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         if let Some(socket) = &self.address.socket {
-            let stream = UnixStream::connect(socket).map_err(text)?;
-            stream.set_read_timeout(Some(LIMIT)).map_err(text)?;
-            stream.set_write_timeout(Some(LIMIT)).map_err(text)?;
-            return Ok(Box::new(stream));
+            return Ok(Box::new(UnixStream::connect(socket).await?));
         }
-        let mut error = format!("{} has no address", self.address.host());
-        for address in self.address.authority.to_socket_addrs().map_err(text)? {
-            match TcpStream::connect_timeout(&address, self.limit) {
-                Ok(stream) => {
-                    stream.set_read_timeout(Some(LIMIT)).map_err(text)?;
-                    stream.set_write_timeout(Some(LIMIT)).map_err(text)?;
-                    return Ok(Box::new(stream));
-                }
-                Err(failed) => error = failed.to_string(),
+        let mut error = io::Error::other(format!("{} has no address", self.address.host()));
+        for address in tokio::net::lookup_host(&self.address.authority).await? {
+            match timeout(self.dial_timeout, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => return Ok(Box::new(stream)),
+                Ok(Err(failure)) => error = failure,
+                Err(_) => error = io::ErrorKind::TimedOut.into(),
             }
         }
         Err(error)
     }
 
-    fn secured(&self, tls: &Arc<rustls::ClientConfig>) -> Result<ClientConnection, String> {
-        let name = ServerName::try_from(self.address.host().to_owned());
-        let name = name.map_err(|it| it.to_string())?;
-        ClientConnection::new(Arc::clone(tls), name).map_err(|it| it.to_string())
+    fn server_name(&self) -> Result<ServerName<'static>, String> {
+        ServerName::try_from(self.address.host().to_owned()).map_err(|error| error.to_string())
     }
 
-    /// The certificates that the member shows, whether they are to be trusted or not.
-    pub(super) fn certificates(&self) -> Vec<Certificate> {
-        if self.tls.is_none() {
-            return Vec::new();
-        }
-        let shown = || {
-            let mut stream = self.connect()?;
-            let mut connection = self.secured(&Arc::new(anybody(None)?))?;
-            // It may want a certificate of ours, and end with an error; it has shown its own by then.
-            let _ = connection.complete_io(&mut stream);
-            let shown = connection.peer_certificates().unwrap_or_default();
-            Ok::<_, String>(certificates::read(shown))
+    /// The certificates that the member presents, without verifying them.
+    pub(super) async fn certificates(&self) -> Vec<Certificate> {
+        let presented = async {
+            self.tls.as_ref()?;
+            let config = Arc::new(insecure_tls_config(None).ok()?);
+            let mut session = ClientConnection::new(config, self.server_name().ok()?).ok()?;
+            let stream = self.connect().await.ok()?;
+            // The handshake fails if the member requires a client certificate, but by then it has presented its own.
+            let _ = timeout(REQUEST_TIMEOUT, handshake(&mut session, stream)).await;
+            session.peer_certificates().map(certificates::read)
         };
-        shown().unwrap_or_default()
+        presented.await.unwrap_or_default()
     }
 
-    pub(crate) fn get(&self, path: &str) -> Result<Page, String> {
-        let stream = self.connect()?;
-        match &self.tls {
-            None => exchange(stream, &self.address.authority, path),
-            Some(tls) => {
-                let stream = rustls::StreamOwned::new(self.secured(tls)?, stream);
-                exchange(stream, &self.address.authority, path)
+    pub(crate) async fn get(&self, path: &str) -> Result<Page, String> {
+        let mut stream = self.connect().await.map_err(|error| error.to_string())?;
+        let request = async move {
+            if let Some(tls) = &self.tls {
+                let connector = TlsConnector::from(Arc::clone(tls));
+                let secured = connector.connect(self.server_name()?, stream).await;
+                stream = Box::new(secured.map_err(|error| reeve_tls::describe_io(&error))?);
+            }
+            http_get(stream, &self.address.authority, path, MAX_BODY_BYTES).await
+        };
+        let response = timeout(REQUEST_TIMEOUT, request).await;
+        page(&response.map_err(|_| "i/o timeout")??)
+    }
+}
+
+/// Runs a TLS handshake. Unlike [`TlsConnector`], it leaves the session with the caller if the handshake fails.
+async fn handshake(session: &mut ClientConnection, mut stream: impl Stream) -> io::Result<()> {
+    let mut input = vec![0; 16 << 10];
+    loop {
+        let mut output = Vec::new();
+        while session.wants_write() {
+            session.write_tls(&mut output)?;
+        }
+        stream.write_all(&output).await?;
+        if !session.is_handshaking() {
+            return Ok(());
+        }
+        let length = stream.read(&mut input).await?;
+        let mut received = &input[..length];
+        loop {
+            if session.read_tls(&mut received)? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            session.process_new_packets().map_err(io::Error::other)?;
+            if received.is_empty() {
+                break;
             }
         }
     }
 }
 
-/// HTTP/1.0: the answer is whole, and the end of the connection is its end.
-fn exchange(mut stream: impl Read + Write, host: &str, path: &str) -> Result<Page, String> {
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
-    let sent = stream.write_all(request.as_bytes());
-    sent.map_err(|error| reeve_tls::describe_io(&error))?;
-    let mut answer = Vec::new();
-    let read = stream.take(LONGEST).read_to_end(&mut answer);
-    // Some end a connection over TLS without a word.
-    if let Err(error) = read
-        && (answer.is_empty() || error.kind() != std::io::ErrorKind::UnexpectedEof)
-    {
-        return Err(reeve_tls::describe_io(&error));
+fn page(response: &Response<Bytes>) -> Result<Page, String> {
+    let status = response.status().as_u16();
+    // An unhealthy member responds to `/health` with 503.
+    if !matches!(status, 200 | 503) {
+        return Err(format!("unexpected response: {status}"));
     }
-    page(&answer)
-}
-
-fn page(answer: &[u8]) -> Result<Page, String> {
-    let answer = String::from_utf8_lossy(answer);
-    let (head, body) = answer
-        .split_once("\r\n\r\n")
-        .ok_or("the response is not HTTP")?;
-    let mut lines = head.lines();
-    let status = lines.next().and_then(|line| line.split(' ').nth(1));
-    // An ill member says so with 503.
-    if !matches!(status, Some("200" | "503")) {
-        return Err(format!(
-            "unexpected response: {}",
-            status.unwrap_or("no HTTP")
-        ));
-    }
-    let date = lines.find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        let is_date = name.eq_ignore_ascii_case("date");
-        is_date.then(|| httpdate::parse_http_date(value.trim()).ok())?
-    });
+    let date = response.headers().get("date");
     Ok(Page {
-        body: body.to_owned(),
-        date,
+        body: String::from_utf8_lossy(response.body()).into_owned(),
+        date: date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok()),
     })
 }
 
@@ -149,12 +143,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_have_a_body_and_the_time() {
-        let answer = b"HTTP/1.0 200 OK\r\ndate: Sun, 06 Nov 1994 08:49:37 GMT\r\n\r\n{}";
-        let found = page(answer).ok().unwrap();
+    fn pages_have_a_body_and_a_date() {
+        let response = |status: u16| {
+            let head = Response::builder().status(status);
+            let head = head.header("date", "Sun, 06 Nov 1994 08:49:37 GMT");
+            head.body(Bytes::from("{}")).unwrap()
+        };
+        let found = page(&response(200)).ok().unwrap();
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777);
         assert_eq!((&*found.body, found.date), ("{}", Some(time)));
-        assert!(page(b"HTTP/1.0 404 Not Found\r\n\r\n").is_err());
-        assert!(page(b"\x16\x03").is_err());
+        assert!(page(&response(404)).is_err());
     }
 }

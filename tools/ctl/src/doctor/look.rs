@@ -7,10 +7,10 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
-use reeve_doctor::{Member, Picture};
+use reeve_doctor::{ClusterState, Member};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) async fn look(context: &Context) -> Result<Picture, Failure> {
+pub(super) async fn look(context: &Context) -> Result<ClusterState, Failure> {
     let (client, _) = context.connect().await?;
     // A cluster without a leader must be able to answer.
     let request = pb::MemberListRequest::default();
@@ -43,7 +43,7 @@ pub(super) async fn look(context: &Context) -> Result<Picture, Failure> {
     let request = pb::AlarmRequest::default();
     let alarms = client.call(maintenance_methods::ALARM, &request).await;
     let alarms = alarms.and_then(|it| it.read::<pb::AlarmResponse>());
-    Ok(Picture {
+    Ok(ClusterState {
         members,
         alarms: alarms.map(|it| it.alarms).unwrap_or_default(),
         own_certificates: certificates::own(&context.globals),
@@ -53,7 +53,7 @@ pub(super) async fn look(context: &Context) -> Result<Picture, Failure> {
 async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse, String> {
     let answer = async {
         let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
-        let client = client.reached_within(context.globals.dial_timeout.0);
+        let client = client.with_connect_timeout(context.globals.dial_timeout.0);
         let request = pb::StatusRequest::default();
         let answer = client.call(maintenance_methods::STATUS, &request).await?;
         answer.read::<pb::StatusResponse>()
@@ -81,21 +81,25 @@ async fn ask(
     }
     if asked.status.is_ok() {
         let http = Http::new(&context.globals, &asked.endpoint);
-        read_pages(http, &["version", "health", "metrics"], &mut asked);
+        read_pages(http, &["version", "health", "metrics"], &mut asked).await;
     }
     asked
 }
 
-/// Reads a member's certificates, its clock and the named HTTP endpoints. Blocks.
-pub(crate) fn read_pages(http: Result<Http, String>, names: &[&'static str], member: &mut Member) {
+/// Reads a member's certificates, its clock and the named HTTP endpoints.
+pub(crate) async fn read_pages(
+    http: Result<Http, String>,
+    names: &[&'static str],
+    member: &mut Member,
+) {
     let http = match http {
         Ok(http) => http,
         Err(why) => return member.pages.push(("metrics", Err(why))),
     };
-    member.certificates = http.certificates();
+    member.certificates = http.certificates().await;
     for &name in names {
         let begun = (SystemTime::now(), Instant::now());
-        let page = http.get(&format!("/{name}"));
+        let page = http.get(&format!("/{name}")).await;
         if let Ok(Page {
             date: Some(date), ..
         }) = &page

@@ -1,7 +1,7 @@
 //! The commands that etcdctl does not have.
 
-use crate::duration::GoDuration;
 use clap::Args;
+use reeve_duration::GoDuration;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]

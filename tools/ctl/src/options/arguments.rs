@@ -1,9 +1,10 @@
 //! The commands and their flags.
 
 use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
-use crate::duration::{GoDuration, Seconds};
+use crate::ttl::Seconds;
 use clap::{Args, Subcommand};
-use reeve_utl::Shell;
+use reeve_cli::Shell;
+use reeve_duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -4,7 +4,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::num::{IntErrorKind, ParseIntError};
 
 /// The first line of the refusal, if etcdctl has one of its own.
-pub(crate) fn described(error: &clap::Error) -> Option<String> {
+pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
     let part = |kind| error.get(kind).map(ToString::to_string);
     let argument = part(ContextKind::InvalidArg).unwrap_or_default();
     let flag = argument.split([' ', '[', '=']).next().unwrap_or_default();

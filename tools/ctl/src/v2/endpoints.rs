@@ -2,7 +2,7 @@
 
 use super::Failure;
 use super::options::Options;
-use reeve_utl::client::{ask_password, login};
+use reeve_cli::client::{ask_password, login};
 use reeve_v2::client::{Client, ClientError, Reply};
 use std::time::Duration;
 

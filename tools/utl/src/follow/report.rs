@@ -1,6 +1,6 @@
 //! What is said while etcd is followed.
 
-use reeve_utl::harmless;
+use reeve_cli::escape_controls;
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ impl Report {
         let before = if self.is_open { "\n" } else { "" };
         self.is_open = false;
         // Nobody may be listening.
-        let _ = writeln!(stderr(), "{before}{}", harmless(text));
+        let _ = writeln!(stderr(), "{before}{}", escape_controls(text));
     }
 
     /// Says something that may go on for long, not too often.

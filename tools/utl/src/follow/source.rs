@@ -4,10 +4,10 @@ use crate::failure::Failure;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
 };
+use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
+use reeve_cli::join_all;
 use reeve_engine::auth::AuthState;
 use reeve_engine::lease::LeaseRow;
-use reeve_utl::client::{Client, Connection, described, save_snapshot};
-use reeve_utl::together;
 use std::path::Path;
 use tonic::{Code, Status};
 
@@ -48,7 +48,11 @@ impl Source {
 
     /// What went wrong, for people.
     pub(super) fn failed(&self, status: &Status) -> Failure {
-        Failure::Source(format!("etcd at {}: {}", self.name, described(status)))
+        Failure::Source(format!(
+            "etcd at {}: {}",
+            self.name,
+            describe_status(status)
+        ))
     }
 
     /// Everything that was acknowledged before is part of what this answers.
@@ -149,7 +153,7 @@ impl Source {
         let mut leases = Vec::with_capacity(ids.len());
         for some in ids.chunks(TOGETHER) {
             let questions = some.iter().map(|id| self.lease(*id));
-            for lease in together(questions).await {
+            for lease in join_all(questions).await {
                 leases.extend(lease?);
             }
         }
@@ -173,13 +177,13 @@ impl Source {
     /// The hash of the history up to a revision. It takes etcd some seconds for each GB.
     pub(super) async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, Status> {
         let request = pb::HashKvRequest { revision };
-        let client = self.client.clone().patient();
+        let client = self.client.clone().without_timeout();
         client.ask(maintenance_methods::HASH_KV, &request).await
     }
 
     /// Fetches a snapshot into a file.
     pub(super) async fn snapshot(&self, path: &Path) -> Result<(), Failure> {
-        let client = self.client.clone().patient();
+        let client = self.client.clone().without_timeout();
         let saved = save_snapshot(&client, path, |_, _| {}).await;
         let failed = |what| Failure::Source(format!("the snapshot was interrupted: {what}"));
         saved.map(drop).map_err(failed)

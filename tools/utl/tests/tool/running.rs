@@ -8,7 +8,7 @@ use reeve_api::etcdserverpb::{
     watch_request::RequestUnion,
 };
 use reeve_api::mvccpb::Event;
-use reeve_utl::client::{Client, Connection};
+use reeve_cli::client::{Client, Connection};
 use std::io::Read as _;
 use std::process::Child;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -144,7 +144,10 @@ impl Place {
         let moment = name.strip_prefix(&self.stem)?.strip_prefix('-')?;
         let moment = moment.strip_suffix(&self.extension)?;
         let shape = |letter: char| if letter.is_ascii_digit() { '0' } else { letter };
-        let is_moment = moment.chars().map(shape).eq(timestamp::FILE_SHAPE.chars());
+        let is_moment = moment
+            .chars()
+            .map(shape)
+            .eq(timestamp::FILE_PATTERN.chars());
         is_moment.then_some(moment)
     }
 

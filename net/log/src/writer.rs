@@ -6,7 +6,7 @@ use super::rotated_file::Rotation;
 use super::value::LogValue;
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// Lines that may wait for the writer.
@@ -53,6 +53,12 @@ struct Logger {
 
 static LOGGER: OnceLock<Logger> = OnceLock::new();
 static DROPPED: AtomicU64 = AtomicU64::new(0);
+static SYNCHRONOUS_DEBUG: AtomicBool = AtomicBool::new(false);
+
+/// Enables or disables debug lines in a process that does not call [`init`].
+pub fn set_synchronous_debug(enabled: bool) {
+    SYNCHRONOUS_DEBUG.store(enabled, Ordering::Relaxed);
+}
 
 /// Sets the options of the process and starts the writer. Once only; later calls change nothing. Before it, lines at
 /// [`Level::Info`] and above are written directly.
@@ -80,7 +86,7 @@ pub fn init(options: Options) -> std::io::Result<()> {
 /// Logs one line; see the macros.
 pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn LogValue)]) {
     let Some(logger) = LOGGER.get() else {
-        if level >= Level::Info {
+        if level >= Level::Info || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
             let now = SystemTime::now();
             write_to_stderr(
                 line::format(Format::Json, level, now, caller, message, fields).as_bytes(),

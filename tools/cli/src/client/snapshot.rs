@@ -1,7 +1,7 @@
 //! A snapshot that a server gives out, as a file. It gets its name when it is whole and durable.
 
-use super::{Client, described};
-use crate::WholeFile;
+use super::{Client, describe_status};
+use crate::AtomicFile;
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{SnapshotResponse, maintenance_methods};
@@ -18,12 +18,12 @@ pub async fn save_snapshot(
     path: &Path,
     mut received: impl FnMut(u64, u64),
 ) -> Result<String, String> {
-    let mut file = WholeFile::create(path)?;
+    let mut file = AtomicFile::create(path)?;
     let requests = tokio_stream::once(Bytes::new());
     let pieces = client.stream(maintenance_methods::SNAPSHOT, requests).await;
-    let mut pieces = pieces.map_err(|status| described(&status))?;
+    let mut pieces = pieces.map_err(|status| describe_status(&status))?;
     let (mut bytes, mut version) = (0_u64, String::new());
-    while let Some(piece) = pieces.message().await.map_err(|it| described(&it))? {
+    while let Some(piece) = pieces.message().await.map_err(|it| describe_status(&it))? {
         let piece = SnapshotResponse::decode(piece).map_err(|error| error.to_string())?;
         let written = file.write_all(&piece.blob);
         written.map_err(|error| file.named(&error))?;

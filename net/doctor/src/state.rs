@@ -1,12 +1,12 @@
 //! The observed state of a cluster.
 
 use crate::certificates::Certificate;
-use crate::metrics::{self, Times};
+use crate::metrics::{self, Latency};
 use reeve_api::etcdserverpb as pb;
 
 /// The input of [`findings`](crate::findings).
 #[derive(Clone, Debug, Default)]
-pub struct Picture {
+pub struct ClusterState {
     /// All members, reachable or not.
     pub members: Vec<Member>,
     /// Active alarms.
@@ -47,7 +47,7 @@ impl Member {
         Member {
             id,
             name: name.to_owned(),
-            label: reeve_client::harmless(name),
+            label: reeve_client::escape_controls(name),
             is_learner,
             endpoint: String::new(),
             status: Err("it has never been started".to_owned()),
@@ -60,7 +60,7 @@ impl Member {
 
     /// The name to use in findings.
     #[must_use]
-    pub fn shown_name(&self) -> String {
+    pub fn display_name(&self) -> String {
         if self.name.is_empty() {
             "(not started)".to_owned()
         } else {
@@ -77,7 +77,7 @@ impl Member {
 
     /// WAL fsync latency since the member started.
     #[must_use]
-    pub fn log_flush(&self) -> Option<Times> {
+    pub fn wal_fsync_latency(&self) -> Option<Latency> {
         metrics::times(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
     }
 
@@ -89,7 +89,7 @@ impl Member {
     }
 }
 
-impl Picture {
+impl ClusterState {
     /// The number of entries that the leader has committed and this member has not applied.
     #[must_use]
     pub fn behind(&self, status: &pb::StatusResponse) -> Option<u64> {

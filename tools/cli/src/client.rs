@@ -5,6 +5,7 @@ mod snapshot;
 
 pub use login::{ask_password, login};
 pub use reeve_client::{
-    Address, Client, ConnectError, Connection, UNLIMITED, anybody, described, is_lost, plain,
+    Address, Client, ConnectError, Connection, UNLIMITED, describe_io_error, describe_status,
+    insecure_tls_config, is_unavailable,
 };
 pub use snapshot::save_snapshot;

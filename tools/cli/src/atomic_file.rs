@@ -1,6 +1,6 @@
 //! Files that get their name when they are whole and durable.
 
-use reeve_client::plain;
+use reeve_client::describe_io_error;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,13 +12,13 @@ const STEP: usize = 1 << 20;
 
 /// A file in the making. What is not finished is removed.
 #[derive(Debug)]
-pub struct WholeFile {
+pub struct AtomicFile {
     file: BufWriter<InSteps>,
     path: PathBuf,
     part: PathBuf,
 }
 
-impl WholeFile {
+impl AtomicFile {
     /// Begins one for the owner's eyes only.
     ///
     /// # Errors
@@ -34,10 +34,10 @@ impl WholeFile {
             .mode(0o600)
             .open(&part);
         let file = opened.map_err(|error| {
-            let (part, why) = (part.display(), plain(&error));
+            let (part, why) = (part.display(), describe_io_error(&error));
             format!("could not open {part} (open {part}: {why})")
         })?;
-        Ok(WholeFile {
+        Ok(AtomicFile {
             file: BufWriter::new(InSteps { file, pending: 0 }),
             path: path.to_owned(),
             part,
@@ -47,7 +47,7 @@ impl WholeFile {
     /// Makes it durable and gives it its name.
     ///
     /// # Errors
-    /// As [`WholeFile::create`].
+    /// As [`AtomicFile::create`].
     pub fn finish(mut self) -> Result<(), String> {
         let written = self.file.flush();
         let written = written.and_then(|()| self.file.get_ref().file.sync_all());
@@ -63,10 +63,14 @@ impl WholeFile {
 }
 
 fn named(part: &Path, error: &io::Error) -> String {
-    format!("could not write {}: {}", part.display(), plain(error))
+    format!(
+        "could not write {}: {}",
+        part.display(),
+        describe_io_error(error)
+    )
 }
 
-impl Write for WholeFile {
+impl Write for AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes)
     }
@@ -99,7 +103,7 @@ impl Write for InSteps {
     }
 }
 
-impl Drop for WholeFile {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         // It has another name if it is finished.
         let _ = fs::remove_file(&self.part);
@@ -114,7 +118,7 @@ mod tests {
     fn what_is_written_in_steps_is_whole_and_little_is_left_to_the_kernel() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        let mut file = WholeFile::create(&path).unwrap();
+        let mut file = AtomicFile::create(&path).unwrap();
         let bytes: Vec<u8> = (0..3 * STEP + 5).map(|at| (at / 7) as u8).collect();
         for piece in bytes.chunks(STEP + STEP / 3) {
             file.write_all(piece).unwrap();

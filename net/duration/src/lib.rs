@@ -1,8 +1,22 @@
-//! Durations as Go writes them.
+//! Parses and formats durations in Go's syntax (`1m30s`, `2.5ms`), which etcd uses in flags and logs.
 
+use std::str::FromStr;
 use std::time::Duration;
 
-/// Units from the largest to the smallest, in nanoseconds.
+/// A duration flag in Go's syntax. Parse errors have the text of Go's `time.ParseDuration`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GoDuration(pub Duration);
+
+impl FromStr for GoDuration {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = parse_duration(text).map(GoDuration);
+        parsed.map_err(|_| describe_duration_error(text))
+    }
+}
+
+/// Units in nanoseconds. `ms` must precede `m`, because the first matching prefix wins.
 const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
     ("ms", 1_000_000),
@@ -14,9 +28,11 @@ const UNITS: [(&str, u64); 8] = [
     ("s", 1_000_000_000),
 ];
 
-/// Parses `1h30m`, `1.5s`, `100ms` or `0`. Negative durations are refused: no flag has a use for them. The error is the
-/// text of Go's flag package.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+/// Parses `1h30m`, `1.5s`, `100ms` or `0`. Negative durations are rejected, because no flag needs them.
+///
+/// # Errors
+/// `parse error`, the text of Go's `flag` package.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let failed = || "parse error".to_owned();
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
@@ -43,8 +59,8 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(total))
 }
 
-/// What Go's library finds wrong with a duration that [`parse_duration`] refuses.
-pub(crate) fn mistake(text: &str) -> String {
+/// The error that Go's `time.ParseDuration` gives for a text that [`parse_duration`] rejects.
+pub fn describe_duration_error(text: &str) -> String {
     let in_number = |letter: char| letter == '.' || letter.is_ascii_digit();
     let mut rest = text.trim_start_matches(['+', '-']);
     while rest.starts_with(in_number) {
@@ -86,8 +102,8 @@ fn scale(number: &str, size: u64) -> Option<u64> {
         .checked_add(u64::try_from(part).ok()?)
 }
 
-/// Writes a duration as Go's `time.Duration` prints it.
-pub(crate) fn format_duration(duration: Duration) -> String {
+/// Formats a duration like Go's `time.Duration`.
+pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     if nanos == 0 {
         return "0s".to_owned();
@@ -118,4 +134,38 @@ fn decimal(value: u128, size: u128) -> String {
     let digits = size.ilog10() as usize;
     let text = format!("{}.{:0digits$}", value / size, value % size);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_like_go() {
+        let millis = |text: &str| text.parse().map(|GoDuration(time)| time.as_millis());
+        assert_eq!(millis("1m30s"), Ok(90_000));
+        assert_eq!(millis("2.5s"), Ok(2_500));
+        assert_eq!(millis("300ms"), Ok(300));
+        assert_eq!(millis("2h0m0s"), Ok(7_200_000));
+        assert_eq!(millis("0"), Ok(0));
+        for (text, error) in [
+            ("", r#"time: invalid duration """#),
+            ("s", r#"time: invalid duration "s""#),
+            ("-1s", r#"time: invalid duration "-1s""#),
+            ("5", r#"time: missing unit in duration "5""#),
+            ("1s2", r#"time: missing unit in duration "1s2""#),
+            ("1x", r#"time: unknown unit "x" in duration "1x""#),
+        ] {
+            assert_eq!(millis(text), Err(error.to_owned()));
+        }
+    }
+
+    #[test]
+    fn formats_like_go() {
+        let format = |nanos| format_duration(Duration::from_nanos(nanos));
+        assert_eq!(format(1_234_567), "1.234567ms");
+        assert_eq!(format(1_500), "1.5µs");
+        assert_eq!(format(2_000_000_000), "2s");
+        assert_eq!(format(90_000_000_000), "1m30s");
+    }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 /// Asks all at once, and waits for all answers, which come in the order of the questions.
-pub async fn together<T>(questions: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
+pub async fn join_all<T>(questions: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let waiting = questions.into_iter().map(|it| (Some(Box::pin(it)), None));
     let mut waiting: Vec<(Option<Pin<Box<_>>>, Option<T>)> = waiting.collect();
     poll_fn(|context| {

@@ -1,7 +1,7 @@
 //! Values of fields.
 
 use super::timestamp;
-use crate::duration::format_duration;
+use reeve_duration::format_duration;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

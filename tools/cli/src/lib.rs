@@ -1,0 +1,63 @@
+//! What the command-line tools have in common: a client, whole files, tables and sizes in etcd's form, and scripts for shells.
+
+mod atomic_file;
+pub mod client;
+mod completion;
+mod join_all;
+
+pub use atomic_file::AtomicFile;
+pub use completion::{Shell, completion};
+pub use join_all::join_all;
+pub use reeve_client::escape_controls;
+
+/// Rows under their header.
+#[must_use]
+pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let header: Vec<String> = header
+        .iter()
+        .map(|name| name.to_uppercase().replace('_', " "))
+        .collect();
+    let width = |(column, name): (usize, &String)| {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        let widest = cells.map(|cell| cell.chars().count()).max();
+        widest.unwrap_or(0).max(name.len())
+    };
+    let widths: Vec<usize> = header.iter().enumerate().map(width).collect();
+    let line = |left: &str, middle: &str, right: &str| {
+        let dashes: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
+        format!("{left}{}{right}\n", dashes.join(middle))
+    };
+    let joined = |cells: Vec<String>| format!("│{}│\n", cells.join("│"));
+    let centred = header.iter().zip(&widths);
+    let centred = centred.map(|(name, width)| format!(" {name:^width$} "));
+    let mut text = line("┌", "┬", "┐") + &joined(centred.collect());
+    if !rows.is_empty() {
+        text += &line("├", "┼", "┤");
+    }
+    for row in rows {
+        let right = row.iter().zip(&widths);
+        let right = right.map(|(cell, width)| format!(" {cell:>width$} "));
+        text += &joined(right.collect());
+    }
+    text + &line("└", "┴", "┘")
+}
+
+pub use reeve_client::human_bytes;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_written_as_etcdutl_does() {
+        let expected = [
+            (7, "7 B"),
+            (20_480, "20 kB"),
+            (82_854_982, "83 MB"),
+            (1_500_000, "1.5 MB"),
+        ];
+        for (bytes, text) in expected {
+            assert_eq!(human_bytes(bytes), text);
+        }
+    }
+}
