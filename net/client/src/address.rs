@@ -1,24 +1,24 @@
-//! Endpoints as etcd's client reads them: `host:port`, a URL, or a socket in the file system.
+//! Endpoint addresses in the forms that etcd's client accepts: `host:port`, a URL, or a Unix socket.
 
 use std::path::PathBuf;
 use tonic::codegen::http::uri::Authority;
 
-/// Where a server is reached.
+/// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// What the server is called in requests: host and port, or the name of the socket.
+    /// The HTTP authority of requests: host and port, or the socket's file name.
     pub authority: String,
-    /// The path of the socket, if it is one.
+    /// The path, if the endpoint is a Unix socket.
     pub socket: Option<PathBuf>,
-    /// Whether it is reached by TLS.
+    /// Whether the endpoint uses TLS.
     pub is_secure: bool,
 }
 
 impl Address {
-    /// Reads an endpoint. If it leaves open whether TLS is spoken there, `is_secure` says it.
+    /// Parses an endpoint. `is_secure` applies if the scheme does not determine whether TLS is used.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The scheme is unsupported or the socket path is invalid.
     pub fn read(text: &str, is_secure: bool) -> Result<Self, String> {
         let text = text.trim();
         if let Some(path) = text.strip_prefix("unix:") {
@@ -30,7 +30,7 @@ impl Address {
         let (is_secure, rest) = match text.split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
-            Some((scheme, _)) => return Err(format!("{scheme} is no scheme for an endpoint")),
+            Some((scheme, _)) => return Err(format!("unsupported endpoint scheme {scheme:?}")),
             None => (is_secure, text),
         };
         let authority = rest.split('/').next().unwrap_or_default();
@@ -41,14 +41,14 @@ impl Address {
         })
     }
 
-    /// `path`, `//path` or `///path`: the last one is absolute, and so may be the first.
+    /// Accepts `path`, `//path` and `///path`. The last form is always absolute.
     fn socket(path: &str, is_secure: bool) -> Result<Self, String> {
         let path = path.strip_prefix("//").unwrap_or(path);
         let name = path.rsplit('/').next().unwrap_or_default();
         if name.is_empty() {
-            return Err("that is no path of a socket".to_owned());
+            return Err("invalid Unix socket path".to_owned());
         }
-        // Files may have names that no host can have.
+        // A file name is not always a valid host name.
         let is_usable = Authority::try_from(name).is_ok();
         Ok(Address {
             authority: if is_usable { name } else { "localhost" }.to_owned(),
@@ -57,12 +57,12 @@ impl Address {
         })
     }
 
-    /// The name that a certificate has to have.
+    /// The host name that the server's certificate must match.
     #[must_use]
     pub fn host(&self) -> &str {
         let authority = &*self.authority;
         let host = match authority.rsplit_once(':') {
-            // Else the colon is within an address of IPv6.
+            // Otherwise the colon is part of an IPv6 address.
             Some((host, port)) if !port.ends_with(']') => host,
             _ => authority,
         };
@@ -84,9 +84,9 @@ pub fn with_default_host(authority: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Cases of etcd's own test (client/v3/internal/endpoint).
+    /// The cases come from etcd's client/v3/internal/endpoint tests.
     #[test]
-    fn endpoints_are_read_as_by_etcds_client() {
+    fn parses_endpoints_like_etcds_client() {
         for (text, authority, socket, is_secure) in [
             ("127.0.0.1:8080", "127.0.0.1:8080", None, None),
             (":2379", "localhost:2379", None, None),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_for_the_host() {
+    fn host_excludes_port_and_brackets() {
         for (text, host) in [
             ("https://localhost:1", "localhost"),
             ("unixs:localhost:1", "localhost"),

@@ -1,4 +1,4 @@
-//! Endpoints that do not answer, servers that forget who somebody is, and sockets.
+//! Tests of endpoint failover, re-authentication and Unix sockets.
 
 use super::*;
 use crate::test_server::serve;
@@ -13,7 +13,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Takes connections, in the kernel, and never answers.
+/// A listener that never accepts. The kernel still completes TCP handshakes.
 fn silent() -> TcpListener {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -24,7 +24,7 @@ fn address(listener: &TcpListener) -> String {
     listener.local_addr().unwrap().to_string()
 }
 
-fn was_asked(listener: &TcpListener) -> bool {
+fn was_dialed(listener: &TcpListener) -> bool {
     match listener.accept() {
         Ok(_) => true,
         Err(error) => {
@@ -48,15 +48,15 @@ async fn ask(client: &Client) -> Result<Bytes, Status> {
     client.call(kv_methods::RANGE, &request).await
 }
 
-/// Greets everybody, and answers no request. Counts its clients.
-fn mute() -> (String, Arc<AtomicU32>) {
+/// A server that sends the HTTP/2 preface but never responds to a request. Returns its address and connection count.
+fn unresponsive_server() -> (String, Arc<AtomicU32>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, clients) = (address(&listener), Arc::new(AtomicU32::new(0)));
     let counted = Arc::clone(&clients);
     std::thread::spawn(move || {
         let mut kept = Vec::new();
         while let Ok((mut socket, _)) = listener.accept() {
-            // Settings that are none.
+            // An empty SETTINGS frame.
             socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
             counted.fetch_add(1, Ordering::Relaxed);
             kept.push(socket);
@@ -66,20 +66,20 @@ fn mute() -> (String, Arc<AtomicU32>) {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_does_not_answer_is_left() {
-    let both = [mute(), mute()];
+async fn fails_over_after_a_timeout() {
+    let both = [unresponsive_server(), unresponsive_server()];
     let client = client(&both.each_ref().map(|it| it.0.clone()), false);
     for _ in 0..2 {
         let status = ask(&client).await.unwrap_err();
         assert_eq!(status.code(), Code::DeadlineExceeded);
-        assert_eq!(status.message(), "no answer within 200ms");
+        assert_eq!(status.message(), "no response within 200ms");
     }
-    let were_asked = both.map(|(_, clients)| clients.load(Ordering::Relaxed));
-    assert_eq!(were_asked, [1, 1]);
+    let connections = both.map(|(_, clients)| clients.load(Ordering::Relaxed));
+    assert_eq!(connections, [1, 1]);
 }
 
 #[tokio::test]
-async fn a_process_that_hangs_holds_nobody_up() {
+async fn a_hung_server_does_not_block_other_endpoints() {
     let (silent, hangs_up) = (silent(), TcpListener::bind("127.0.0.1:0").unwrap());
     let serving = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = [&silent, &hangs_up, &serving].map(address);
@@ -89,46 +89,46 @@ async fn a_process_that_hangs_holds_nobody_up() {
     client.current.set(0);
     ask(&client).await.unwrap();
     assert_eq!(client.current.get(), 2);
-    assert!(was_asked(&silent));
+    assert!(was_dialed(&silent));
 }
 
 #[tokio::test]
-async fn who_was_not_reached_is_told() {
+async fn error_names_the_unreachable_endpoint() {
     let silent = silent();
     let status = ask(&client(&[address(&silent)], true)).await.unwrap_err();
-    let told = format!(
+    let expected = format!(
         "context deadline exceeded ({}: i/o timeout)",
         address(&silent)
     );
-    assert_eq!(describe_status(&status), told);
+    assert_eq!(describe_status(&status), expected);
 }
 
 #[tokio::test]
-async fn endpoints_that_refuse_are_all_tried_at_once() {
+async fn tries_the_next_endpoint_when_one_refuses() {
     let (refusing, silent) = (silent(), silent());
     let client = client(&[address(&refusing), address(&silent)], false);
     drop(refusing);
     let status = ask(&client).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
-    assert!(was_asked(&silent));
+    assert!(was_dialed(&silent));
 }
 
 #[tokio::test]
-async fn whoever_wants_to_waits_for_a_server() {
-    let nobody = [address(&silent())];
-    let status = ask(&client(&nobody, false)).await.unwrap_err();
+async fn waits_for_a_server_only_if_configured() {
+    let closed_port = [address(&silent())];
+    let status = ask(&client(&closed_port, false)).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
-    let status = ask(&client(&nobody, true)).await.unwrap_err();
-    let told = format!(
+    let status = ask(&client(&closed_port, true)).await.unwrap_err();
+    let expected = format!(
         "context deadline exceeded ({}: connection refused)",
-        nobody[0]
+        closed_port[0]
     );
-    assert_eq!(describe_status(&status), told);
+    assert_eq!(describe_status(&status), expected);
     assert!(is_unavailable(&status));
 }
 
 #[tokio::test]
-async fn who_is_not_known_any_more_logs_in_again() {
+async fn logs_in_again_when_the_token_expires() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = [address(&listener)];
     let logins = Arc::new(AtomicU32::new(0));
@@ -144,7 +144,7 @@ async fn who_is_not_known_any_more_logs_in_again() {
             }
             requests += 1;
             let token = head.find(FieldKind::Token).unwrap().value();
-            // The first token is good for one request.
+            // The first token is valid for one request.
             match token == b"1" || requests == 1 {
                 true => Ok(Vec::new()),
                 false => Err((16, "etcdserver: invalid auth token")),
@@ -162,8 +162,8 @@ async fn who_is_not_known_any_more_logs_in_again() {
     assert_eq!(logins.load(Ordering::Relaxed), 2);
 }
 
-/// A server at this socket that answers what it is called.
-fn named(path: &Path, tls: Option<ServerConfig>) {
+/// Starts a server on a Unix socket that responds with the request's `:authority`.
+fn authority_echo_server(path: &Path, tls: Option<ServerConfig>) {
     let listener = UnixListener::bind(path).unwrap();
     std::thread::spawn(move || {
         let (socket, _) = listener.accept().unwrap();
@@ -179,7 +179,7 @@ fn named(path: &Path, tls: Option<ServerConfig>) {
 }
 
 #[tokio::test]
-async fn a_socket_has_the_name_of_its_server() {
+async fn socket_file_name_is_the_authority() {
     let folder = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let cacert = folder.path().join("authority");
@@ -195,11 +195,11 @@ async fn a_socket_has_the_name_of_its_server() {
     for (scheme, name, tls) in [
         ("unix", "localhost:1", None),
         ("unixs", "localhost:2", Some(tls.clone())),
-        // For which there is no certificate.
+        // The certificate does not match this name.
         ("unixs", "elsewhere", Some(tls)),
     ] {
         let path = folder.path().join(name);
-        named(&path, tls);
+        authority_echo_server(&path, tls);
         let connection = Connection {
             cacert: Some(cacert.clone()),
             skips_verification: name == "elsewhere",

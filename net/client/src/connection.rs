@@ -1,40 +1,40 @@
-//! How a cluster is reached.
+//! Connection settings and errors.
 
 use crate::describe_status;
 use std::path::PathBuf;
 use std::time::Duration;
 use tonic::Status;
 
-/// How a cluster is reached. The default is that of etcdctl.
+/// Settings for connecting to a cluster. The defaults are etcdctl's.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    /// Whether an endpoint without a scheme speaks TLS.
+    /// Whether an endpoint without a scheme uses TLS.
     pub is_secure: bool,
-    /// The file with the authorities that are believed; those of the system without it.
+    /// The trusted CA bundle; `None` uses the system's CAs.
     pub cacert: Option<PathBuf>,
-    /// Whether any certificate is to be believed.
+    /// Whether to skip verification of the server's certificate.
     pub skips_verification: bool,
-    /// The name that a certificate has to have, if it is not that of the endpoint.
+    /// Overrides the host name that the server's certificate must match.
     pub server_name: Option<String>,
-    /// The files with the certificate to show and its key.
+    /// The paths of the client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Time to connect.
+    /// Timeout for establishing a connection.
     pub dial_timeout: Duration,
-    /// Between two questions whether the server is still there; at least ten seconds.
+    /// Interval between keepalive pings; at least 10 seconds.
     pub keepalive_time: Duration,
-    /// Time for the answer to that.
+    /// Timeout for the response to a keepalive ping.
     pub keepalive_timeout: Duration,
-    /// Whether a request waits, as long as it may take, until a server can be reached; or else fails when none can.
+    /// Whether a request waits for a reachable server until its timeout, instead of failing at once (gRPC's wait-for-ready).
     pub waits_for_server: bool,
-    /// Time for one request.
+    /// Timeout for one request.
     pub limit: Duration,
-    /// Bytes that a request may have.
+    /// Maximum request size, in bytes.
     pub largest_request: usize,
-    /// Bytes that an answer may have.
+    /// Maximum response size, in bytes.
     pub largest_answer: usize,
-    /// A token that somebody has already.
+    /// An existing auth token.
     pub token: Option<String>,
-    /// Name and password.
+    /// User name and password.
     pub login: Option<(String, String)>,
 }
 
@@ -59,16 +59,16 @@ impl Default for Connection {
     }
 }
 
-/// Why there is no connection.
+/// Why a client could not be created.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// No endpoint is named.
+    /// The endpoint list is empty.
     #[error("etcdclient: no available endpoints")]
     NoEndpoint,
-    /// The settings make no sense, or a file that they name cannot be read.
+    /// A setting is invalid, or a file cannot be read.
     #[error("{0}")]
     Settings(String),
-    /// The server does not let the user in.
+    /// Authentication failed.
     #[error("{}", describe_status(.0))]
     Login(Status),
 }

@@ -76,4 +76,14 @@ impl Client {
         self.call_with_retry(path, request, max_response_bytes)
             .await
     }
+
+    /// The former name of [`Client::call_decoded`].
+    #[deprecated(note = "use `call_decoded`")]
+    pub async fn ask<T: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<T, Status> {
+        self.call_decoded(path, request).await
+    }
 }

@@ -1,7 +1,7 @@
-//! One endpoint: where it is, how it is reached, and the connection to it.
+//! One endpoint and its lazily established connection.
 
-use crate::error_text::deepest;
-use crate::preface::Dialled;
+use crate::error_text::root_cause;
+use crate::preface::PrefaceStream;
 use crate::tls::Tls;
 use crate::{Address, ConnectError, Connection, describe_io_error};
 use hyper_util::rt::TokioIo;
@@ -15,39 +15,40 @@ use tonic::client::Grpc;
 use tonic::codegen::http::Uri;
 use tonic::transport::{self, Channel};
 
-/// What a server may send ahead, for one answer and for all. With less, each piece of a long answer waits for a word from here.
+/// The HTTP/2 stream window; the connection window is twice as large. A smaller window would stall large responses on window
+/// updates.
 const WINDOW: u32 = 4 << 20;
 
-/// Servers close connections on which pings come more often than they like; etcd's own client keeps to this, whatever it is told.
-const LEAST_KEEPALIVE: Duration = Duration::from_secs(10);
+/// The minimum keepalive interval, as in etcd's client. Servers close connections that ping too often.
+const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An endpoint, and its connection once there is one.
+/// An endpoint, and its connection once established.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    /// As the user has written it.
+    /// The endpoint as the user wrote it.
     pub(crate) name: String,
-    /// How it is connected to.
+    /// The transport settings.
     settings: transport::Endpoint,
-    /// Where it is, if not at the host that requests name.
+    /// The path, if the endpoint is a Unix socket.
     socket: Option<PathBuf>,
     tls: Option<Tls>,
     dial_timeout: Duration,
     channel: RefCell<Option<Channel>>,
 }
 
-/// Why an endpoint cannot be reached.
+/// A failure to connect to an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Trouble {
+pub(crate) struct DialError {
     pub(crate) text: String,
-    /// Whether that may be otherwise in a moment, as it is with a server that starts.
-    pub(crate) may_pass: bool,
+    /// Whether the failure may be temporary, as with a server that is starting.
+    pub(crate) is_retryable: bool,
 }
 
 impl Endpoint {
-    /// An endpoint in any form that [`Address`] reads.
+    /// Accepts any form that [`Address`] parses.
     pub(crate) fn new(text: &str, connection: &Connection) -> Result<Self, ConnectError> {
         let refused = |why: String| ConnectError::Settings(format!("{text}: {why}"));
-        let unusable = |error: transport::Error| refused(deepest(&error).to_string());
+        let unusable = |error: transport::Error| refused(root_cause(&error).to_string());
         let address = Address::read(text, connection.is_secure).map_err(refused)?;
         // The connector does the TLS handshake, so tonic sees `https` only as the scheme of requests.
         let mut settings =
@@ -55,7 +56,7 @@ impl Endpoint {
                 .map_err(unusable)?
                 .initial_stream_window_size(WINDOW)
                 .initial_connection_window_size(2 * WINDOW)
-                .http2_keep_alive_interval(connection.keepalive_time.max(LEAST_KEEPALIVE))
+                .http2_keep_alive_interval(connection.keepalive_time.max(MIN_KEEPALIVE_INTERVAL))
                 .keep_alive_timeout(connection.keepalive_timeout);
         if address.is_secure {
             let origin = format!("https://{}", address.authority).parse::<Uri>();
@@ -71,66 +72,69 @@ impl Endpoint {
         })
     }
 
-    /// The connection, which is made if there is none. That takes as long as the server is silent.
-    async fn channel(&self) -> Result<Channel, Trouble> {
+    /// Returns the connection, establishing it if necessary. Waits for the server's preface without a timeout.
+    async fn channel(&self) -> Result<Channel, DialError> {
         if let Some(channel) = self.channel.borrow().clone() {
             return Ok(channel);
         }
-        let (heard, is_heard) = oneshot::channel();
-        let (socket, limit, mut heard) = (self.socket.clone(), self.dial_timeout, Some(heard));
+        let (preface_sender, preface_received) = oneshot::channel();
+        let (socket, limit, mut preface_sender) =
+            (self.socket.clone(), self.dial_timeout, Some(preface_sender));
         let tls = self.tls.clone();
         let connect = tower::service_fn(move |uri: Uri| {
-            let (socket, tls, heard) = (socket.clone(), tls.clone(), heard.take());
+            let (socket, tls, preface_sender) =
+                (socket.clone(), tls.clone(), preface_sender.take());
             async move {
-                let dialled = Dialled::new(uri, socket.as_deref(), tls, limit, heard);
+                let dialled =
+                    PrefaceStream::new(uri, socket.as_deref(), tls, limit, preface_sender);
                 dialled.await.map(TokioIo::new)
             }
         });
         let connected = self.settings.connect_with_connector(connect).await;
-        let channel = connected.map_err(|error| self.trouble(&error))?;
-        let hung_up = |_| self.trouble(&io::Error::from(ErrorKind::ConnectionReset));
-        let greeting = is_heard.await.map_err(hung_up)?;
-        greeting.map_err(|error| self.trouble(&error))?;
+        let channel = connected.map_err(|error| self.dial_error(&error))?;
+        let hung_up = |_| self.dial_error(&io::Error::from(ErrorKind::ConnectionReset));
+        let greeting = preface_received.await.map_err(hung_up)?;
+        greeting.map_err(|error| self.dial_error(&error))?;
         *self.channel.borrow_mut() = Some(channel.clone());
         Ok(channel)
     }
 
-    /// The connection with room for a request.
-    pub(crate) async fn grpc(&self) -> Result<Grpc<Channel>, Trouble> {
+    /// Waits until the connection can accept a request.
+    pub(crate) async fn grpc(&self) -> Result<Grpc<Channel>, DialError> {
         let mut grpc = Grpc::new(self.channel().await?);
         let ready = grpc.ready().await;
-        ready.map_err(|error| self.trouble(&error))?;
+        ready.map_err(|error| self.dial_error(&error))?;
         Ok(grpc)
     }
 
-    /// The next request needs a new connection.
-    pub(crate) fn forget(&self) {
+    /// Drops the connection, so that the next request reconnects.
+    pub(crate) fn disconnect(&self) {
         *self.channel.borrow_mut() = None;
     }
 
-    /// What lies below a failure to connect.
-    fn trouble(&self, error: &(dyn Error + 'static)) -> Trouble {
-        let (mut deepest, mut may_pass) = (error, true);
+    /// Classifies a connection error by its causes.
+    fn dial_error(&self, error: &(dyn Error + 'static)) -> DialError {
+        let (mut root_cause, mut is_retryable) = (error, true);
         loop {
-            if let Some(error) = deepest.downcast_ref::<io::Error>() {
-                // Somebody answers there, but not as is needed.
-                may_pass &= !matches!(
+            if let Some(error) = root_cause.downcast_ref::<io::Error>() {
+                // The server responds, but with the wrong protocol or certificate.
+                is_retryable &= !matches!(
                     error.kind(),
                     ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof
                 );
             }
-            match deepest.source() {
-                Some(next) => deepest = next,
+            match root_cause.source() {
+                Some(next) => root_cause = next,
                 None => break,
             }
         }
-        let why = match deepest.downcast_ref::<io::Error>() {
+        let why = match root_cause.downcast_ref::<io::Error>() {
             Some(error) => describe_io_error(error),
-            None => deepest.to_string(),
+            None => root_cause.to_string(),
         };
-        Trouble {
+        DialError {
             text: format!("{}: {why}", self.name),
-            may_pass,
+            is_retryable,
         }
     }
 }

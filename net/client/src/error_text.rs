@@ -1,25 +1,25 @@
-//! What has gone wrong, for people: in the words of etcd's client.
+//! Error messages in the wording of etcd's client.
 
 use std::error::Error;
 use std::io;
 use tonic::{Code, Status};
 
-/// What the client is told when its time is over.
-const TIME_IS_OVER: &str = "context deadline exceeded";
+/// Go's message for an expired deadline.
+const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
-/// Nobody was reached in time; the text is the last thing that stood in the way.
+/// No endpoint was reachable before the deadline. Holds the last connection error.
 #[derive(Debug, thiserror::Error)]
-#[error("{TIME_IS_OVER} ({0})")]
-pub(crate) struct Unreached(pub(crate) String);
+#[error("{DEADLINE_EXCEEDED} ({0})")]
+pub(crate) struct Unreachable(pub(crate) String);
 
-/// Text that somebody else has chosen, in which nothing steers a terminal. Lines stay lines.
+/// Replaces control characters other than newline and tab with U+FFFD, so that untrusted text cannot control a terminal.
 #[must_use]
 pub fn escape_controls(text: &str) -> String {
-    let steers = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
-    text.replace(steers, "\u{fffd}")
+    let is_unsafe = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    text.replace(is_unsafe, "\u{fffd}")
 }
 
-/// An error of the system in the words that Go's programs have for it: without its number.
+/// Formats an OS error as Go does: with a lowercase initial and without the error number.
 #[must_use]
 pub fn describe_io_error(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::TimedOut && error.raw_os_error().is_none() {
@@ -32,45 +32,45 @@ pub fn describe_io_error(error: &io::Error) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-/// Whether a failure means that the server could not be asked.
+/// Whether the request failed because the server was unreachable or unavailable.
 #[must_use]
 pub fn is_unavailable(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Cancelled)
-        || is_caused_by::<Unreached>(status)
+        || is_caused_by::<Unreachable>(status)
 }
 
-/// A server's answer as etcd's client shows it: its own words, or else with the code.
+/// Formats a status as etcd's client does: etcd's own errors verbatim, and others with their gRPC code.
 #[must_use]
 pub fn describe_status(status: &Status) -> String {
     let text = escape_controls(status.message());
     let is_known = text.starts_with("etcdserver: ") && text != "etcdserver: unknown method";
     match status.code() {
         _ if is_known => text,
-        Code::DeadlineExceeded if is_caused_by::<Unreached>(status) => text,
-        Code::DeadlineExceeded => TIME_IS_OVER.to_owned(),
-        Code::OutOfRange => match too_long(&text) {
-            Some((bytes, most)) => format!(
-                "rpc error: code = ResourceExhausted desc = grpc: received message larger than max ({bytes} vs. {most})"
+        Code::DeadlineExceeded if is_caused_by::<Unreachable>(status) => text,
+        Code::DeadlineExceeded => DEADLINE_EXCEEDED.to_owned(),
+        Code::OutOfRange => match oversized_message(&text) {
+            Some((bytes, limit)) => format!(
+                "rpc error: code = ResourceExhausted desc = grpc: received message larger than max ({bytes} vs. {limit})"
             ),
             None => format!("rpc error: code = OutOfRange desc = {text}"),
         },
-        // The transport's own words say nothing.
+        // tonic's message omits the cause.
         code if text == "transport error" => {
-            let why = escape_controls(&deepest(status).to_string());
+            let why = escape_controls(&root_cause(status).to_string());
             format!("rpc error: code = {code:?} desc = {text}: {why}")
         }
         code => format!("rpc error: code = {code:?} desc = {text}"),
     }
 }
 
-/// The length of an answer that this client has refused, and what it takes.
-fn too_long(text: &str) -> Option<(&str, &str)> {
+/// Extracts the size and the limit from tonic's error for an oversized response.
+fn oversized_message(text: &str) -> Option<(&str, &str)> {
     let (_, numbers) = text.split_once("message length too large: found ")?;
-    let (bytes, most) = numbers.split_once(" bytes, the limit is: ")?;
-    Some((bytes, most.strip_suffix(" bytes")?))
+    let (bytes, limit) = numbers.split_once(" bytes, the limit is: ")?;
+    Some((bytes, limit.strip_suffix(" bytes")?))
 }
 
-/// Whether an error of this kind is what a status comes from.
+/// Whether the status has an error of type `T` among its causes.
 #[must_use]
 pub fn is_caused_by<T: Error + 'static>(status: &Status) -> bool {
     let mut source = status.source();
@@ -83,13 +83,13 @@ pub fn is_caused_by<T: Error + 'static>(status: &Status) -> bool {
     false
 }
 
-/// The first cause of an error.
-pub(crate) fn deepest<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    let mut deepest = error;
-    while let Some(next) = deepest.source() {
-        deepest = next;
+/// The innermost cause of an error.
+pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let mut root_cause = error;
+    while let Some(next) = root_cause.source() {
+        root_cause = next;
     }
-    deepest
+    root_cause
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn foreign_text_cannot_steer_a_terminal() {
+    fn control_characters_are_replaced() {
         assert_eq!(
             escape_controls("a\x1b[2J\u{9b}b\r\nc"),
             "a\u{fffd}[2J\u{fffd}b\u{fffd}\nc"
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_system_have_no_numbers() {
+    fn os_errors_omit_the_error_number() {
         let missing = std::fs::read("/nowhere/file").unwrap_err();
         assert_eq!(describe_io_error(&missing), "no such file or directory");
         assert_eq!(describe_io_error(&io::Error::other("TLS")), "tLS");

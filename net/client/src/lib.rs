@@ -1,5 +1,5 @@
-//! A small client of the etcd v3 API: for the command-line tools, for tests, and for what a member asks of other clusters. Messages
-//! are bytes: what they say is the caller's business.
+//! A small client of the etcd v3 API, for the command-line tools, tests and cluster discovery. Responses are returned as bytes for
+//! the caller to decode.
 
 mod address;
 mod connection;
@@ -28,7 +28,7 @@ pub use tls::insecure_tls_config;
 
 use bytes::Bytes;
 use endpoint::Endpoint;
-use error_text::Unreached;
+use error_text::Unreachable;
 use prost::Message;
 use reeve_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, auth_methods};
 use std::cell::{Cell, RefCell};
@@ -43,71 +43,71 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// For how long a cluster that has answered before is asked again, by [`Client::call_with_retry`].
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long [`Client::call_with_retry`] retries a cluster that has responded before.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two attempts to connect.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay between connection attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Time for what has no limit of its own.
+/// A timeout that never expires in practice.
 pub const UNLIMITED: Duration = Duration::from_secs(1 << 30);
 
-/// What etcd answers to a login where there are no users.
+/// etcd's response to a login while authentication is disabled.
 const NO_LOGIN_NEEDED: &str = "authentication is not enabled";
 
-/// A client of one cluster. It connects when it is first needed, and again when a connection breaks.
+/// A client of one cluster. It connects on first use and reconnects when a connection fails.
 #[derive(Clone, Debug)]
 pub struct Client {
     endpoints: Vec<Endpoint>,
-    /// The endpoint that is asked next.
+    /// The index of the endpoint for the next request.
     current: Cell<usize>,
-    has_answered: Cell<bool>,
+    has_responded: Cell<bool>,
     waits_for_server: bool,
-    /// Name and password.
+    /// User name and password.
     login: Option<(String, String)>,
-    /// Whether the server has been told who the user is, or does not want to know.
-    knows_user: Cell<bool>,
+    /// Whether the login succeeded or the server does not require one.
+    is_logged_in: Cell<bool>,
     token: RefCell<Option<String>>,
     limit: Duration,
-    /// Time in which one of the endpoints has to be reached.
-    reach: Duration,
+    /// Timeout for connecting to any of the endpoints.
+    connect_timeout: Duration,
     largest_request: usize,
     largest_answer: usize,
 }
 
 impl Client {
-    /// A client of these endpoints, which connects and logs in with the first request.
+    /// Creates a client that connects and logs in on the first request.
     ///
     /// # Errors
-    /// [`ConnectError`]; that nobody answers is not among them.
+    /// [`ConnectError`] for invalid settings. An unreachable endpoint is not an error here.
     pub fn new(connection: &Connection, endpoints: &[String]) -> Result<Self, ConnectError> {
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
         }
         let all = endpoints.iter().map(|it| Endpoint::new(it, connection));
-        // Half a login is none for etcd's client either, and a token says it all.
-        let is_whole = |(name, password): &(String, String)| {
+        // As in etcd's client, a login needs both a name and a password, and a token takes precedence.
+        let is_usable = |(name, password): &(String, String)| {
             !name.is_empty() && !password.is_empty() && connection.token.is_none()
         };
-        let login = connection.login.clone().filter(is_whole);
-        // Any may be the first, as with etcd's client, so that many short runs are spread over all members.
+        let login = connection.login.clone().filter(is_usable);
+        // Like etcd's client, start with a random endpoint, so that short-lived clients spread over all members.
         let any = RandomState::new().hash_one(()) as usize;
         Ok(Client {
             endpoints: all.collect::<Result<_, ConnectError>>()?,
             current: Cell::new(any % endpoints.len()),
-            has_answered: Cell::new(false),
+            has_responded: Cell::new(false),
             waits_for_server: connection.waits_for_server,
             login,
-            knows_user: Cell::new(false),
+            is_logged_in: Cell::new(false),
             token: RefCell::new(connection.token.clone()),
             limit: connection.limit,
-            reach: connection.limit,
+            connect_timeout: connection.limit,
             largest_request: connection.largest_request,
             largest_answer: connection.largest_answer,
         })
     }
 
-    /// The same, and logs in at once if a user is named.
+    /// Like [`Client::new`], but logs in immediately if a user is configured.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -120,12 +120,12 @@ impl Client {
         Ok(client)
     }
 
-    /// Gets a token, if there is a user of whom the server does not know.
+    /// Obtains a token if a user is configured and not yet logged in.
     async fn log_in(&self) -> Result<(), Status> {
         let Some((name, password)) = self.login.clone() else {
             return Ok(());
         };
-        if self.knows_user.get() {
+        if self.is_logged_in.get() {
             return Ok(());
         }
         self.token.replace(None);
@@ -133,66 +133,68 @@ impl Client {
         let path = auth_methods::AUTHENTICATE;
         match self.send(path, request.into(), self.largest_answer).await {
             Ok(answer) => {
-                let answer = AuthenticateResponse::decode(answer).map_err(unreadable)?;
+                let answer = AuthenticateResponse::decode(answer).map_err(decode_error)?;
                 self.token.replace(Some(answer.token));
             }
             Err(status) if status.message().contains(NO_LOGIN_NEEDED) => {}
             Err(status) => return Err(status),
         }
-        self.knows_user.set(true);
+        self.is_logged_in.set(true);
         Ok(())
     }
 
-    /// The same without a limit of time for each answer. Somebody has to be reached in time all the same.
+    /// Removes the request timeout. The connection timeout still applies.
     #[must_use]
     pub fn without_timeout(mut self) -> Self {
         self.limit = UNLIMITED;
         self
     }
 
-    /// The same, but with less time to reach somebody: for looks at servers that may well be down.
+    /// Shortens the connection timeout, for probing servers that may be down.
     #[must_use]
-    pub fn with_connect_timeout(mut self, reach: Duration) -> Self {
-        self.reach = self.reach.min(reach);
+    pub fn with_connect_timeout(mut self, connect_timeout: Duration) -> Self {
+        self.connect_timeout = self.connect_timeout.min(connect_timeout);
         self
     }
 
-    /// The same user on connections of their own.
+    /// Returns a client with the same credentials and its own connections.
     #[must_use]
     pub fn with_new_connections(&self) -> Self {
         let client = self.clone();
-        client.endpoints.iter().for_each(Endpoint::forget);
+        client.endpoints.iter().for_each(Endpoint::disconnect);
         client
     }
 
-    /// Sends a request and waits for the answer. Unless the [`Connection`] says otherwise, a server that cannot be reached is tried
-    /// again until the time is over.
+    /// Sends a request and waits for the response. Unless [`Connection::waits_for_server`] is false, connecting is retried until
+    /// the timeout.
     ///
     /// # Errors
-    /// What the server answers, or why there is no answer; whether the request had its effect is open then.
+    /// The server's error, or the reason why there is no response. In the latter case the request may still have taken effect.
     pub async fn call(&self, path: &'static str, request: &impl Message) -> Result<Bytes, Status> {
         self.call_up_to(path, request, self.largest_answer).await
     }
 
-    /// Asks again while a cluster that has answered before is away: for long work, and for what may happen twice. A longer answer is
-    /// refused with [`Code::OutOfRange`] before it takes any memory.
+    /// Like [`Client::call`], but retries while a cluster that has responded before is unavailable. Use it for idempotent requests
+    /// in long-running jobs. A response over the size limit fails with [`Code::OutOfRange`] before it is buffered.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// See [`Client::call`].
     pub async fn call_with_retry(
         &self,
         path: &'static str,
         request: &impl Message,
         largest_answer: usize,
     ) -> Result<Bytes, Status> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + RETRY_TIMEOUT;
         loop {
             let outcome = self.call_up_to(path, request, largest_answer).await;
             match outcome {
                 Err(status)
-                    if is_away(&status) && self.has_answered.get() && Instant::now() < end =>
+                    if is_transient(&status)
+                        && self.has_responded.get()
+                        && Instant::now() < end =>
                 {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 outcome => return outcome,
             }
@@ -215,10 +217,10 @@ impl Client {
         }
         self.log_in().await?;
         let answer = self.send(path, request.clone(), largest_answer).await;
-        if self.login.is_none() || !answer.as_ref().is_err_and(wants_login) {
+        if self.login.is_none() || !answer.as_ref().is_err_and(needs_login) {
             return answer;
         }
-        self.knows_user.set(false);
+        self.is_logged_in.set(false);
         self.log_in().await?;
         self.send(path, request, largest_answer).await
     }
@@ -235,34 +237,34 @@ impl Client {
             let (at, grpc) = self.ready().await?;
             let mut grpc = grpc.max_decoding_message_size(largest_answer.min(self.largest_answer));
             let exchange = grpc.unary(self.request(request.clone())?, method.clone(), Raw);
-            match self.answer(at, end, exchange).await {
-                // The connection was lost before, and there is no other: the server has not seen the request.
+            match self.await_response(at, end, exchange).await {
+                // Reconnecting failed, so the server has not seen the request.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
                 Err(status) => return Err(status),
                 Ok(answer) => {
-                    self.has_answered.set(true);
+                    self.has_responded.set(true);
                     return Ok(answer.into_inner());
                 }
             }
         }
     }
 
-    /// As [`Client::call`], with the message that the answer is.
+    /// Like [`Client::call`], but decodes the response.
     ///
     /// # Errors
-    /// As there.
-    pub async fn ask<T: Message + Default>(
+    /// See [`Client::call`].
+    pub async fn call_decoded<T: Message + Default>(
         &self,
         path: &'static str,
         request: &impl Message,
     ) -> Result<T, Status> {
-        T::decode(self.call(path, request).await?).map_err(unreadable)
+        T::decode(self.call(path, request).await?).map_err(decode_error)
     }
 
     /// Opens a stream.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// See [`Client::call`].
     pub async fn stream(
         &self,
         path: &'static str,
@@ -273,43 +275,42 @@ impl Client {
         let (at, mut grpc) = self.ready().await?;
         let request = self.request(requests)?;
         let opened = grpc.streaming(request, PathAndQuery::from_static(path), Raw);
-        let answer = self.answer(at, end, opened).await;
-        if answer.as_ref().is_err_and(wants_login) {
-            // Nobody has the requests any more, but the next stream logs in.
-            self.knows_user.set(false);
+        let answer = self.await_response(at, end, opened).await;
+        if answer.as_ref().is_err_and(needs_login) {
+            // The request stream is consumed and cannot be retried, but the next stream logs in again.
+            self.is_logged_in.set(false);
         }
         Ok(answer?.into_inner())
     }
 
-    /// What an exchange comes to until `end`. An endpoint that cannot serve, or does not answer in time, is left: the next request
-    /// goes to another one.
-    async fn answer<T>(
+    /// Waits for a response until `end`. If the endpoint fails or times out, the next request goes to another one.
+    async fn await_response<T>(
         &self,
         at: usize,
         end: Instant,
         exchange: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let answer = timeout_at(end, exchange).await.unwrap_or_else(|_| {
-            let text = format!("no answer within {:?}", self.limit);
+            let text = format!("no response within {:?}", self.limit);
             Err(Status::deadline_exceeded(text))
         });
-        if answer.as_ref().is_err_and(is_of_endpoint) {
-            self.leave(at);
+        if answer.as_ref().is_err_and(is_endpoint_failure) {
+            self.fail_over(at);
         }
         answer
     }
 
-    /// Waits until one of the endpoints can be reached, and says which. One that answers, but not as it should, is not waited for.
+    /// Waits until an endpoint is reachable and returns its index. Permanent failures, such as TLS errors, are not retried.
     async fn ready(&self) -> Result<(usize, Grpc<Channel>), Status> {
         let last = RefCell::new(String::new());
         let last = &last;
         let attempt = |at: usize| async move {
             match self.endpoints[at].grpc().await {
                 Ok(grpc) => Ok((at, grpc)),
-                Err(trouble) => {
-                    self.endpoints[at].forget();
-                    last.replace(trouble.text);
-                    Err(trouble.may_pass)
+                Err(failure) => {
+                    self.endpoints[at].disconnect();
+                    last.replace(failure.text);
+                    Err(failure.is_retryable)
                 }
             }
         };
@@ -319,14 +320,14 @@ impl Client {
                 let all = (current..current + count).map(|at| attempt(at % count));
                 match race::first(all).await {
                     Ok(reached) => return Some(reached),
-                    Err(may_pass) if self.waits_for_server && may_pass.contains(&true) => {
-                        sleep(PAUSE).await;
+                    Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
+                        sleep(RETRY_DELAY).await;
                     }
                     Err(_) => return None,
                 }
             }
         };
-        match timeout(self.reach, reached).await {
+        match timeout(self.connect_timeout, reached).await {
             Ok(Some((at, grpc))) => {
                 self.current.set(at);
                 let grpc = grpc
@@ -340,18 +341,18 @@ impl Client {
                 if why.is_empty() {
                     why = format!("{}: i/o timeout", self.endpoints[self.current.get()].name);
                 }
-                let unreached = Unreached(why);
-                let mut status = Status::deadline_exceeded(unreached.to_string());
-                status.set_source(Arc::new(unreached));
+                let unreachable = Unreachable(why);
+                let mut status = Status::deadline_exceeded(unreachable.to_string());
+                status.set_source(Arc::new(unreachable));
                 Err(status)
             }
         }
     }
 
-    /// Has the next request go to the next endpoint, unless somebody else has seen to that.
-    fn leave(&self, at: usize) {
+    /// Switches to the next endpoint, unless a concurrent request has already done so.
+    fn fail_over(&self, at: usize) {
         if self.current.get() == at {
-            self.endpoints[at].forget();
+            self.endpoints[at].disconnect();
             self.current.set((at + 1) % self.endpoints.len());
         }
     }
@@ -360,24 +361,25 @@ impl Client {
         let mut request = Request::new(message);
         if let Some(token) = &*self.token.borrow() {
             let token = MetadataValue::try_from(token.as_str());
-            let token = token.map_err(|_| Status::invalid_argument("the token cannot be sent"))?;
+            let token = token
+                .map_err(|_| Status::invalid_argument("the token contains invalid characters"))?;
             request.metadata_mut().insert("token", token);
         }
         Ok(request)
     }
 }
 
-fn unreadable(error: prost::DecodeError) -> Status {
-    Status::internal(format!("the answer is no message: {error}"))
+fn decode_error(error: prost::DecodeError) -> Status {
+    Status::internal(format!("failed to decode the response: {error}"))
 }
 
-/// Whether a request has never left, because there was no connection.
+/// Whether the request was never sent because there was no connection.
 fn is_unsent(status: &Status) -> bool {
     is_caused_by::<tonic::ConnectError>(status)
 }
 
-/// Whether a server does not know the user, or not any more: tokens run out, and rights may have been switched on since.
-fn wants_login(refusal: &Status) -> bool {
+/// Whether the client must log in again, because its token expired or authentication was enabled in the meantime.
+fn needs_login(refusal: &Status) -> bool {
     let texts = [
         "etcdserver: user name is empty",
         "etcdserver: revision of auth store is old",
@@ -385,17 +387,17 @@ fn wants_login(refusal: &Status) -> bool {
     refusal.code() == Code::Unauthenticated || texts.contains(&refusal.message())
 }
 
-/// Whether a failure is about the endpoint, and not about the request: another one may do better.
-fn is_of_endpoint(status: &Status) -> bool {
-    is_away(status)
+/// Whether the failure is caused by the endpoint rather than the request, so that another endpoint may succeed.
+fn is_endpoint_failure(status: &Status) -> bool {
+    is_transient(status)
         || matches!(
             status.code(),
             Code::Unknown | Code::Internal | Code::DataLoss
         )
 }
 
-/// Whether nobody was reached, or nobody answered in time.
-fn is_away(status: &Status) -> bool {
+/// Whether the server was unavailable or timed out.
+fn is_transient(status: &Status) -> bool {
     is_unavailable(status) || status.code() == Code::DeadlineExceeded
 }
 

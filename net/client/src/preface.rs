@@ -1,5 +1,6 @@
-//! The greeting of a server. The kernel takes connections also for a process that hangs or is stopped; one that runs says something as soon
-//! as it has a client (RFC 9113, section 3.4). So a connection is one when the server has been heard.
+//! Detects the server's HTTP/2 preface. The kernel completes TCP handshakes even for a hung or stopped process, but a running
+//! server sends its preface immediately (RFC 9113, section 3.4). A connection therefore counts as established only when the first
+//! bytes arrive.
 
 use crate::tls::Tls;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -15,26 +16,26 @@ use tonic::codegen::StdError;
 use tonic::codegen::http::Uri;
 use tower::ServiceExt as _;
 
-/// A connection, of whichever kind.
+/// A TCP, Unix socket or TLS connection.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A connection whose server may still have to be heard.
-pub(crate) struct Dialled {
+/// A connection that reports when the server's first bytes arrive.
+pub(crate) struct PrefaceStream {
     stream: Box<dyn Stream>,
     /// Receives the outcome of the first read. In TLS 1.3, that is where the rejection of a client certificate arrives.
-    heard: Option<Sender<io::Result<()>>>,
+    preface_sender: Option<Sender<io::Result<()>>>,
 }
 
-impl Dialled {
+impl PrefaceStream {
     /// Connects to this socket, or else to the host of `uri` within `limit`. Then performs the TLS handshake, if any.
     pub(crate) async fn new(
         uri: Uri,
         socket: Option<&Path>,
         tls: Option<Tls>,
         limit: Duration,
-        heard: Option<Sender<io::Result<()>>>,
+        preface_sender: Option<Sender<io::Result<()>>>,
     ) -> Result<Self, StdError> {
         let stream: Box<dyn Stream> = match socket {
             Some(socket) => Box::new(UnixStream::connect(socket).await?),
@@ -50,11 +51,14 @@ impl Dialled {
             Some(tls) => Box::new(tls.handshake(stream).await?),
             None => stream,
         };
-        Ok(Dialled { stream, heard })
+        Ok(PrefaceStream {
+            stream,
+            preface_sender,
+        })
     }
 }
 
-impl AsyncRead for Dialled {
+impl AsyncRead for PrefaceStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -70,15 +74,15 @@ impl AsyncRead for Dialled {
             }
             _ => return Poll::Ready(read),
         };
-        if let Some(heard) = self.heard.take() {
+        if let Some(preface_sender) = self.preface_sender.take() {
             // The caller may have moved on to another endpoint.
-            let _ = heard.send(outcome);
+            let _ = preface_sender.send(outcome);
         }
         Poll::Ready(read)
     }
 }
 
-impl AsyncWrite for Dialled {
+impl AsyncWrite for PrefaceStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Several ways to the same end: the first that gets there counts.
+//! Staggered concurrent connection attempts, as in Happy Eyeballs (RFC 8305).
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -6,11 +6,11 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// An attempt that has not ended after this time has company: as long as RFC 8305 advises.
+/// Delay before the next attempt starts alongside a pending one, as recommended by RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The first success. Each attempt begins when one before it has failed, or has had its head start; those that are left over are dropped.
-/// Without a success, all failures in the order in which they came.
+/// Returns the first success and drops the remaining attempts. Each attempt starts when an earlier one fails or after
+/// [`HEAD_START`]. If all attempts fail, returns their errors in order of completion.
 pub(crate) async fn first<A, T, E>(mut attempts: impl Iterator<Item = A>) -> Result<T, Vec<E>>
 where
     A: Future<Output = Result<T, E>>,
@@ -29,7 +29,7 @@ where
     }
 }
 
-/// What the next of these futures to end comes to. It is taken out.
+/// Waits for any of the futures to complete, and removes it.
 async fn next<F: Future + Unpin>(futures: &mut Vec<F>) -> F::Output {
     poll_fn(|context| {
         let ended = futures.iter_mut().enumerate().find_map(|(at, future)| {
@@ -56,7 +56,7 @@ mod tests {
     use tokio::time::sleep;
 
     #[tokio::test]
-    async fn who_is_slow_holds_nobody_up() {
+    async fn a_slow_attempt_does_not_block_the_others() {
         let begun = RefCell::new(Vec::new());
         let attempts = |times: &'static [(u64, bool)]| {
             times.iter().map(|&(time, succeeds)| {
@@ -68,7 +68,7 @@ mod tests {
                 }
             })
         };
-        // One that fails makes room at once, a slow one soon; nobody begins without need.
+        // A failure starts the next attempt at once, a slow attempt after the head start. No attempt starts unnecessarily.
         let won = first(attempts(&[
             (1, false),
             (60_000, true),

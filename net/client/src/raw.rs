@@ -1,10 +1,10 @@
-//! Messages as bytes: what they say is the caller's business.
+//! A gRPC codec that leaves encoding and decoding to the caller.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Passes messages through unread.
+/// Passes messages through as bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Raw;
 

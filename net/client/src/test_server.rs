@@ -1,20 +1,20 @@
-//! A server of gRPC without a state of its own.
+//! A minimal, stateless gRPC server for tests.
 
 use reeve_http2::{Config, Connection, Event, RequestHead};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-/// What a request is answered: a message, or a code with its text.
-pub(crate) type Answer = Result<Vec<u8>, (u32, &'static str)>;
+/// A response message, or a status code and its text.
+pub(crate) type Reply = Result<Vec<u8>, (u32, &'static str)>;
 
-/// Serves one connection until it ends. `answer` sees the head of each request; they come one after the other.
+/// Serves one connection until it closes. `respond` receives the headers of each request. Requests must not overlap.
 pub(crate) fn serve(
     mut socket: impl Read + Write,
-    mut answer: impl FnMut(&RequestHead) -> Answer,
+    mut respond: impl FnMut(&RequestHead) -> Reply,
 ) -> std::io::Result<()> {
     let begun = Instant::now();
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
-    let (mut buffer, mut events, mut asked) = (vec![0; 1 << 16], Vec::new(), None);
+    let (mut buffer, mut events, mut pending) = (vec![0; 1 << 16], Vec::new(), None);
     loop {
         let count = socket.read(&mut buffer)?;
         if count == 0 {
@@ -24,12 +24,12 @@ pub(crate) fn serve(
         received.unwrap();
         for event in events.drain(..) {
             match event {
-                Event::Request { head, .. } => asked = Some(head),
+                Event::Request { head, .. } => pending = Some(head),
                 Event::Data {
                     stream,
                     end_stream: true,
                     ..
-                } => match answer(&asked.take().unwrap()) {
+                } => match respond(&pending.take().unwrap()) {
                     Ok(message) => {
                         assert_eq!(connection.respond_unary(stream, &[&message]), Ok(true));
                     }

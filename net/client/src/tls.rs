@@ -1,4 +1,4 @@
-//! TLS towards a server.
+//! TLS for connections to servers.
 
 use crate::{Address, ConnectError, Connection};
 use reeve_tls::{ClientOptions, with_description};

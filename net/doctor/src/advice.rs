@@ -1,17 +1,17 @@
 //! The checks, and the advice that goes with each finding.
 
 use super::certificates::Certificate;
-use super::cluster::{ClusterState, Member};
 use super::metrics;
+use super::state::{ClusterState, Member};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
 use reeve_client::human_bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Something fails already, or will with the next fault.
+    /// Something is failing, or will fail after one more fault.
     Problem,
     /// Needs attention soon.
     Warning,
@@ -30,16 +30,16 @@ pub struct Finding {
     pub advice: String,
 }
 
-/// Entries that a member may be behind when nothing is wrong.
-const USUAL_DISTANCE: u64 = 5_000;
+/// A member that lags by this many entries gets a warning.
+const MAX_LAG_ENTRIES: u64 = 5_000;
 
-/// Seconds between two clocks that are worth a word. What is seen is up to half a second wrong.
-const CLOCKS_APART: f64 = 2.0;
+/// The clock skew, in seconds, that gets a warning. Measurements are accurate to half a second.
+const MAX_CLOCK_SKEW: f64 = 2.0;
 
-/// Seconds that flushes to a healthy disk take, and their number before anything is said.
-const USUAL_FLUSH: f64 = 0.032;
-const SLOW_FLUSH: f64 = 0.256;
-const ENOUGH_FLUSHES: f64 = 100.0;
+/// The p99 WAL fsync latencies, in seconds, above which there is a note or a warning, and the minimum number of samples.
+const HEALTHY_FSYNC: f64 = 0.032;
+const SLOW_FSYNC: f64 = 0.256;
+const MIN_FSYNC_SAMPLES: f64 = 100.0;
 
 const DAY: i64 = 86_400;
 
@@ -49,17 +49,17 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(i64::MAX));
     let mut found = Findings(Vec::new());
-    found.of_quorum(cluster);
-    found.of_leader(cluster);
-    cluster.alarms.iter().for_each(|it| found.of_alarm(it));
+    found.check_quorum(cluster);
+    found.check_leader(cluster);
+    cluster.alarms.iter().for_each(|it| found.check_alarm(it));
     for member in &cluster.members {
-        found.of_member(cluster, member);
-        let whose = member.display_name();
-        found.of_certificates(&whose, &member.certificates, now);
+        found.check_member(cluster, member);
+        let owner = member.display_name();
+        found.check_certificates(&owner, &member.certificates, now);
     }
-    found.of_certificates("--cert or --cacert", &cluster.own_certificates, now);
-    found.of_versions(cluster);
-    found.of_clocks(cluster);
+    found.check_certificates("--cert or --cacert", &cluster.own_certificates, now);
+    found.check_versions(cluster);
+    found.check_clocks(cluster);
     found.0.sort_by_key(|finding| finding.severity);
     found.0
 }
@@ -76,21 +76,23 @@ impl Findings {
         });
     }
 
-    fn of_quorum(&mut self, cluster: &ClusterState) {
+    fn check_quorum(&mut self, cluster: &ClusterState) {
         let voters = || cluster.members.iter().filter(|it| !it.is_learner);
         let all = voters().count();
-        let well = voters()
+        let reachable = voters()
             .filter(|voter| voter.status.is_ok() || voter.lacks_report)
             .count();
         let needed = all / 2 + 1;
-        if well < needed {
-            let text =
-                format!("{well} of {all} voters are reachable: writes need a quorum of {needed}");
+        if reachable < needed {
+            let text = format!(
+                "{reachable} of {all} voters are reachable: writes need a quorum of {needed}"
+            );
             let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster.";
             self.add(Severity::Problem, text, advice);
-        } else if well < all && well == needed {
-            let text =
-                format!("{well} of {all} voters are reachable: one more failure loses the quorum");
+        } else if reachable < all && reachable == needed {
+            let text = format!(
+                "{reachable} of {all} voters are reachable: one more failure loses the quorum"
+            );
             self.add(
                 Severity::Problem,
                 text,
@@ -110,12 +112,12 @@ impl Findings {
         }
     }
 
-    fn of_leader(&mut self, cluster: &ClusterState) {
-        let answers = cluster
+    fn check_leader(&mut self, cluster: &ClusterState) {
+        let statuses = cluster
             .members
             .iter()
             .filter_map(|it| it.status.as_ref().ok());
-        let leaders: BTreeSet<u64> = answers.map(|it| it.leader).collect();
+        let leaders: BTreeSet<u64> = statuses.map(|it| it.leader).collect();
         if leaders.contains(&0) {
             let text = "a member has no leader".to_owned();
             let advice = "Check that the peer ports are reachable in both directions. An election takes about a second.";
@@ -128,7 +130,7 @@ impl Findings {
         }
     }
 
-    fn of_alarm(&mut self, alarm: &pb::AlarmMember) {
+    fn check_alarm(&mut self, alarm: &pb::AlarmMember) {
         let member = match alarm.member_id {
             0 => "the cluster".to_owned(),
             id => format!("member {id:x}"),
@@ -148,7 +150,7 @@ impl Findings {
         self.add(Severity::Problem, text, advice);
     }
 
-    fn of_member(&mut self, cluster: &ClusterState, member: &Member) {
+    fn check_member(&mut self, cluster: &ClusterState, member: &Member) {
         let name = member.display_name();
         let status = match &member.status {
             Ok(status) => status,
@@ -168,7 +170,7 @@ impl Findings {
                 return self.add(Severity::Problem, text, advice);
             }
         };
-        if let Some(behind @ USUAL_DISTANCE..) = cluster.behind(status) {
+        if let Some(behind @ MAX_LAG_ENTRIES..) = cluster.behind(status) {
             let text = format!("{name} is {behind} entries behind");
             let advice =
                 "It may have started just now. If the lag grows, its disk or network is too slow.";
@@ -182,9 +184,9 @@ impl Findings {
                 "Promote it with `reevectl member promote`.",
             );
         }
-        self.of_space(member, status);
-        self.of_disk(member);
-        self.of_elections(member);
+        self.check_space(member, status);
+        self.check_disk(member);
+        self.check_elections(member);
         if let Some((_, Err(error))) = member.pages.iter().find(|it| it.0 == "metrics") {
             let text = format!("cannot read the metrics of {name}: {error}");
             self.add(
@@ -195,9 +197,9 @@ impl Findings {
         }
     }
 
-    fn of_space(&mut self, member: &Member, status: &pb::StatusResponse) {
+    fn check_space(&mut self, member: &Member, status: &pb::StatusResponse) {
         let (name, is_reeve) = (member.display_name(), member.is_reeve());
-        // etcd counts the file, whose free pages come back by a defragmentation alone.
+        // etcd's quota applies to the file size, which only defragmentation reduces.
         let counted = if is_reeve {
             status.db_size_in_use
         } else {
@@ -224,22 +226,22 @@ impl Findings {
         }
     }
 
-    fn of_disk(&mut self, member: &Member) {
-        let Some(times) = member.wal_fsync_latency() else {
+    fn check_disk(&mut self, member: &Member) {
+        let Some(latency) = member.wal_fsync_latency() else {
             return;
         };
-        if times.count < ENOUGH_FLUSHES || times.slow <= USUAL_FLUSH {
+        if latency.count < MIN_FSYNC_SAMPLES || latency.p99 <= HEALTHY_FSYNC {
             return;
         }
-        let text = match times.slow.is_finite() {
-            true => format!("up to {:.0} ms", times.slow * 1000.0),
+        let text = match latency.p99.is_finite() {
+            true => format!("up to {:.0} ms", latency.p99 * 1000.0),
             false => "above the largest histogram bucket".to_owned(),
         };
         let text = format!(
             "the p99 WAL fsync latency of {} is {text}",
             member.display_name()
         );
-        let severity = if times.slow > SLOW_FLUSH {
+        let severity = if latency.p99 > SLOW_FSYNC {
             Severity::Warning
         } else {
             Severity::Note
@@ -248,7 +250,7 @@ impl Findings {
         self.add(severity, text, advice);
     }
 
-    fn of_elections(&mut self, member: &Member) {
+    fn check_elections(&mut self, member: &Member) {
         let value = |name| member.metrics().and_then(|it| metrics::value(it, name));
         let (Some(changes), Some(started)) = (
             value("etcd_server_leader_changes_seen_total"),
@@ -266,7 +268,7 @@ impl Findings {
         }
     }
 
-    fn of_certificates(&mut self, whose: &str, certificates: &[Certificate], now: i64) {
+    fn check_certificates(&mut self, owner: &str, certificates: &[Certificate], now: i64) {
         for certificate in certificates {
             let (subject, days) = (
                 &certificate.subject,
@@ -274,10 +276,10 @@ impl Findings {
             );
             let text = match days {
                 ..0 => format!(
-                    "a certificate of {whose} expired {} days ago: {subject}",
+                    "a certificate of {owner} expired {} days ago: {subject}",
                     -days
                 ),
-                0..30 => format!("a certificate of {whose} expires in {days} days: {subject}"),
+                0..30 => format!("a certificate of {owner} expires in {days} days: {subject}"),
                 _ => continue,
             };
             let severity = if days < 7 {
@@ -293,7 +295,7 @@ impl Findings {
         }
     }
 
-    fn of_versions(&mut self, cluster: &ClusterState) {
+    fn check_versions(&mut self, cluster: &ClusterState) {
         let mut versions = BTreeMap::new();
         for member in &cluster.members {
             if let Ok(status) = &member.status {
@@ -311,15 +313,15 @@ impl Findings {
         }
     }
 
-    fn of_clocks(&mut self, cluster: &ClusterState) {
+    fn check_clocks(&mut self, cluster: &ClusterState) {
         let clocks = cluster.members.iter().filter_map(|it| it.clock);
         let (first, last) = clocks.fold((f64::MAX, f64::MIN), |(first, last), clock| {
             (first.min(clock), last.max(clock))
         });
-        // This machine's own counts, too.
-        let apart = last.max(0.0) - first.min(0.0);
-        if first <= last && apart >= CLOCKS_APART {
-            let text = format!("clocks are {apart:.0} s apart, including this machine's");
+        // Include this machine's clock, whose offset is 0.
+        let skew = last.max(0.0) - first.min(0.0);
+        if first <= last && skew >= MAX_CLOCK_SKEW {
+            let text = format!("clocks are {skew:.0} s apart, including this machine's");
             let advice = "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine.";
             self.add(Severity::Warning, text, advice);
         }
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_named() {
+    fn each_fault_has_a_finding() {
         let behind = with_status(|it| it.raft_applied_index = 1000);
         assert_eq!(
             behind,
@@ -430,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_are_away_count_by_the_majority() {
+    fn unreachable_members_are_rated_against_the_quorum() {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
         let found = texts(|cluster| lost(&mut cluster.members[2]));
         assert!(

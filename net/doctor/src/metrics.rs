@@ -6,15 +6,15 @@ pub struct Latency {
     /// The number of observations.
     pub count: f64,
     /// The upper bound of the bucket with the 99th percentile, in seconds.
-    pub slow: f64,
+    pub p99: f64,
 }
 
 /// The samples of a metric, as labels and value.
 pub fn lines<'a>(text: &'a str, name: &str) -> impl Iterator<Item = (&'a str, f64)> {
     text.lines().filter_map(move |line| {
         let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
-        let is_whole = labels.is_empty() || labels.starts_with('{');
-        is_whole.then(|| Some((labels, value.parse().ok()?)))?
+        let is_exact_name = labels.is_empty() || labels.starts_with('{');
+        is_exact_name.then(|| Some((labels, value.parse().ok()?)))?
     })
 }
 
@@ -46,8 +46,8 @@ pub(crate) fn times(text: &str, name: &str) -> Option<Latency> {
     let buckets = format!("{name}_bucket");
     let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
     let bound = label(found.0, "le")?;
-    let slow = bound.parse().ok()?;
-    (count > 0.0).then_some(Latency { count, slow })
+    let p99 = bound.parse().ok()?;
+    (count > 0.0).then_some(Latency { count, p99 })
 }
 
 #[cfg(test)]
@@ -55,19 +55,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_of_a_hundred_is_found() {
+    fn finds_the_p99_bucket() {
         let text = "# TYPE a_seconds histogram\na_seconds_bucket{le=\"0.001\"} 50\na_seconds_bucket{le=\"0.002\"} 99\n\
                     a_seconds_bucket{le=\"+Inf\"} 100\na_seconds_sum 1\na_seconds_count 100\nother 5\n";
         let times = times(text, "a_seconds").unwrap();
-        assert_eq!((times.count, times.slow), (100.0, 0.002));
+        assert_eq!((times.count, times.p99), (100.0, 0.002));
         assert_eq!(value(text, "other"), Some(5.0));
         assert!(!has(text, "oth") && !has(text, "a_seconds"));
         assert_eq!(super::times(text, "b_seconds"), None);
-        // Slower than the page can tell.
-        let slow = text.replace("} 99", "} 98");
-        assert_eq!(
-            super::times(&slow, "a_seconds").unwrap().slow,
-            f64::INFINITY
-        );
+        // The p99 falls into the `+Inf` bucket.
+        let p99 = text.replace("} 99", "} 98");
+        assert_eq!(super::times(&p99, "a_seconds").unwrap().p99, f64::INFINITY);
     }
 }

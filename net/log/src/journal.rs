@@ -1,4 +1,4 @@
-//! Lines for systemd's journal, by its own protocol: one datagram for each, or a sealed file where a datagram has no room.
+//! A sink for systemd's journal, using its native protocol: one datagram per line, or a sealed memfd if the line is too large.
 
 use super::line::Level;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -9,10 +9,10 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-/// Where the journal listens.
+/// The journal's socket.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// What the lines are filed under.
+/// The `SYSLOG_IDENTIFIER` of all lines.
 const IDENTIFIER: &str = "reeve";
 
 pub(super) struct Journal {
@@ -31,7 +31,7 @@ impl Journal {
         let priority = priority(level);
         let mut entry =
             format!("PRIORITY={priority}\nSYSLOG_IDENTIFIER={IDENTIFIER}\nMESSAGE\n").into_bytes();
-        // A value of this form may hold anything.
+        // A length-prefixed value may contain any bytes.
         entry.extend((line.len() as u64).to_le_bytes());
         entry.extend(line.as_bytes());
         entry.push(b'\n');
@@ -49,7 +49,7 @@ impl Journal {
         let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
         let mut file = std::fs::File::from(memfd_create("reeve-log", flags)?);
         file.write_all(entry)?;
-        // The journal reads only what nobody can change any more.
+        // The journal accepts only sealed files.
         let seals = SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE | SealFlags::SEAL;
         fcntl_add_seals(&file, seals)?;
         let files = [file.as_fd()];
@@ -66,7 +66,7 @@ impl Journal {
     }
 }
 
-/// syslog's numbers.
+/// The syslog priority of a level.
 fn priority(level: Level) -> u8 {
     match level {
         Level::Debug => 7,

@@ -1,4 +1,4 @@
-//! One line: its level, its format.
+//! Log levels and line formats.
 
 use super::{
     timestamp,
@@ -6,20 +6,20 @@ use super::{
 };
 use std::{str::FromStr, time::SystemTime};
 
-/// How much a line matters. etcd's levels; `panic` and `fatal` say that the process ends.
+/// The severity of a line. These are etcd's levels; `panic` and `fatal` mean that the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// For finding errors.
+    /// Details for debugging.
     Debug,
-    /// For the record.
+    /// Normal operation.
     Info,
-    /// An operator should look.
+    /// A condition that needs an operator's attention.
     Warn,
     /// A failure.
     Error,
-    /// A broken invariant ends the process.
+    /// A violated invariant that terminates the process.
     Panic,
-    /// A failure ends the process.
+    /// A failure that terminates the process.
     Fatal,
 }
 
@@ -40,7 +40,7 @@ impl FromStr for Level {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Level, String> {
-        // etcd takes them in any case.
+        // etcd accepts levels in upper or lower case.
         Ok(match &*text.to_ascii_lowercase() {
             "debug" => Level::Debug,
             "info" | "" => Level::Info,
@@ -53,13 +53,13 @@ impl FromStr for Level {
     }
 }
 
-/// How lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// One JSON object per line.
     #[default]
     Json,
-    /// Columns for people.
+    /// Tab-separated columns, for human readers.
     Console,
 }
 
@@ -77,7 +77,7 @@ impl FromStr for Format {
     }
 }
 
-/// Formats one line, with its end.
+/// Formats one line, including the newline.
 pub(super) fn format(
     format: Format,
     level: Level,
@@ -87,7 +87,7 @@ pub(super) fn format(
     fields: &[(&str, &dyn LogValue)],
 ) -> String {
     let mut line = String::with_capacity(192);
-    let caller = short(caller);
+    let caller = short_caller(caller);
     match format {
         Format::Json => {
             line.push_str("{\"level\":\"");
@@ -132,8 +132,8 @@ fn push_field(line: &mut String, (name, value): &(&str, &dyn LogValue)) {
     value.push_json(line);
 }
 
-/// The last folder and the file, as etcd's callers are.
-fn short(caller: &str) -> &str {
+/// Shortens a source path to its last directory and file name, like etcd's `caller` field.
+fn short_caller(caller: &str) -> &str {
     let mut slashes = caller.rmatch_indices('/').skip(1);
     slashes.next().map_or(caller, |(at, _)| &caller[at + 1..])
 }

@@ -1,4 +1,4 @@
-//! Tests of the format.
+//! Tests of the line format.
 
 use super::{
     line::{Format, Level, format},

@@ -1,4 +1,4 @@
-//! Where lines go.
+//! Log outputs: stderr, stdout, the journal and files.
 
 use super::journal::{self, Journal};
 use super::line::Level;
@@ -11,7 +11,7 @@ use std::path::Path;
 #[derive(Default)]
 pub(super) struct Batch {
     text: String,
-    /// Where each line ends, and how much it matters.
+    /// The end offset and level of each line.
     ends: Vec<(usize, Level)>,
 }
 
@@ -33,7 +33,7 @@ impl Batch {
     }
 }
 
-/// One of the places.
+/// One log output.
 pub(super) enum Output {
     Stderr,
     Stdout,
@@ -43,7 +43,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// Opens what `--log-outputs` names.
+    /// Opens an entry of `--log-outputs`.
     pub(super) fn open(name: &str, rotation: Option<Rotation>) -> io::Result<Output> {
         let opened = match (name, rotation) {
             ("default" | "stderr", _) => Ok(Output::Stderr),
@@ -62,7 +62,7 @@ impl Output {
             .map_err(|error| io::Error::new(error.kind(), format!("cannot log to {name}: {error}")))
     }
 
-    /// Writes the lines. What cannot be written goes to stderr instead.
+    /// Writes the lines, falling back to stderr on failure.
     pub(super) fn write(&mut self, batch: &Batch) {
         let bytes = batch.text.as_bytes();
         let written = match self {
@@ -72,9 +72,11 @@ impl Output {
                 .and_then(|()| io::stdout().flush()),
             Output::File(file) => file.write_all(bytes),
             Output::Journal(journal) => {
-                return each(batch, |level, line| journal.write(level, line));
+                return write_each(batch, |level, line| journal.write(level, line));
             }
-            Output::Rotated(file) => return each(batch, |_, line| file.write(line.as_bytes())),
+            Output::Rotated(file) => {
+                return write_each(batch, |_, line| file.write(line.as_bytes()));
+            }
         };
         if written.is_err() {
             write_to_stderr(bytes);
@@ -82,7 +84,7 @@ impl Output {
     }
 }
 
-fn each(batch: &Batch, mut write: impl FnMut(Level, &str) -> io::Result<()>) {
+fn write_each(batch: &Batch, mut write: impl FnMut(Level, &str) -> io::Result<()>) {
     for (level, line) in batch.lines() {
         if write(level, line).is_err() {
             write_to_stderr(line.as_bytes());
@@ -91,6 +93,6 @@ fn each(batch: &Batch, mut write: impl FnMut(Level, &str) -> io::Result<()>) {
 }
 
 pub(super) fn write_to_stderr(bytes: &[u8]) {
-    // Without stderr there is nobody to tell.
+    // A failure to write to stderr cannot be reported anywhere.
     let _ = io::stderr().write_all(bytes);
 }

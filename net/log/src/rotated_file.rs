@@ -1,4 +1,5 @@
-//! A log file that is put aside when it is full. Names and rules are those of etcd's library, so that scripts find the files.
+//! A log file with size-based rotation. File names and retention rules match etcd's (lumberjack), so existing scripts find the
+//! files.
 
 use super::timestamp;
 use flate2::Compression;
@@ -10,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-/// The rules of `--log-rotation-config-json`.
+/// The settings of `--log-rotation-config-json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// A file that would grow beyond this is put aside.
+    /// The file is rotated before it would exceed this size.
     pub max_megabytes: u64,
-    /// Older files are removed after so many days; 0 for never.
+    /// Rotated files are deleted after this many days; 0 for no limit.
     pub max_age_days: u64,
-    /// So many older files are kept; 0 for all.
+    /// The number of rotated files to keep; 0 for no limit.
     pub max_backups: u64,
-    /// Whether they are compressed.
+    /// Whether rotated files are compressed with gzip.
     pub is_compressed: bool,
 }
 
@@ -28,27 +29,27 @@ const DAY: Duration = Duration::from_secs(86_400);
 const COMPRESSED: &str = ".gz";
 
 pub(super) struct RotatedFile {
-    place: Place,
+    log_path: LogPath,
     rules: Rotation,
     file: File,
     size: u64,
-    /// Held while older files are looked after.
-    tidying: Arc<Mutex<()>>,
+    /// Serializes the cleanup of rotated files.
+    cleanup_lock: Arc<Mutex<()>>,
 }
 
 impl RotatedFile {
-    /// Goes on with a file that is there.
+    /// Opens the file for appending.
     pub(super) fn open(path: &Path, rules: Rotation) -> io::Result<RotatedFile> {
-        let place = Place::new(path)?;
-        std::fs::create_dir_all(&place.folder)?;
+        let log_path = LogPath::new(path)?;
+        std::fs::create_dir_all(&log_path.directory)?;
         let file = open(path)?;
         let size = file.metadata()?.len();
         Ok(RotatedFile {
-            place,
+            log_path,
             rules,
             file,
             size,
-            tidying: Arc::default(),
+            cleanup_lock: Arc::default(),
         })
     }
 
@@ -67,24 +68,28 @@ impl RotatedFile {
     }
 
     fn rotate(&mut self, now: SystemTime) -> io::Result<()> {
-        let path = self.place.current();
-        match std::fs::rename(&path, self.place.aside(now)) {
-            // Somebody else has taken it away.
+        let path = self.log_path.current();
+        match std::fs::rename(&path, self.log_path.rotated(now)) {
+            // Another process has moved or deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         self.file = open(&path)?;
-        let (place, rules, tidying) = (self.place.clone(), self.rules, Arc::clone(&self.tidying));
-        // Compressing takes a while, in which more lines come.
-        let tidy = move || {
-            let _alone = tidying.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Err(error) = place.tidy(&rules, SystemTime::now()) {
+        let (log_path, rules, cleanup_lock) = (
+            self.log_path.clone(),
+            self.rules,
+            Arc::clone(&self.cleanup_lock),
+        );
+        // Compression is slow, so it must not block logging.
+        let clean_up = move || {
+            let _guard = cleanup_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Err(error) = log_path.clean_up(&rules, SystemTime::now()) {
                 crate::warn!("failed to clean up old log files", "error" => error.to_string());
             }
         };
         std::thread::Builder::new()
             .name("log-files".to_owned())
-            .spawn(tidy)
+            .spawn(clean_up)
             .map(drop)
     }
 }
@@ -97,40 +102,41 @@ fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// The folder and the name of the file, in parts.
+/// The log file's path, split into parts.
 #[derive(Clone)]
-struct Place {
-    folder: PathBuf,
+struct LogPath {
+    directory: PathBuf,
     stem: String,
-    /// With its dot.
+    /// Includes the dot.
     extension: String,
 }
 
-impl Place {
-    fn new(path: &Path) -> io::Result<Place> {
+impl LogPath {
+    fn new(path: &Path) -> io::Result<LogPath> {
         let name = path.file_name().and_then(|name| name.to_str());
         let name =
             name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file name"))?;
         let dot = name.rfind('.').unwrap_or(name.len());
-        Ok(Place {
-            folder: path.parent().unwrap_or(Path::new("")).to_path_buf(),
+        Ok(LogPath {
+            directory: path.parent().unwrap_or(Path::new("")).to_path_buf(),
             stem: name[..dot].to_owned(),
             extension: name[dot..].to_owned(),
         })
     }
 
     fn current(&self) -> PathBuf {
-        self.folder.join(format!("{}{}", self.stem, self.extension))
+        self.directory
+            .join(format!("{}{}", self.stem, self.extension))
     }
 
-    /// A name that is free for what is put aside now.
-    fn aside(&self, now: SystemTime) -> PathBuf {
+    /// An unused path for a file that is rotated at `now`.
+    fn rotated(&self, now: SystemTime) -> PathBuf {
         let mut time = now;
         loop {
-            let moment = timestamp::for_file(time);
+            let time_in_name = timestamp::for_file(time);
             let path = self
-                .folder
-                .join(format!("{}-{moment}{}", self.stem, self.extension));
+                .directory
+                .join(format!("{}-{time_in_name}{}", self.stem, self.extension));
             if !path.exists() {
                 return path;
             }
@@ -138,32 +144,32 @@ impl Place {
         }
     }
 
-    /// The moment in the name of a file that was put aside; `None` for any other.
-    fn moment<'a>(&self, name: &'a str) -> Option<&'a str> {
+    /// The timestamp in the name of a rotated file; `None` for other files.
+    fn time_in_name<'a>(&self, name: &'a str) -> Option<&'a str> {
         let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
-        let moment = name.strip_prefix(&self.stem)?.strip_prefix('-')?;
-        let moment = moment.strip_suffix(&self.extension)?;
+        let time_in_name = name.strip_prefix(&self.stem)?.strip_prefix('-')?;
+        let time_in_name = time_in_name.strip_suffix(&self.extension)?;
         let shape = |letter: char| if letter.is_ascii_digit() { '0' } else { letter };
-        let is_moment = moment
+        let is_timestamp = time_in_name
             .chars()
             .map(shape)
             .eq(timestamp::FILE_PATTERN.chars());
-        is_moment.then_some(moment)
+        is_timestamp.then_some(time_in_name)
     }
 
-    /// Removes what is too old or too much, and compresses the rest, if it is to be.
-    fn tidy(&self, rules: &Rotation, now: SystemTime) -> io::Result<()> {
-        let folder = if self.folder.as_os_str().is_empty() {
+    /// Deletes rotated files beyond the age and count limits, and compresses the rest if configured.
+    fn clean_up(&self, rules: &Rotation, now: SystemTime) -> io::Result<()> {
+        let directory = if self.directory.as_os_str().is_empty() {
             Path::new(".")
         } else {
-            &self.folder
+            &self.directory
         };
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(folder)? {
+        for entry in std::fs::read_dir(directory)? {
             if let Ok(name) = entry?.file_name().into_string()
-                && let Some(moment) = self.moment(&name)
+                && let Some(time_in_name) = self.time_in_name(&name)
             {
-                names.push((moment.to_owned(), name));
+                names.push((time_in_name.to_owned(), name));
             }
         }
         names.sort_by(|one, other| other.cmp(one));
@@ -174,9 +180,9 @@ impl Place {
             0 => usize::MAX,
             count => usize::try_from(count).unwrap_or(usize::MAX),
         };
-        for (index, (moment, name)) in names.iter().enumerate() {
-            let path = self.folder.join(name);
-            if index >= count || *moment < oldest {
+        for (index, (time_in_name, name)) in names.iter().enumerate() {
+            let path = self.directory.join(name);
+            if index >= count || *time_in_name < oldest {
                 std::fs::remove_file(path)?;
             } else if rules.is_compressed && !name.ends_with(COMPRESSED) {
                 compress(&path)?;
@@ -220,8 +226,8 @@ mod tests {
         }
     }
 
-    fn names(folder: &Path) -> Vec<String> {
-        let entries = std::fs::read_dir(folder).unwrap();
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = std::fs::read_dir(directory).unwrap();
         let name = |entry: io::Result<std::fs::DirEntry>| {
             entry.unwrap().file_name().into_string().unwrap()
         };
@@ -231,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_put_aside_and_nothing_is_lost() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("new/reeve.log");
+    fn rotation_loses_no_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("new/reeve.log");
         let mut file = RotatedFile::open(&path, rules(0, 0, false)).unwrap();
         let mut written = Vec::new();
         for number in 0..30 {
@@ -241,7 +247,7 @@ mod tests {
             file.write(line.as_bytes()).unwrap();
             written.extend(line.into_bytes());
             if number == 15 {
-                // A restart goes on where the last one ended.
+                // After a restart, logging continues in the same file.
                 file = RotatedFile::open(&path, rules(0, 0, false)).unwrap();
             }
         }
@@ -257,17 +263,17 @@ mod tests {
     }
 
     #[test]
-    fn old_files_go_and_the_others_are_compressed() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Place::new(&folder.path().join("a.b.log")).unwrap();
+    fn old_files_are_deleted_and_the_rest_compressed() {
+        let directory = tempfile::tempdir().unwrap();
+        let log_path = LogPath::new(&directory.path().join("a.b.log")).unwrap();
         let day = |days: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(86_400 * days);
         for days in [1, 5, 6, 7, 8] {
-            std::fs::write(place.aside(day(days)), format!("{days}")).unwrap();
+            std::fs::write(log_path.rotated(day(days)), format!("{days}")).unwrap();
         }
         for other in ["a.b.log", "a.b-x.log", "a-1970-01-02T00-00-00.000.log"] {
-            std::fs::write(folder.path().join(other), "").unwrap();
+            std::fs::write(directory.path().join(other), "").unwrap();
         }
-        place.tidy(&rules(3, 4, true), day(10)).unwrap();
+        log_path.clean_up(&rules(3, 4, true), day(10)).unwrap();
         let expected = [
             "a-1970-01-02T00-00-00.000.log",
             "a.b-1970-01-07T00-00-00.000.log.gz",
@@ -276,14 +282,14 @@ mod tests {
             "a.b-x.log",
             "a.b.log",
         ];
-        assert_eq!(names(folder.path()), expected);
-        let packed = File::open(folder.path().join(expected[3])).unwrap();
+        assert_eq!(names(directory.path()), expected);
+        let packed = File::open(directory.path().join(expected[3])).unwrap();
         let mut text = String::new();
         flate2::read::GzDecoder::new(packed)
             .read_to_string(&mut text)
             .unwrap();
         assert_eq!(text, "8");
-        place.tidy(&rules(0, 3, true), day(10)).unwrap();
-        assert_eq!(names(folder.path()).len(), 5);
+        log_path.clean_up(&rules(0, 3, true), day(10)).unwrap();
+        assert_eq!(names(directory.path()).len(), 5);
     }
 }

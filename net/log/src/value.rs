@@ -1,4 +1,4 @@
-//! Values of fields.
+//! The values of log fields.
 
 use super::timestamp;
 use reeve_duration::format_duration;
@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// Something that can stand in a field, as JSON.
+/// A value that can be logged as a JSON field.
 pub trait LogValue {
     /// Appends the value as JSON.
     fn push_json(&self, into: &mut String);
@@ -16,8 +16,8 @@ pub trait LogValue {
 pub(super) fn push_string(into: &mut String, text: &str) {
     use fmt::Write as _;
     into.push('"');
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '"' => into.push_str("\\\""),
             '\\' => into.push_str("\\\\"),
             '\n' => into.push_str("\\n"),
@@ -33,7 +33,7 @@ pub(super) fn push_string(into: &mut String, text: &str) {
     into.push('"');
 }
 
-/// Shows anything that can be displayed, as a string: errors, addresses.
+/// Logs any `Display` value, such as an error or address, as a string.
 pub struct Shown<T>(pub T);
 
 impl<T: fmt::Display> LogValue for Shown<T> {
@@ -42,7 +42,7 @@ impl<T: fmt::Display> LogValue for Shown<T> {
     }
 }
 
-/// Shows a time as the times of lines are shown.
+/// Logs a time in the format of the `ts` field.
 pub struct Moment(pub SystemTime);
 
 impl LogValue for Moment {
@@ -119,4 +119,4 @@ macro_rules! plain {
     )*};
 }
 
-plain!(bool, u8, u16, u32, u64, usize, i32, i64, isize);
+plain!(bool, u8, u16, u32, u64, usize, i32, i64, isize, f64);

@@ -1,4 +1,4 @@
-//! The queue of lines and the thread that writes them.
+//! The log queue and its writer thread.
 
 use super::line::{self, Format, Level};
 use super::output::{Batch, Output, write_to_stderr};
@@ -9,22 +9,22 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-/// Lines that may wait for the writer.
+/// The capacity of the queue.
 const QUEUE_LINES: usize = 8192;
 
-/// How long [`flush`] waits for a writer that is stuck.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(2);
+/// How long [`flush`] waits for a blocked writer.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is logged, and how.
+/// The logger's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Lines below this are left out.
+    /// Lines below this level are dropped.
     pub level: Level,
-    /// How lines look.
+    /// The line format.
     pub format: Format,
-    /// Where they go: `default`, `stderr`, `stdout`, `systemd/journal`, or paths of files.
+    /// The outputs: `default`, `stderr`, `stdout`, `systemd/journal`, or file paths.
     pub outputs: Vec<String>,
-    /// How the file among them is rotated.
+    /// The rotation settings for a file output.
     pub rotation: Option<Rotation>,
 }
 
@@ -41,7 +41,7 @@ impl Default for Options {
 
 enum Item {
     Line(Level, String),
-    /// The writer answers once everything before is written.
+    /// The writer replies once all earlier lines are written.
     Flush(Sender<()>),
 }
 
@@ -60,8 +60,8 @@ pub fn set_synchronous_debug(enabled: bool) {
     SYNCHRONOUS_DEBUG.store(enabled, Ordering::Relaxed);
 }
 
-/// Sets the options of the process and starts the writer. Once only; later calls change nothing. Before it, lines at
-/// [`Level::Info`] and above are written directly.
+/// Configures logging for the process and starts the writer thread. Later calls have no effect. Until then, lines at
+/// [`Level::Info`] and above are written synchronously to stderr.
 pub fn init(options: Options) -> std::io::Result<()> {
     if LOGGER.get().is_some() {
         return Ok(());
@@ -74,7 +74,7 @@ pub fn init(options: Options) -> std::io::Result<()> {
     std::thread::Builder::new()
         .name("log".to_owned())
         .spawn(move || write_lines(&lines, format, outputs))?;
-    // A second caller at the same time loses; its writer ends with its queue.
+    // If two callers race, the loser's queue is dropped, which ends its writer thread.
     let _ = LOGGER.set(Logger {
         options,
         queue,
@@ -83,7 +83,7 @@ pub fn init(options: Options) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Logs one line; see the macros.
+/// Logs one line. Prefer the macros, such as [`info!`](crate::info).
 pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn LogValue)]) {
     let Some(logger) = LOGGER.get() else {
         if level >= Level::Info || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
@@ -104,18 +104,17 @@ pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn Lo
     }
 }
 
-/// Waits until everything logged so far is written, at most two seconds. Before the process ends; never on a reactor
-/// that goes on.
+/// Waits until all queued lines are written, with a timeout of two seconds. Call it before exiting, and never on a running reactor.
 pub fn flush() {
     let Some(logger) = LOGGER.get() else { return };
     let (done, written) = bounded(1);
     if logger
         .queue
-        .send_timeout(Item::Flush(done), FLUSH_PATIENCE)
+        .send_timeout(Item::Flush(done), FLUSH_TIMEOUT)
         .is_ok()
     {
-        // A writer that is stuck must not keep the process from ending.
-        let _ = written.recv_timeout(FLUSH_PATIENCE);
+        // A blocked writer must not keep the process from exiting.
+        let _ = written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -143,7 +142,7 @@ fn write_lines(lines: &Receiver<Item>, format: Format, mut outputs: Vec<Output>)
         }
         batch.clear();
         for done in flushed {
-            // Whoever waited may have given up.
+            // The caller may have timed out.
             let _ = done.send(());
         }
     }

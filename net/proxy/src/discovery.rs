@@ -1,4 +1,4 @@
-//! Finding the members of a cluster by the SRV records of its domain.
+//! Discovers cluster members through DNS SRV records.
 
 use reeve_log as log;
 use reeve_names::{ClientEndpoint, Lookup, client_endpoints};
@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Time to reach a member that a record names.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for connecting to a discovered member.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The members of a domain's cluster; none if no domain is given. Unless insecure ones are wanted, only those count that are
-/// reached by TLS, and are there.
+/// Returns the members listed for `domain`, or none if it is empty. Unless `insecure` is set, only reachable TLS endpoints are
+/// returned.
 pub(crate) async fn discover(
     domain: &str,
     suffix: &str,
@@ -21,8 +21,8 @@ pub(crate) async fn discover(
         return Ok(Vec::new());
     }
     let (name, suffix) = (domain.to_owned(), suffix.to_owned());
-    let asked = tokio::task::spawn_blocking(move || client_endpoints(&name, &suffix, lookup));
-    let found = asked.await.map_err(|error| error.to_string())??;
+    let query = tokio::task::spawn_blocking(move || client_endpoints(&name, &suffix, lookup));
+    let found = query.await.map_err(|error| error.to_string())??;
     let urls: Vec<String> = found.iter().map(ClientEndpoint::url).collect();
     log::info!("discovered cluster from SRV", "srv-server" => domain, "endpoints" => urls);
     if insecure {
@@ -45,10 +45,12 @@ pub(crate) async fn discover(
 
 async fn check(member: &ClientEndpoint) -> Result<(), String> {
     if !member.is_secure {
-        return Err("it is insecure (--insecure-discovery accepts it)".to_owned());
+        return Err(
+            "the endpoint does not use TLS (set --insecure-discovery to accept it)".to_owned(),
+        );
     }
     let connected = TcpStream::connect((&*member.service.target, member.service.port));
-    match timeout(PATIENCE, connected).await {
+    match timeout(DIAL_TIMEOUT, connected).await {
         Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err("i/o timeout".to_owned()),
     }
@@ -60,7 +62,7 @@ mod tests {
     use reeve_names::Service;
 
     #[tokio::test]
-    async fn insecure_members_count_only_if_they_are_wanted() {
+    async fn plaintext_endpoints_need_insecure_discovery() {
         let lookup: Lookup = |name| match name.contains("ssl") {
             true => Err("no such host".to_owned()),
             false => Ok(vec![Service {

@@ -1,9 +1,10 @@
-//! The proxies of the `reeve` binary. `reeve gateway start` passes connections on and understands nothing of them;
-//! `reeve grpc-proxy start` understands the requests, so that many clients cost a cluster as little as a few.
+//! The proxies of the `reeve` binary. `reeve gateway start` forwards TCP connections. `reeve grpc-proxy start` parses requests, and
+//! caches and coalesces them to reduce the load on the cluster.
 //!
-//! Both are outside what the server exists for: they run on threads of tokio, not on the server's reactors, and leave
-//! HTTP/2 and gRPC to hyper and tonic.
+//! Neither is on the server's fast path, so they run on tokio instead of the server's reactors and use hyper and tonic for HTTP/2
+//! and gRPC.
 
+mod deprecated;
 mod discovery;
 mod gateway;
 mod grpc;
@@ -14,30 +15,33 @@ mod tls;
 mod upstream;
 mod watch;
 
+#[allow(deprecated)]
+pub use deprecated::is_meant;
+
 use options::{Command, GatewayCommand, GrpcProxyCommand};
 use reeve_log as log;
 use reeve_names::Lookup;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// Whether a command line, the name of the program first, is for this crate.
+/// Whether a command line, including the program name, selects one of the proxies.
 #[must_use]
-pub fn is_meant(arguments: &[String]) -> bool {
+pub fn is_proxy_command(arguments: &[String]) -> bool {
     matches!(
         arguments.get(1).map(String::as_str),
         Some("gateway" | "grpc-proxy")
     )
 }
 
-/// Runs what a command line asks for, until a signal ends it. `lookup` finds SRV records.
+/// Runs the selected proxy until it receives a stop signal. `lookup` resolves SRV records.
 #[must_use]
 pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
     let options = match options::read(arguments) {
         Ok(options) => options,
-        Err(error) => return refuse(&error),
+        Err(error) => return print_usage(&error),
     };
     if let Err(error) = process::raise_file_limit() {
-        log::warn!("cannot raise the limit of open files", "error" => error.to_string());
+        log::warn!("failed to raise the open file limit", "error" => error.to_string());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -49,17 +53,17 @@ pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
                 match options.command {
                     Command::Gateway(GatewayCommand::Start(options)) => {
                         log::info!("Running: ", "args" => arguments);
-                        pass_over(&options.words);
+                        warn_about_positional_arguments(&options.words);
                         gateway::run(options, lookup).await
                     }
                     Command::GrpcProxy(GrpcProxyCommand::Start(options)) => {
                         log::set_synchronous_debug(options.debug);
-                        pass_over(&options.words);
+                        warn_about_positional_arguments(&options.words);
                         grpc::run(*options, lookup).await
                     }
                 }
             });
-            // Nobody waits for connections that have had their time.
+            // The grace period is over, so do not wait for remaining connections.
             runtime.shutdown_background();
             outcome
         }
@@ -74,9 +78,9 @@ pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
     }
 }
 
-/// Shows the help that was asked for, or says what is wrong with a command line.
-fn refuse(error: &clap::Error) -> ExitCode {
-    // A closed pipe is the reader's choice.
+/// Prints the requested help or a usage error.
+fn print_usage(error: &clap::Error) -> ExitCode {
+    // Write errors, such as a closed pipe, are ignored.
     match options::usage_error(error) {
         Some(reason) => {
             let _ = writeln!(
@@ -92,9 +96,9 @@ fn refuse(error: &clap::Error) -> ExitCode {
     }
 }
 
-/// etcd passes them over in silence. Mostly they are a value that was meant for a flag without one.
-fn pass_over(words: &[String]) {
+/// etcd ignores positional arguments silently. They are usually a value meant for a boolean flag, so warn about them.
+fn warn_about_positional_arguments(words: &[String]) {
     if !words.is_empty() {
-        log::warn!("words that belong to no flag have no effect", "words" => words);
+        log::warn!("ignoring positional arguments", "words" => words);
     }
 }

@@ -1,4 +1,4 @@
-//! A text in front of all keys of clients (`--namespace`), of which they see nothing.
+//! `--namespace`: a prefix that the proxy adds to all keys in requests and strips from responses.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
@@ -8,7 +8,7 @@ use reeve_api::etcdserverpb::{
 use reeve_api::mvccpb::KeyValue;
 use tonic::Status;
 
-/// The text; empty for none.
+/// The key prefix; empty if there is none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Namespace(Bytes);
 
@@ -21,7 +21,7 @@ impl Namespace {
         self.0.is_empty()
     }
 
-    /// The end of everything in the namespace.
+    /// The range end that covers the whole namespace.
     fn end(&self) -> Bytes {
         let last = self.0.iter().rposition(|byte| *byte != u8::MAX);
         let Some(kept) = last.and_then(|last| self.0.get(..=last)) else {
@@ -38,8 +38,8 @@ impl Namespace {
         [&*self.0, &**key].concat().into()
     }
 
-    /// Moves an interval into the namespace.
-    pub(crate) fn enter(&self, key: &mut Bytes, end: &mut Bytes) {
+    /// Adds the prefix to a key range.
+    pub(crate) fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) {
         if self.is_empty() {
             return;
         }
@@ -51,63 +51,63 @@ impl Namespace {
         };
     }
 
-    /// The same for a request, which needs a key: without one it would name the namespace itself.
-    pub(crate) fn enter_named(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
+    /// Adds the prefix to a request's key range. An empty key is rejected, because it would address the prefix itself.
+    pub(crate) fn add_to_request(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
         if key.is_empty() && !self.is_empty() {
             return Err(Status::invalid_argument("etcdserver: key is not provided"));
         }
-        self.enter(key, end);
+        self.add_to_range(key, end);
         Ok(())
     }
 
-    /// A key as clients know it.
-    pub(crate) fn leave(&self, key: &mut Bytes) {
+    /// Strips the prefix from a key.
+    pub(crate) fn strip(&self, key: &mut Bytes) {
         *key = key.slice(self.0.len().min(key.len())..);
     }
 
-    pub(crate) fn leave_all<'a>(&self, pairs: impl IntoIterator<Item = &'a mut KeyValue>) {
+    pub(crate) fn strip_from_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut KeyValue>) {
         for pair in pairs {
-            self.leave(&mut pair.key);
+            self.strip(&mut pair.key);
         }
     }
 
-    /// Keys of the namespace as clients know them, without those of others.
-    pub(crate) fn leave_known(&self, keys: &mut Vec<Bytes>) {
+    /// Drops the keys outside the namespace and strips the prefix from the rest.
+    pub(crate) fn filter_and_strip(&self, keys: &mut Vec<Bytes>) {
         keys.retain(|key| key.starts_with(&self.0));
         for key in keys {
-            self.leave(key);
+            self.strip(key);
         }
     }
 
-    pub(crate) fn enter_txn(&self, txn: &mut TxnRequest) -> Result<(), Status> {
+    pub(crate) fn add_to_txn(&self, txn: &mut TxnRequest) -> Result<(), Status> {
         for Compare { key, range_end, .. } in &mut txn.compare {
-            self.enter_named(key, range_end)?;
+            self.add_to_request(key, range_end)?;
         }
         for RequestOp { request } in txn.success.iter_mut().chain(&mut txn.failure) {
             match request {
                 Some(Request::RequestRange(it)) => {
-                    self.enter_named(&mut it.key, &mut it.range_end)?
+                    self.add_to_request(&mut it.key, &mut it.range_end)?
                 }
                 Some(Request::RequestPut(it)) => {
-                    self.enter_named(&mut it.key, &mut Bytes::new())?
+                    self.add_to_request(&mut it.key, &mut Bytes::new())?
                 }
                 Some(Request::RequestDeleteRange(it)) => {
-                    self.enter_named(&mut it.key, &mut it.range_end)?;
+                    self.add_to_request(&mut it.key, &mut it.range_end)?;
                 }
-                Some(Request::RequestTxn(it)) => self.enter_txn(it)?,
+                Some(Request::RequestTxn(it)) => self.add_to_txn(it)?,
                 None => {}
             }
         }
         Ok(())
     }
 
-    pub(crate) fn leave_txn(&self, txn: &mut TxnResponse) {
+    pub(crate) fn strip_from_txn(&self, txn: &mut TxnResponse) {
         for ResponseOp { response } in &mut txn.responses {
             match response {
-                Some(Response::ResponseRange(it)) => self.leave_all(&mut it.kvs),
-                Some(Response::ResponsePut(it)) => self.leave_all(&mut it.prev_kv),
-                Some(Response::ResponseDeleteRange(it)) => self.leave_all(&mut it.prev_kvs),
-                Some(Response::ResponseTxn(it)) => self.leave_txn(it),
+                Some(Response::ResponseRange(it)) => self.strip_from_kvs(&mut it.kvs),
+                Some(Response::ResponsePut(it)) => self.strip_from_kvs(&mut it.prev_kv),
+                Some(Response::ResponseDeleteRange(it)) => self.strip_from_kvs(&mut it.prev_kvs),
+                Some(Response::ResponseTxn(it)) => self.strip_from_txn(it),
                 None => {}
             }
         }
@@ -118,12 +118,12 @@ impl Namespace {
 mod tests {
     use super::*;
 
-    fn entered(prefix: &'static [u8], key: &'static str, end: &'static str) -> (Bytes, Bytes) {
+    fn prefixed(prefix: &'static [u8], key: &'static str, end: &'static str) -> (Bytes, Bytes) {
         let mut interval = (
             Bytes::from_static(key.as_bytes()),
             Bytes::from_static(end.as_bytes()),
         );
-        Namespace(Bytes::from_static(prefix)).enter(&mut interval.0, &mut interval.1);
+        Namespace(Bytes::from_static(prefix)).add_to_range(&mut interval.0, &mut interval.1);
         interval
     }
 
@@ -132,22 +132,22 @@ mod tests {
         let pair = |key: &'static [u8], end: &'static [u8]| {
             (Bytes::from_static(key), Bytes::from_static(end))
         };
-        assert_eq!(entered(b"ns/", "a", ""), pair(b"ns/a", b""));
-        assert_eq!(entered(b"ns/", "a", "b"), pair(b"ns/a", b"ns/b"));
-        assert_eq!(entered(b"ns/", "a", "\0"), pair(b"ns/a", b"ns0"));
-        assert_eq!(entered(b"n\xff", "a", "\0"), pair(b"n\xffa", b"o"));
-        assert_eq!(entered(b"\xff", "a", "\0"), pair(b"\xffa", b"\0"));
-        assert_eq!(entered(b"", "a", "\0"), pair(b"a", b"\0"));
+        assert_eq!(prefixed(b"ns/", "a", ""), pair(b"ns/a", b""));
+        assert_eq!(prefixed(b"ns/", "a", "b"), pair(b"ns/a", b"ns/b"));
+        assert_eq!(prefixed(b"ns/", "a", "\0"), pair(b"ns/a", b"ns0"));
+        assert_eq!(prefixed(b"n\xff", "a", "\0"), pair(b"n\xffa", b"o"));
+        assert_eq!(prefixed(b"\xff", "a", "\0"), pair(b"\xffa", b"\0"));
+        assert_eq!(prefixed(b"", "a", "\0"), pair(b"a", b"\0"));
     }
 
     #[test]
-    fn keys_of_others_are_not_shown() {
+    fn keys_outside_the_namespace_are_hidden() {
         let mut keys = vec![
             Bytes::from("ns/a"),
             Bytes::from("other"),
             Bytes::from("ns/"),
         ];
-        Namespace::new("ns/").leave_known(&mut keys);
+        Namespace::new("ns/").filter_and_strip(&mut keys);
         assert_eq!(keys, ["a", ""]);
     }
 }

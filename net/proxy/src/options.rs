@@ -1,4 +1,4 @@
-//! The command lines: etcd's.
+//! The proxies' flags, which are compatible with etcd's.
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -34,7 +34,7 @@ pub(crate) enum GrpcProxyCommand {
     Start(Box<GrpcProxy>),
 }
 
-/// Where the cluster is.
+/// Flags that locate the cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Members {
     /// Comma-separated cluster endpoints
@@ -184,7 +184,7 @@ pub(crate) struct GrpcProxy {
 }
 
 impl GrpcProxy {
-    /// Refuses what cannot be, in etcd's words where it has some.
+    /// Validates the flags, using etcd's messages where it has them.
     pub(crate) fn check(&self) -> Result<(), String> {
         let (prefix, ttl) = (&self.resolver_prefix, self.resolver_ttl);
         if !prefix.is_empty() && ttl < 1 {
@@ -200,24 +200,24 @@ impl GrpcProxy {
             return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
         }
         if !self.experimental_leasing_prefix.is_empty() {
-            let text = "--experimental-leasing-prefix is not supported: serializable reads are kept without it";
+            let text = "--experimental-leasing-prefix is not supported: serializable reads are cached without it";
             return Err(text.to_owned());
         }
         Ok(())
     }
 }
 
-/// What Go takes for yes and no.
-fn is_on(text: &str) -> Result<bool, String> {
+/// Parses a boolean like Go's `strconv.ParseBool`.
+fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("it has to be true or false".to_owned()),
+        _ => Err("must be true or false".to_owned()),
     }
 }
 
-/// Flags as Go's libraries take them: `--flag` or `--flag=false`, values that begin with a dash, and the last one counts.
-fn as_in_go(command: clap::Command) -> clap::Command {
+/// Applies Go's flag conventions: `--flag` or `--flag=false`, values that start with a dash, and the last occurrence wins.
+fn with_go_conventions(command: clap::Command) -> clap::Command {
     let command = command
         .args_override_self(true)
         .mut_args(|arg| match arg.get_action() {
@@ -229,19 +229,19 @@ fn as_in_go(command: clap::Command) -> clap::Command {
                 .default_value("false")
                 .hide_default_value(true)
                 .value_name("true|false")
-                .value_parser(is_on),
+                .value_parser(parse_bool),
             ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
                 let is_unset = arg.get_default_values().iter().all(|it| it.is_empty());
                 arg.allow_hyphen_values(true).hide_default_value(is_unset)
             }
             _ => arg,
         });
-    command.mut_subcommands(as_in_go)
+    command.mut_subcommands(with_go_conventions)
 }
 
-/// Reads a command line, the name of the program first.
+/// Parses a command line, including the program name.
 pub(crate) fn read(words: &[String]) -> Result<Options, clap::Error> {
-    let program = as_in_go(Options::command());
+    let program = with_go_conventions(Options::command());
     let mut words = words.to_vec();
     // Go's cobra also accepts the flags of `start` in front of it.
     if let Some(index) = find_start(&program, &words) {
@@ -265,7 +265,7 @@ fn find_start(program: &clap::Command, words: &[String]) -> Option<usize> {
     (words[index] == "start").then_some(index)
 }
 
-/// What is wrong with a command line, in a line of etcd's words; `None` if the answer is a text for help.
+/// Formats a usage error as one line in etcd's wording. Returns `None` if help was requested.
 pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
     let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let argument = part(ContextKind::InvalidArg);
@@ -279,7 +279,7 @@ pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
         ErrorKind::UnknownArgument => format!("unknown flag: {flag}"),
         ErrorKind::InvalidSubcommand => {
             format!(
-                "unknown command {:?}: only start is known",
+                "unknown command {:?}: expected start",
                 part(ContextKind::InvalidSubcommand)
             )
         }
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_etcds() {
+    fn accepts_etcds_flags() {
         let Command::Gateway(GatewayCommand::Start(options)) =
             read_words("reeve gateway start --endpoints=a:1,b:2 --retry-delay 5s")
                 .unwrap()
@@ -352,24 +352,21 @@ mod tests {
     }
 
     #[test]
-    fn wrong_command_lines_are_described_in_a_line() {
+    fn usage_errors_are_one_line() {
         for (words, reason) in [
             ("gateway start --nonsense=5", "unknown flag: --nonsense"),
             (
                 "gateway start --listen-addr",
                 "flag needs an argument: --listen-addr",
             ),
-            (
-                "gateway strat",
-                "unknown command \"strat\": only start is known",
-            ),
+            ("gateway strat", "unknown command \"strat\": expected start"),
             (
                 "grpc-proxy start --resolver-ttl=x",
                 "invalid argument \"x\" for \"--resolver-ttl\" flag: invalid digit found in string",
             ),
             (
                 "grpc-proxy start --debug=maybe",
-                "invalid argument \"maybe\" for \"--debug\" flag: it has to be true or false",
+                "invalid argument \"maybe\" for \"--debug\" flag: must be true or false",
             ),
             (
                 "gateway start --retry-delay=5",
@@ -386,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_flag_combinations_are_rejected() {
         for (flags, text) in [
             (" --resolver-prefix=p", "invalid resolver-ttl 0"),
             (" --resolver-ttl=5", "invalid resolver-prefix \"\""),

@@ -1,4 +1,4 @@
-//! What surrounds the proxies: open files, signals, the service manager.
+//! Process setup for the proxies: the open file limit, signals, listeners and systemd notification.
 
 use reeve_log as log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Each connection takes one or two files, and the limit that shells give is low: as many as are allowed are taken.
+/// Raises the open file limit to the hard limit. Each connection uses one or two descriptors, and the usual soft limit is low.
 pub(crate) fn raise_file_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -19,8 +19,8 @@ pub(crate) fn raise_file_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, raised)?)
 }
 
-/// Waits for a signal that ends the process.
-pub(crate) async fn asked_to_stop() -> Result<(), String> {
+/// Waits for SIGTERM or SIGINT.
+pub(crate) async fn wait_for_stop_signal() -> Result<(), String> {
     let listen = |kind| signal(kind).map_err(|error| format!("cannot wait for signals: {error}"));
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -32,7 +32,7 @@ pub(crate) async fn asked_to_stop() -> Result<(), String> {
     Ok(())
 }
 
-/// Takes connections at an address; without a host in it at all of this machine, as in Go.
+/// Binds a listener. As in Go, an address without a host binds all interfaces.
 pub(crate) async fn listen(address: &str) -> Result<TcpListener, String> {
     let mut bound = TcpListener::bind(with_host(address)).await;
     if address.starts_with(':')
@@ -40,13 +40,13 @@ pub(crate) async fn listen(address: &str) -> Result<TcpListener, String> {
             .as_ref()
             .is_err_and(|it| it.kind() != io::ErrorKind::AddrInUse)
     {
-        // A machine may have no IPv6.
+        // The machine may not have IPv6.
         bound = TcpListener::bind(format!("0.0.0.0{address}")).await;
     }
     bound.map_err(|error| format!("listen tcp {address}: {error}"))
 }
 
-/// An address for those who need a host in it.
+/// Completes `:port` with the wildcard address.
 pub(crate) fn with_host(address: &str) -> String {
     match address.starts_with(':') {
         true => format!("[::]{address}"),
@@ -54,23 +54,23 @@ pub(crate) fn with_host(address: &str) -> String {
     }
 }
 
-/// After a failure to accept, which is mostly a lack of files: some time for others to end.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed accept. The usual cause is running out of file descriptors, which closing connections will free.
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Tells the service manager that connections are taken (`Type=notify` of systemd).
-pub(crate) fn tell_ready() {
+/// Notifies systemd that the proxy accepts connections (`Type=notify`).
+pub(crate) fn notify_systemd_ready() {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };
     let path = path.to_string_lossy();
-    let told = (|| {
+    let sent = (|| {
         let address = match path.strip_prefix('@') {
             Some(name) => SocketAddr::from_abstract_name(name)?,
             None => SocketAddr::from_pathname(&*path)?,
         };
         UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)
     })();
-    if let Err(error) = told {
+    if let Err(error) = sent {
         log::warn!("failed to notify systemd for readiness", "error" => error.to_string());
     }
 }

@@ -1,75 +1,75 @@
-//! Lines that would come again and again: the same thing is said at once, and then only now and then.
+//! Rate limiting for log lines: an event is logged the first time, and then at most once per interval.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Things that are told apart; more within the same time are left out.
-const DIFFERENT: usize = 64;
+/// The maximum number of distinct events that are tracked. Further ones within the interval are suppressed.
+const MAX_KEYS: usize = 64;
 
-/// Decides which of them are worth a line. `What` names the thing: a text, or a peer.
+/// Decides which occurrences of an event to log. `Key` identifies the event, such as an error text or a peer.
 #[derive(Debug)]
-pub(crate) struct RepeatedLines<What = String> {
-    pause: Duration,
-    told: RefCell<BTreeMap<What, Told>>,
+pub(crate) struct RepeatedLines<Key = String> {
+    interval: Duration,
+    logged: RefCell<BTreeMap<Key, LastLine>>,
 }
 
 #[derive(Debug)]
-struct Told {
+struct LastLine {
     since: Instant,
-    /// How often the same has happened since.
-    repeated: u64,
+    /// The occurrences suppressed since then.
+    suppressed: u64,
 }
 
-impl<What: Ord> Default for RepeatedLines<What> {
+impl<Key: Ord> Default for RepeatedLines<Key> {
     fn default() -> Self {
         Self::every(Duration::from_secs(10))
     }
 }
 
-impl<What: Ord> RepeatedLines<What> {
-    /// The same thing is worth a line again after so long.
-    pub(crate) fn every(pause: Duration) -> Self {
+impl<Key: Ord> RepeatedLines<Key> {
+    /// Logs each event at most once per `interval`.
+    pub(crate) fn every(interval: Duration) -> Self {
         RepeatedLines {
-            pause,
-            told: RefCell::default(),
+            interval,
+            logged: RefCell::default(),
         }
     }
 
-    /// Whether this is worth a line now; and then, how often the same was left out since the last one.
-    pub(crate) fn should_log(&self, what: What) -> Option<u64> {
-        self.should_log_at(what, Instant::now())
+    /// If the event should be logged now, returns the number of occurrences suppressed since its last line.
+    pub(crate) fn should_log(&self, key: Key) -> Option<u64> {
+        self.should_log_at(key, Instant::now())
     }
 
-    /// The same as of a given time.
-    pub(crate) fn should_log_at(&self, what: What, now: Instant) -> Option<u64> {
-        let mut told = self.told.borrow_mut();
-        let is_recent = |last: &Told| now.saturating_duration_since(last.since) < self.pause;
-        if let Some(last) = told.get_mut(&what) {
+    /// Like [`Self::should_log`], at the given time.
+    pub(crate) fn should_log_at(&self, key: Key, now: Instant) -> Option<u64> {
+        let mut logged = self.logged.borrow_mut();
+        let is_recent = |last: &LastLine| now.saturating_duration_since(last.since) < self.interval;
+        if let Some(last) = logged.get_mut(&key) {
             if is_recent(last) {
-                last.repeated += 1;
+                last.suppressed += 1;
                 return None;
             }
             last.since = now;
-            return Some(std::mem::take(&mut last.repeated));
+            return Some(std::mem::take(&mut last.suppressed));
         }
-        if told.len() >= DIFFERENT {
-            told.retain(|_, last| is_recent(last));
+        if logged.len() >= MAX_KEYS {
+            logged.retain(|_, last| is_recent(last));
         }
-        if told.len() >= DIFFERENT {
+        if logged.len() >= MAX_KEYS {
             return None;
         }
-        let first = Told {
+        let first = LastLine {
             since: now,
-            repeated: 0,
+            suppressed: 0,
         };
-        told.insert(what, first);
+        logged.insert(key, first);
         Some(0)
     }
 
-    /// All is well: whatever comes next is worth a line.
+    /// Resets the limiter after recovery, so that the next event is logged.
     pub(crate) fn forget(&self) {
-        self.told.borrow_mut().clear();
+        self.logged.borrow_mut().clear();
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_told_now_and_then_and_many_different_things_are_bounded() {
+    fn repeats_are_suppressed_and_distinct_keys_are_bounded() {
         let lines = RepeatedLines::default();
         let begin = Instant::now();
         let at = |seconds, text: &str| {
@@ -89,11 +89,11 @@ mod tests {
         assert_eq!(at(2, "a"), None);
         assert_eq!(at(2, "b"), Some(0));
         assert_eq!(at(11, "a"), Some(2));
-        let told = (0..1000).filter(|number| at(11, &number.to_string()).is_some());
-        assert_eq!(told.count(), DIFFERENT - 2);
+        let logged = (0..1000).filter(|number| at(11, &number.to_string()).is_some());
+        assert_eq!(logged.count(), MAX_KEYS - 2);
         assert_eq!(at(11, "c"), None);
         assert_eq!(at(30, "c"), Some(0));
-        assert!(lines.told.borrow().len() <= DIFFERENT);
+        assert!(lines.logged.borrow().len() <= MAX_KEYS);
         lines.forget();
         assert_eq!(at(31, "c"), Some(0));
     }

@@ -1,4 +1,4 @@
-//! Whether a snapshot can be restored: its hash is right, everything in it can be read, and it is etcd's history.
+//! Verifies that a snapshot can be restored: its hash matches, every record is readable, and it contains etcd's key bucket.
 
 use crate::BackupError;
 use prost::Message as _;
@@ -11,24 +11,24 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// Bytes that are read at once to be summed up.
+/// The size of the read buffer for hashing.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What a snapshot holds.
+/// A summary of a verified snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct Summary {
     /// The last revision.
     pub(crate) revision: i64,
     pub(crate) changes: u64,
     pub(crate) bytes: u64,
 }
 
-struct Bytes {
+struct FileSource {
     file: File,
     length: u64,
 }
 
-impl Source for Bytes {
+impl Source for FileSource {
     fn length(&self) -> u64 {
         self.length
     }
@@ -38,49 +38,50 @@ impl Source for Bytes {
     }
 }
 
-pub(crate) fn check(path: &Path) -> Result<Found, BackupError> {
-    let named = |error| BackupError::file(path, error);
-    let mut file = File::open(path).map_err(named)?;
-    let length = file.metadata().map_err(named)?.len();
-    if !sums_up(&mut file, length).map_err(named)? {
-        return Err(damaged("its SHA-256 is not the one at its end"));
+pub(crate) fn check(path: &Path) -> Result<Summary, BackupError> {
+    let with_path = |error| BackupError::file(path, error);
+    let mut file = File::open(path).map_err(with_path)?;
+    let length = file.metadata().map_err(with_path)?.len();
+    if !hash_matches(&mut file, length).map_err(with_path)? {
+        return Err(corrupt("SHA-256 mismatch"));
     }
-    let mut found = Found {
+    let mut summary = Summary {
         bytes: length,
-        ..Found::default()
+        ..Summary::default()
     };
-    let database = Database::open(Bytes { file, length }).map_err(damaged)?;
+    let database = Database::open(FileSource { file, length }).map_err(corrupt)?;
     let mut buckets = database.buckets();
     let mut has_history = false;
-    while let Some(bucket) = buckets.next().map_err(damaged)? {
+    while let Some(bucket) = buckets.next().map_err(corrupt)? {
         let is_history = bucket.key == KEY.as_bytes();
         has_history |= is_history;
         let records = bucket
             .bucket()
-            .ok_or_else(|| damaged("a bucket cannot be read"))?;
+            .ok_or_else(|| corrupt("a bucket cannot be read"))?;
         let mut records = database.records(records);
-        while let Some(record) = records.next().map_err(damaged)? {
+        while let Some(record) = records.next().map_err(corrupt)? {
             if is_history {
                 let revision = RevisionKey::decode(record.key);
-                let revision = revision.ok_or_else(|| damaged("a revision cannot be read"))?;
-                KeyValue::decode(record.value).map_err(|_| damaged("a pair cannot be read"))?;
-                found.revision = found.revision.max(revision.main);
-                found.changes += 1;
+                let revision = revision.ok_or_else(|| corrupt("a revision cannot be read"))?;
+                KeyValue::decode(record.value)
+                    .map_err(|_| corrupt("a key-value cannot be read"))?;
+                summary.revision = summary.revision.max(revision.main);
+                summary.changes += 1;
             }
         }
     }
     match has_history {
-        true => Ok(found),
-        false => Err(damaged("it holds no history of etcd")),
+        true => Ok(summary),
+        false => Err(corrupt("it has no key bucket")),
     }
 }
 
-fn damaged(what: impl ToString) -> BackupError {
+fn corrupt(what: impl ToString) -> BackupError {
     BackupError::Damaged(what.to_string())
 }
 
-/// Whether a snapshot of this length ends with the hash of what comes before.
-pub(crate) fn sums_up(bytes: &mut impl Read, length: u64) -> io::Result<bool> {
+/// Whether a snapshot of this length ends with the SHA-256 of the preceding bytes.
+pub(crate) fn hash_matches(bytes: &mut impl Read, length: u64) -> io::Result<bool> {
     let Some(mut left) = length.checked_sub(HASH_BYTES) else {
         return Ok(false);
     };

@@ -1,32 +1,32 @@
-//! What can go wrong.
+//! Backup errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why there is no new backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The cluster gave none.
+    /// The snapshot could not be fetched from the cluster.
     #[error("no snapshot: {0}")]
     Snapshot(String),
-    /// It cannot be restored, so it is not kept.
+    /// The snapshot is corrupt, so it is discarded.
     #[error("the snapshot cannot be restored: {0}")]
     Damaged(String),
-    /// A file or directory.
+    /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which one.
+        /// The file or directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Another program makes backups there.
-    #[error("{}: somebody makes backups there already", .0.display())]
+    /// Another process holds the lock on this directory.
+    #[error("another backup process holds the lock on {}", .0.display())]
     Busy(PathBuf),
-    /// A flag or variable says something that cannot be.
+    /// A flag or environment variable is invalid.
     #[error("{0}")]
     Settings(String),
-    /// The S3 service.
+    /// A request to S3 failed.
     #[error("S3: {0}")]
     Bucket(String),
 }

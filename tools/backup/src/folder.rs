@@ -5,7 +5,7 @@ use crate::name::Name;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-/// The directory. Snapshots on their way lie there as well, so that they only have to be renamed.
+/// The backup directory. Snapshots are downloaded into it too, so that storing one is a rename.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
@@ -26,8 +26,8 @@ impl Folder {
         Ok(names)
     }
 
-    pub(crate) fn take(&self, file: &Path, name: &Name) -> Result<(), BackupError> {
-        // After a power cut it has this name and all of its bytes, or not this name.
+    pub(crate) fn store_backup(&self, file: &Path, name: &Name) -> Result<(), BackupError> {
+        // Fsync before the rename, so that after a power loss the backup is either complete or absent.
         let written = File::open(file).and_then(|file| file.sync_all());
         let renamed = written.and_then(|()| fs::rename(file, self.0.join(name.to_string())));
         let durable = renamed.and_then(|()| File::open(&self.0)?.sync_all());

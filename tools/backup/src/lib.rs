@@ -1,13 +1,13 @@
-//! Backups that people can forget about: taken on a schedule, checked before they count, and kept as long as wanted, in a
-//! directory or in S3.
+//! Scheduled backups to a directory or S3. Each snapshot is verified before it is stored, and old backups are deleted according to
+//! a retention count.
 //!
-//! Whoever calls this brings the snapshots, so the connection to the cluster is their business.
+//! The caller fetches the snapshots, so this crate does not connect to the cluster.
 
 mod check;
+mod destination;
 mod error;
 mod folder;
 mod name;
-mod place;
 mod retention;
 mod s3;
 mod schedule;
@@ -15,11 +15,11 @@ mod schedule;
 pub use error::BackupError;
 
 use check::check;
+use destination::Destination;
 use folder::Folder;
 use name::Name;
-use place::Place;
 use s3::{Bucket, Settings};
-use schedule::{next_attempt, until_due};
+use schedule::{retry_delay, until_due};
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write as _};
@@ -28,22 +28,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// What is not checked yet lies under this name.
+/// The file name of a snapshot that is not yet verified.
 const UNFINISHED: &str = ".reeve-backup";
 
-/// Whoever makes backups holds this file.
+/// The lock file, held by the running backup process.
 const LOCK: &str = ".reeve-backup.lock";
 
-/// A snapshot that takes longer does not come any more.
-const LONGEST: Duration = Duration::from_secs(2 * 3600);
+/// The timeout for fetching a snapshot.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
-/// What to do.
+/// The backup options.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
     /// A directory, or s3://BUCKET/PREFIX
     pub place: String,
     /// Backup interval, such as 30m, 6h or 1d [default: take one backup and exit]
-    #[arg(long, value_parser = schedule::pause)]
+    #[arg(long, value_parser = schedule::parse_interval)]
     pub every: Option<Duration>,
     /// Number of most recent backups to keep [default: all]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
@@ -59,10 +59,10 @@ pub struct Options {
     pub work_dir: Option<PathBuf>,
 }
 
-/// Makes one backup, or one after the other. `fetch` writes a snapshot of the cluster to a file.
+/// Takes one backup, or runs the schedule. `fetch` writes a snapshot of the cluster to the given path.
 ///
 /// # Errors
-/// [`BackupError`]. On a schedule only what can never work ends the program, all else is told and tried again.
+/// [`BackupError`]. With a schedule, only setup errors are returned; failed backups are reported and retried.
 pub async fn run(
     options: Options,
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
@@ -71,61 +71,59 @@ pub async fn run(
     let _lock = lock(&work)?;
     let unfinished = work.join(UNFINISHED);
     let backup = async || {
-        let made = make(&place, &unfinished, &fetch).await;
-        // There is none after a success.
+        let made = take_backup(&place, &unfinished, &fetch).await;
+        // After a success, the file may already be gone.
         let _ = fs::remove_file(&unfinished);
         let made = made?;
-        // The backup is there, so this is no reason to make another one.
+        // The backup succeeded, so a failed cleanup must not trigger a retry.
         if let Err(error) = prune(&place, options.keep, &made).await {
-            tell(&format!("Warning: old backups stay: {error}"));
+            print_stderr(&format!("Warning: failed to delete old backups: {error}"));
         }
         Ok::<_, BackupError>(())
     };
     let Some(every) = options.every else {
         return backup().await;
     };
-    // Those who start it again and again do not get more backups for it.
+    // Continue from the latest existing backup, so that restarts do not cause extra backups.
     let mut latest = match place.names().await {
         Ok(names) => latest(&names, OffsetDateTime::now_utc()),
         Err(error) => {
-            tell(&format!("Warning: earlier backups are not known: {error}"));
+            print_stderr(&format!("Warning: failed to list earlier backups: {error}"));
             None
         }
     };
     let mut failures = 0;
     loop {
-        while let Some(rest) = until_due(latest, every, OffsetDateTime::now_utc()) {
-            tokio::time::sleep(rest).await;
+        while let Some(delay) = until_due(latest, every, OffsetDateTime::now_utc()) {
+            tokio::time::sleep(delay).await;
         }
         let began = OffsetDateTime::now_utc();
         match backup().await {
             Ok(()) => (latest, failures) = (Some(began), 0),
             Err(error) => {
                 failures += 1;
-                let rest = next_attempt(failures, every);
-                let seconds = rest.as_secs();
-                tell(&format!(
-                    "Error: {error}; the next attempt follows in {seconds} s"
-                ));
-                tokio::time::sleep(rest).await;
+                let delay = retry_delay(failures, every);
+                let seconds = delay.as_secs();
+                print_stderr(&format!("Error: {error}; retrying in {seconds} s"));
+                tokio::time::sleep(delay).await;
             }
         }
     }
 }
 
-fn tell(text: &str) {
-    // There is nobody else to tell.
+fn print_stderr(text: &str) {
+    // A failure to write to stderr cannot be reported anywhere.
     let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
-/// When the last backup was made. One from the future was dated by a clock that was wrong.
+/// The time of the latest backup. Backups dated in the future come from a wrong clock and are ignored.
 fn latest(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
     let mut times = names.iter().map(|name| name.time).rev();
     times.find(|time| *time <= now)
 }
 
-/// Where backups go, and a directory for what is on its way there.
-async fn open(options: &Options) -> Result<(Place, PathBuf), BackupError> {
+/// Opens the destination and returns it with the staging directory.
+async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> {
     let made = |folder: PathBuf| match fs::create_dir_all(&folder) {
         Ok(()) => Ok(folder),
         Err(error) => Err(BackupError::file(&folder, error)),
@@ -144,20 +142,20 @@ async fn open(options: &Options) -> Result<(Place, PathBuf), BackupError> {
         let bucket = Bucket::open(bucket, &settings).await?;
         let work = match &options.work_dir {
             Some(folder) => made(folder.clone())?,
-            None => own_folder()?,
+            None => private_directory()?,
         };
-        return Ok((Place::Bucket(Box::new(bucket)), work));
+        return Ok((Destination::Bucket(Box::new(bucket)), work));
     }
     if place.is_empty() || place.contains("://") {
         let text = format!("{place:?} is neither a directory nor s3://BUCKET/PREFIX");
         return Err(BackupError::Settings(text));
     }
     let folder = made(PathBuf::from(place))?;
-    Ok((Place::Folder(Folder(folder.clone())), folder))
+    Ok((Destination::Folder(Folder(folder.clone())), folder))
 }
 
-/// A directory where nobody else can read a snapshot, or put something in its place.
-fn own_folder() -> Result<PathBuf, BackupError> {
+/// Creates a private staging directory, where other users can neither read nor replace a snapshot.
+fn private_directory() -> Result<PathBuf, BackupError> {
     let user = rustix::process::geteuid().as_raw();
     let folder = std::env::temp_dir().join(format!("reeve-backup-{user}"));
     if let Err(error) = DirBuilder::new().mode(0o700).create(&folder)
@@ -171,13 +169,13 @@ fn own_folder() -> Result<PathBuf, BackupError> {
         return Ok(folder);
     }
     let text = format!(
-        "{} is open to others: --work-dir has to name another directory",
+        "{} is accessible to other users: set --work-dir to another directory",
         folder.display()
     );
     Err(BackupError::Settings(text))
 }
 
-/// Two at a time would take each other's files.
+/// Locks the staging directory, because concurrent processes would overwrite each other's files.
 fn lock(work: &Path) -> Result<File, BackupError> {
     let path = work.join(LOCK);
     let opened = File::options()
@@ -193,22 +191,22 @@ fn lock(work: &Path) -> Result<File, BackupError> {
     }
 }
 
-async fn make(
-    place: &Place,
+async fn take_backup(
+    place: &Destination,
     unfinished: &Path,
     fetch: &impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<Name, BackupError> {
     let now = OffsetDateTime::now_utc();
-    let fetched = tokio::time::timeout(LONGEST, fetch(unfinished)).await;
-    let fetched = fetched.unwrap_or_else(|_| Err("the cluster does not send all of it".to_owned()));
+    let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(unfinished)).await;
+    let fetched = fetched.unwrap_or_else(|_| Err("the download timed out".to_owned()));
     fetched.map_err(BackupError::Snapshot)?;
     let found = check(unfinished)?;
     let name = Name {
-        // Names have no more than seconds.
+        // Names have a precision of one second.
         time: now.replace_nanosecond(0).unwrap_or(now),
         revision: found.revision,
     };
-    place.take(unfinished, &name).await?;
+    place.store_backup(unfinished, &name).await?;
     let text = format!(
         "Backup saved at {}: revision {}, {} changes, {} bytes\n",
         place.path(&name),
@@ -216,17 +214,17 @@ async fn make(
         found.changes,
         found.bytes
     );
-    // A closed pipe is the reader's choice.
+    // A closed pipe is not an error.
     let _ = std::io::stdout().write_all(text.as_bytes());
     Ok(name)
 }
 
-/// Removes the oldest backups beyond those that are kept.
-async fn prune(place: &Place, keep: Option<u32>, made: &Name) -> Result<(), BackupError> {
+/// Deletes the oldest backups beyond the retention count.
+async fn prune(place: &Destination, keep: Option<u32>, made: &Name) -> Result<(), BackupError> {
     let Some(keep) = keep else {
         return Ok(());
     };
-    for name in retention::surplus(place.names().await?, keep, made) {
+    for name in retention::expired(place.names().await?, keep, made) {
         place.remove(&name).await?;
     }
     Ok(())

@@ -1,18 +1,18 @@
-//! How backups are called: `backup-20261220T020000Z-r1234.db`, by when they were taken and what they hold. So names in their
-//! order are backups in theirs, and whatever else lies beside them is left alone.
+//! Backup file names, such as `backup-20261220T020000Z-r1234.db`: the time and the last revision. Names sort chronologically, and
+//! files with other names are never touched.
 
 use std::fmt;
 use time::{Date, Month, OffsetDateTime, Time};
 
-/// One backup.
+/// The name of one backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) time: OffsetDateTime,
-    /// The last revision in it.
+    /// The last revision in the snapshot.
     pub(crate) revision: i64,
 }
 
-/// A time as `20261220T020000Z`.
+/// Formats a time as `20261220T020000Z`.
 fn stamp(time: OffsetDateTime) -> String {
     let (date, time) = (time.date(), time.time());
     format!(
@@ -33,7 +33,7 @@ impl fmt::Display for Name {
 }
 
 impl Name {
-    /// Reads a name; `None` for that of something else.
+    /// Parses a name; `None` if it is not that of a backup.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let rest = text.strip_prefix("backup-")?.strip_suffix(".db")?;
         let (stamp, revision) = rest.split_once("Z-r")?;
@@ -51,7 +51,7 @@ impl Name {
             time: OffsetDateTime::new_utc(date, time.ok()?),
             revision: revision.parse().ok()?,
         };
-        // What reads alike, but was written by somebody else, is not ours to remove.
+        // Accept only the exact format, so that other programs' files with similar names are never deleted.
         (name.to_string() == text).then_some(name)
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_were_written() {
+    fn names_round_trip() {
         let time = OffsetDateTime::from_unix_timestamp(1_797_732_005).unwrap();
         let name = Name {
             time,

@@ -1,15 +1,15 @@
-//! When the next backup is due.
+//! The backup schedule.
 
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// The clock may be set meanwhile, so it is looked at again and again.
-const LOOK: Duration = Duration::from_secs(60);
+/// The maximum sleep, so that changes of the system clock are noticed.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reads a time between two backups.
-pub(crate) fn pause(text: &str) -> Result<Duration, String> {
+/// Parses the backup interval.
+pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     let refused = || {
-        format!("invalid duration {text:?}: it is a number with s, m, h or d behind it, such as 6h")
+        format!("invalid duration {text:?}: expected a number followed by s, m, h or d, such as 6h")
     };
     let unit = text.chars().next_back().ok_or_else(refused)?;
     let seconds = match unit {
@@ -27,22 +27,22 @@ pub(crate) fn pause(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// How long to rest before looking again; `None` if a backup is due.
+/// How long to sleep before checking again; `None` if a backup is due.
 pub(crate) fn until_due(
     latest: Option<OffsetDateTime>,
     every: Duration,
     now: OffsetDateTime,
 ) -> Option<Duration> {
     let passed = Duration::try_from(now - latest?);
-    // A backup from the future was dated by a clock that was wrong.
-    let rest = every.checked_sub(passed.ok()?)?;
-    (!rest.is_zero()).then(|| rest.min(LOOK))
+    // A backup dated in the future comes from a wrong clock, so a new one is due.
+    let delay = every.checked_sub(passed.ok()?)?;
+    (!delay.is_zero()).then(|| delay.min(POLL_INTERVAL))
 }
 
-/// How long to rest after so many failures in a row.
-pub(crate) fn next_attempt(failures: u32, every: Duration) -> Duration {
-    let rest = Duration::from_secs(5) * 2_u32.pow(failures.min(10));
-    rest.min(every).min(Duration::from_secs(3600))
+/// The exponential backoff after this many consecutive failures.
+pub(crate) fn retry_delay(failures: u32, every: Duration) -> Duration {
+    let delay = Duration::from_secs(5) * 2_u32.pow(failures.min(10));
+    delay.min(every).min(Duration::from_secs(3600))
 }
 
 #[cfg(test)]
@@ -50,11 +50,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_have_a_unit() {
-        assert_eq!(pause("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(pause("1d"), Ok(Duration::from_secs(86_400)));
+    fn intervals_need_a_unit() {
+        assert_eq!(parse_interval("90s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_interval("1d"), Ok(Duration::from_secs(86_400)));
         for text in ["", "5", "h", "0h", "1.5h", "-1h", "1hh", "5é"] {
-            assert!(pause(text).unwrap_err().contains("such as 6h"), "{text}");
+            assert!(
+                parse_interval(text).unwrap_err().contains("such as 6h"),
+                "{text}"
+            );
         }
     }
 
@@ -69,15 +72,15 @@ mod tests {
             until_due(ago(3590), hour, now),
             Some(Duration::from_secs(10))
         );
-        assert_eq!(until_due(ago(0), hour, now), Some(LOOK));
+        assert_eq!(until_due(ago(0), hour, now), Some(POLL_INTERVAL));
         assert_eq!(until_due(ago(-500), hour, now), None);
     }
 
     #[test]
-    fn attempts_become_rare_but_not_rarer_than_backups() {
-        let rests =
-            |every| [1, 2, 20].map(|it| next_attempt(it, Duration::from_secs(every)).as_secs());
-        assert_eq!(rests(86_400), [10, 20, 3600]);
-        assert_eq!(rests(15), [10, 15, 15]);
+    fn backoff_is_capped_by_the_interval() {
+        let delays =
+            |every| [1, 2, 20].map(|it| retry_delay(it, Duration::from_secs(every)).as_secs());
+        assert_eq!(delays(86_400), [10, 20, 3600]);
+        assert_eq!(delays(15), [10, 15, 15]);
     }
 }

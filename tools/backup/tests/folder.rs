@@ -81,13 +81,13 @@ fn a_snapshot_that_cannot_be_restored_leaves_nothing() {
 }
 
 #[test]
-fn backups_come_on_schedule_and_the_oldest_go() {
+fn backups_follow_the_schedule_and_retention() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("backup-mine.db"), "").unwrap();
     let count = Cell::new(0);
     let fetch = async |path: &Path| {
         count.set(count.get() + 1);
-        // Only one at a time.
+        // A second process cannot take the lock.
         let other = Box::pin(run(options(folder.path()), async |_: &Path| Ok(()))).await;
         assert!(matches!(other, Err(BackupError::Busy(_))), "{other:?}");
         std::fs::write(path, snapshot(count.get())).map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! Files that get their name when they are whole and durable.
+//! Atomic file creation: write to a temporary name, fsync, then rename.
 
 use reeve_client::describe_io_error;
 use std::fs::{self, File, OpenOptions};
@@ -6,23 +6,23 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// What is written is made durable in steps of so many bytes. Otherwise the kernel would hold back gigabytes and then write them all at
-/// once, and a server on the same disk would wait for seconds with each put.
-const STEP: usize = 1 << 20;
+/// The file is synced after this many bytes. Otherwise the kernel would buffer gigabytes and write them at once, stalling the
+/// fsyncs of a server on the same disk for seconds.
+const SYNC_INTERVAL_BYTES: usize = 1 << 20;
 
-/// A file in the making. What is not finished is removed.
+/// A file that is being written. It is removed on drop unless [`AtomicFile::finish`] succeeds.
 #[derive(Debug)]
 pub struct AtomicFile {
-    file: BufWriter<InSteps>,
+    file: BufWriter<SyncingFile>,
     path: PathBuf,
     part: PathBuf,
 }
 
 impl AtomicFile {
-    /// Begins one for the owner's eyes only.
+    /// Creates `<path>.part`, readable only by its owner.
     ///
     /// # Errors
-    /// Says which file could not be written, as all that follows.
+    /// The file cannot be created. The message includes its path.
     pub fn create(path: &Path) -> Result<Self, String> {
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
@@ -38,16 +38,16 @@ impl AtomicFile {
             format!("could not open {part} (open {part}: {why})")
         })?;
         Ok(AtomicFile {
-            file: BufWriter::new(InSteps { file, pending: 0 }),
+            file: BufWriter::new(SyncingFile { file, pending: 0 }),
             path: path.to_owned(),
             part,
         })
     }
 
-    /// Makes it durable and gives it its name.
+    /// Fsyncs the file and renames it to its final path.
     ///
     /// # Errors
-    /// As [`AtomicFile::create`].
+    /// Writing, syncing or renaming fails.
     pub fn finish(mut self) -> Result<(), String> {
         let written = self.file.flush();
         let written = written.and_then(|()| self.file.get_ref().file.sync_all());
@@ -55,7 +55,7 @@ impl AtomicFile {
         written.map_err(|error| named(&self.part, &error))
     }
 
-    /// A failure to write to it.
+    /// Formats a write error with the file's path.
     #[must_use]
     pub fn named(&self, error: &io::Error) -> String {
         named(&self.part, error)
@@ -80,18 +80,20 @@ impl Write for AtomicFile {
     }
 }
 
-/// A file that never has much more than [`STEP`] bytes that the disk has not.
+/// A file that is synced every [`SYNC_INTERVAL_BYTES`].
 #[derive(Debug)]
-struct InSteps {
+struct SyncingFile {
     file: File,
     pending: usize,
 }
 
-impl Write for InSteps {
+impl Write for SyncingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(&bytes[..bytes.len().min(STEP)])?;
+        let written = self
+            .file
+            .write(&bytes[..bytes.len().min(SYNC_INTERVAL_BYTES)])?;
         self.pending += written;
-        if self.pending >= STEP {
+        if self.pending >= SYNC_INTERVAL_BYTES {
             self.file.sync_data()?;
             self.pending = 0;
         }
@@ -105,7 +107,7 @@ impl Write for InSteps {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // It has another name if it is finished.
+        // After `finish`, this path no longer exists.
         let _ = fs::remove_file(&self.part);
     }
 }
@@ -115,16 +117,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_in_steps_is_whole_and_little_is_left_to_the_kernel() {
+    fn syncs_periodically_and_appears_only_when_finished() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         let mut file = AtomicFile::create(&path).unwrap();
-        let bytes: Vec<u8> = (0..3 * STEP + 5).map(|at| (at / 7) as u8).collect();
-        for piece in bytes.chunks(STEP + STEP / 3) {
+        let bytes: Vec<u8> = (0..3 * SYNC_INTERVAL_BYTES + 5)
+            .map(|at| (at / 7) as u8)
+            .collect();
+        for piece in bytes.chunks(SYNC_INTERVAL_BYTES + SYNC_INTERVAL_BYTES / 3) {
             file.write_all(piece).unwrap();
-            assert!(file.file.get_ref().pending < STEP);
+            assert!(file.file.get_ref().pending < SYNC_INTERVAL_BYTES);
         }
-        assert!(!path.exists(), "it has no name before it is whole");
+        assert!(!path.exists(), "the file must not appear before finish");
         file.finish().unwrap();
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }

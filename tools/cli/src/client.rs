@@ -1,4 +1,4 @@
-//! The client of the command-line tools, with what their users type and keep.
+//! The API client of the command-line tools, with password prompts and snapshot download.
 
 mod login;
 mod snapshot;

@@ -1,21 +1,20 @@
-//! Several questions under way at once.
+//! Runs futures concurrently on the current task.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Asks all at once, and waits for all answers, which come in the order of the questions.
-pub async fn join_all<T>(questions: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
-    let waiting = questions.into_iter().map(|it| (Some(Box::pin(it)), None));
+/// Waits for all futures and returns their outputs in the input order.
+pub async fn join_all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
+    let waiting = futures.into_iter().map(|it| (Some(Box::pin(it)), None));
     let mut waiting: Vec<(Option<Pin<Box<_>>>, Option<T>)> = waiting.collect();
     poll_fn(|context| {
-        for (question, answer) in &mut waiting {
-            if let Some(Poll::Ready(found)) = question.as_mut().map(|it| it.as_mut().poll(context))
-            {
-                (*question, *answer) = (None, Some(found));
+        for (future, output) in &mut waiting {
+            if let Some(Poll::Ready(found)) = future.as_mut().map(|it| it.as_mut().poll(context)) {
+                (*future, *output) = (None, Some(found));
             }
         }
-        match waiting.iter().all(|(question, _)| question.is_none()) {
+        match waiting.iter().all(|(future, _)| future.is_none()) {
             true => Poll::Ready(()),
             false => Poll::Pending,
         }
@@ -23,6 +22,6 @@ pub async fn join_all<T>(questions: impl IntoIterator<Item = impl Future<Output 
     .await;
     waiting
         .into_iter()
-        .filter_map(|(_, answer)| answer)
+        .filter_map(|(_, output)| output)
         .collect()
 }

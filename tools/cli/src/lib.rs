@@ -1,4 +1,5 @@
-//! What the command-line tools have in common: a client, whole files, tables and sizes in etcd's form, and scripts for shells.
+//! Code shared by `reevectl` and `reeveutl`: the client, atomic file creation, tables and sizes in etcd's format, and shell
+//! completion.
 
 mod atomic_file;
 pub mod client;
@@ -10,7 +11,7 @@ pub use completion::{Shell, completion};
 pub use join_all::join_all;
 pub use reeve_client::escape_controls;
 
-/// Rows under their header.
+/// Renders a table in etcdctl's style.
 #[must_use]
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let header: Vec<String> = header
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_written_as_etcdutl_does() {
+    fn sizes_are_formatted_like_etcdutl() {
         let expected = [
             (7, "7 B"),
             (20_480, "20 kB"),

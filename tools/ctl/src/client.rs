@@ -1,4 +1,4 @@
-//! The client of the commands, made by the flags. Messages are bytes: what they say is the commands' business.
+//! The commands' API client, configured from the global flags. Responses stay encoded until a command decodes them.
 
 use crate::failure::Failure;
 use crate::options::Globals;
@@ -12,35 +12,42 @@ use tonic::{Status, Streaming};
 
 pub(crate) use reeve_cli::client::{UNLIMITED, is_unavailable};
 
-/// A method's answer.
+/// An encoded response.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    /// The method.
+pub(crate) struct RawResponse {
+    /// The gRPC method path.
     pub(crate) path: &'static str,
-    /// The message.
+    /// The protobuf message.
     pub(crate) bytes: Bytes,
 }
 
-impl Answer {
-    /// Reads the message.
+impl RawResponse {
+    /// Decodes the message.
     pub(crate) fn read<T: Message + Default>(&self) -> Result<T, Failure> {
         let read = T::decode(self.bytes.clone());
-        read.map_err(|error| Failure::error(format!("{} answers no message: {error}", self.path)))
+        read.map_err(|error| {
+            Failure::error(format!(
+                "{} returned an invalid response: {error}",
+                self.path
+            ))
+        })
     }
 }
 
-/// A client of one cluster. It connects when it is first needed.
+/// A client of one cluster. It connects on first use.
 pub(crate) struct Client(client::Client);
 
 impl Client {
-    /// Connects to these endpoints, and logs in if a user is named.
+    /// Creates a client for these endpoints, and logs in if a user is configured.
     pub(crate) async fn new(globals: &Globals, endpoints: &[String]) -> Result<Self, Failure> {
         globals.check_files()?;
         let client = client::Client::connect(&connection(globals)?, endpoints).await;
         Ok(Client(client.map_err(|error| match error {
             ConnectError::Settings(text) => Failure::arguments(text),
-            error @ ConnectError::NoEndpoint => Failure::error(error.to_string()).of_connection(),
-            ConnectError::Login(status) => Failure::from(status).of_connection(),
+            error @ ConnectError::NoEndpoint => {
+                Failure::error(error.to_string()).into_connection_error()
+            }
+            ConnectError::Login(status) => Failure::from(status).into_connection_error(),
         })?))
     }
 
@@ -57,57 +64,57 @@ impl Client {
         client.map_err(|error| Failure::arguments(error.to_string()))
     }
 
-    /// The same without a limit of time for each request.
+    /// Removes the request timeout.
     pub(crate) fn without_timeout(self) -> Self {
         Client(self.0.without_timeout())
     }
 
-    /// The same, for a look at a server that may well be down.
-    pub(crate) fn with_connect_timeout(self, reach: Duration) -> Self {
-        Client(self.0.with_connect_timeout(reach))
+    /// Shortens the connection timeout, for probing a server that may be down.
+    pub(crate) fn with_connect_timeout(self, timeout: Duration) -> Self {
+        Client(self.0.with_connect_timeout(timeout))
     }
 
-    /// The same user on connections of their own.
+    /// Returns a client with the same credentials and its own connections.
     pub(crate) fn with_new_connections(&self) -> Self {
         Client(self.0.with_new_connections())
     }
 
-    /// The client below, for what the tools have in common.
-    pub(crate) fn plain(&self) -> &client::Client {
+    /// The underlying client.
+    pub(crate) fn inner(&self) -> &client::Client {
         &self.0
     }
 
-    /// Sends a request and waits for the answer. A server that cannot be reached is tried again until the time is over.
+    /// Sends a request and waits for the response. Connecting is retried until the timeout.
     pub(crate) async fn call(
         &self,
         path: &'static str,
         request: &impl Message,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<RawResponse, Failure> {
         Ok(self.try_call(path, request).await?)
     }
 
-    /// As [`Client::call`], with the server's own answer.
+    /// Like [`Client::call`], but returns the gRPC status on failure.
     pub(crate) async fn try_call(
         &self,
         path: &'static str,
         request: &impl Message,
-    ) -> Result<Answer, Status> {
+    ) -> Result<RawResponse, Status> {
         let bytes = self.0.call(path, request).await?;
-        Ok(Answer { path, bytes })
+        Ok(RawResponse { path, bytes })
     }
 
-    /// Asks again while a cluster that has answered before is away: see [`client::Client::call_with_retry`].
+    /// Retries while the cluster is unavailable; see [`client::Client::call_with_retry`].
     pub(crate) async fn call_with_retry(
         &self,
         path: &'static str,
         request: &impl Message,
         largest_answer: usize,
-    ) -> Result<Answer, Status> {
+    ) -> Result<RawResponse, Status> {
         let bytes = self
             .0
             .call_with_retry(path, request, largest_answer)
             .await?;
-        Ok(Answer { path, bytes })
+        Ok(RawResponse { path, bytes })
     }
 
     /// Opens a stream.
@@ -120,12 +127,12 @@ impl Client {
     }
 }
 
-/// What the flags say of the connection.
+/// The connection settings from the flags.
 fn connection(globals: &Globals) -> Result<Connection, Failure> {
     let or = |bytes: usize, default| if bytes == 0 { default } else { bytes };
-    let usual = Connection::default();
+    let defaults = Connection::default();
     Ok(Connection {
-        is_secure: globals.is_secure_by_itself(),
+        is_secure: globals.uses_tls_by_default(),
         cacert: globals.cacert.clone().map(PathBuf::from),
         skips_verification: globals.insecure_skip_tls_verify,
         server_name: globals.server_name(),
@@ -133,10 +140,10 @@ fn connection(globals: &Globals) -> Result<Connection, Failure> {
         dial_timeout: globals.dial_timeout.0,
         keepalive_time: globals.keepalive_time.0,
         keepalive_timeout: globals.keepalive_timeout.0,
-        waits_for_server: usual.waits_for_server,
-        limit: globals.command_timeout.map_or(usual.limit, |it| it.0),
-        largest_request: or(globals.max_request_bytes, usual.largest_request),
-        largest_answer: or(globals.max_recv_bytes, usual.largest_answer),
+        waits_for_server: defaults.waits_for_server,
+        limit: globals.command_timeout.map_or(defaults.limit, |it| it.0),
+        largest_request: or(globals.max_request_bytes, defaults.largest_request),
+        largest_answer: or(globals.max_recv_bytes, defaults.largest_answer),
         token: globals.auth_jwt_token.clone().filter(|it| !it.is_empty()),
         login: globals.login()?,
     })

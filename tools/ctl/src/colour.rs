@@ -1,8 +1,8 @@
-//! Colour, on a terminal whose owner has nothing against it.
+//! Coloured output, used only on a terminal and unless the user has disabled it.
 
 use std::io::IsTerminal as _;
 
-/// A colour with a meaning.
+/// A text colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Colour {
     Red,
@@ -10,19 +10,19 @@ pub(crate) enum Colour {
     Yellow,
 }
 
-/// How text is painted on the standard output.
+/// Whether text on stdout is coloured.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Paint(bool);
 
 impl Paint {
     pub(crate) fn new() -> Self {
-        // https://no-color.org: any text but an empty one.
-        let is_unwanted = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty());
+        // Any non-empty value disables colour; see <https://no-color.org>.
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|it| it == "dumb");
-        Paint(std::io::stdout().is_terminal() && !is_unwanted && !is_dumb)
+        Paint(std::io::stdout().is_terminal() && !is_disabled && !is_dumb)
     }
 
-    /// For files.
+    /// No colour, for output to files.
     pub(crate) fn none() -> Self {
         Paint(false)
     }

@@ -1,4 +1,4 @@
-//! What each command does.
+//! Dispatches each command to its implementation.
 
 mod access;
 mod backup;
@@ -30,21 +30,24 @@ use crate::context::Context;
 use crate::discovery;
 use crate::failure::Failure;
 use crate::key_range::{interval, prefix_end};
-use crate::options::{Command, Options, for_all_commands, program};
-use crate::output::{print, say};
+use crate::options::{Command, Options, global_options_help, program};
+use crate::output::{print, print_stderr};
 use std::path::Path;
 
-/// The version of etcd whose etcdctl this one is like.
+/// The etcdctl version that this client is compatible with.
 const ETCDCTL_VERSION: &str = "3.7.3";
 
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let mut globals = options.globals;
-    // As in a list of Go that is given as an empty text.
+    // As in Go, an empty flag value is an empty list.
     globals.endpoints.retain(|it| !it.is_empty());
     if globals.debug {
-        globals.settings().iter().for_each(|line| say(line));
+        globals
+            .settings()
+            .iter()
+            .for_each(|line| print_stderr(line));
     }
-    if asks_a_cluster(&options.command) {
+    if needs_endpoints(&options.command) {
         let found = discovery::endpoints(&globals, reeve_names::services)?;
         if !found.is_empty() {
             globals.endpoints = found;
@@ -92,10 +95,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::ManPages { directory } => man_pages(&directory),
         Command::Options { .. } => {
             print("The following options can be passed to any command:\n");
-            print(for_all_commands().trim_end());
+            print(global_options_help().trim_end());
             Ok(())
         }
-        // Before anybody asks for what it is about.
+        // Handled while parsing the command line.
         Command::Help { .. } => Ok(()),
         Command::Version { .. } => {
             print(format!("etcdctl version: {ETCDCTL_VERSION}"));
@@ -107,7 +110,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
 }
 
 /// Whether a command needs endpoints.
-fn asks_a_cluster(command: &Command) -> bool {
+fn needs_endpoints(command: &Command) -> bool {
     !matches!(
         command,
         Command::Completion { .. }
@@ -118,36 +121,36 @@ fn asks_a_cluster(command: &Command) -> bool {
     )
 }
 
-/// Writes a page for each command, such as `reevectl-get.1`.
+/// Writes a man page for each command, such as `reevectl-get.1`.
 fn man_pages(directory: &Path) -> Result<(), Failure> {
     let written = std::fs::create_dir_all(directory);
     let written = written.and_then(|()| clap_mangen::generate_to(program(), directory));
     written.map_err(|error| Failure::file(format!("{}: {error}", directory.display())))
 }
 
-/// A lease in hexadecimal digits.
+/// Parses a hexadecimal lease ID.
 pub(crate) fn lease_id(text: &str) -> Result<i64, String> {
     let parsed = i64::from_str_radix(text, 16);
     parsed.map_err(|_| format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
 }
 
-/// The only argument.
-pub(crate) fn only<'a>(words: &'a [String], otherwise: &str) -> Result<&'a str, Failure> {
+/// Returns the single argument, or fails with `message`.
+pub(crate) fn only<'a>(words: &'a [String], message: &str) -> Result<&'a str, Failure> {
     match words {
         [word] => Ok(word),
-        _ => Err(Failure::arguments(otherwise)),
+        _ => Err(Failure::arguments(message)),
     }
 }
 
-/// No argument at all.
-pub(crate) fn none(words: &[String], otherwise: &str) -> Result<(), Failure> {
+/// Fails with `message` if there are any arguments.
+pub(crate) fn none(words: &[String], message: &str) -> Result<(), Failure> {
     match words {
         [] => Ok(()),
-        _ => Err(Failure::arguments(otherwise)),
+        _ => Err(Failure::arguments(message)),
     }
 }
 
-/// Whether this member's own state is enough.
+/// Parses `--consistency`: true for serializable, false for linearizable.
 pub(crate) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
     match consistency {
         "s" => Ok(true),

@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 use tokio::task::{LocalSet, spawn_local};
 use tokio_stream::{Stream, StreamExt as _};
 
-/// The largest request body: a 10 MiB value in base64, with room to spare.
+/// The largest request body: a 10 MiB value in base64, plus a margin.
 const MAX_BODY_BYTES: usize = 16 << 20;
 
 /// The delay after a failed `accept`, which usually means that file descriptors have run out.
@@ -57,7 +57,9 @@ pub(crate) async fn serve(context: &Context, options: &Console) -> Result<(), Fa
     let address = listener.local_addr().map_err(failed)?;
     let (access, token) = Access::new()?;
     print(format!("http://{address}{ROOT}#token={token}"));
-    crate::output::say("Open this link in a browser. It works once. Press Ctrl-C to stop.");
+    crate::output::print_stderr(
+        "Open this link in a browser. It works once. Press Ctrl-C to stop.",
+    );
     let server = Rc::new(Server {
         mode: if options.write {
             Mode::Write
@@ -76,12 +78,12 @@ async fn accept(listener: TcpListener, server: Rc<Server>) -> Result<(), Failure
             tokio::time::sleep(ACCEPT_RETRY).await;
             continue;
         };
-        // Without it the connection only has a higher latency.
+        // A failure only increases latency.
         let _ = stream.set_nodelay(true);
         let server = Rc::clone(&server);
         let service = hyper::service::service_fn(move |request| {
             let server = Rc::clone(&server);
-            async move { server.answer(request).await }
+            async move { server.handle(request).await }
         });
         let mut http = http1::Builder::new();
         // The timer enables hyper's timeout for request headers.
@@ -91,7 +93,7 @@ async fn accept(listener: TcpListener, server: Rc<Server>) -> Result<(), Failure
 }
 
 impl Server {
-    async fn answer(&self, request: Request<Incoming>) -> hyper::http::Result<Response<Body>> {
+    async fn handle(&self, request: Request<Incoming>) -> hyper::http::Result<Response<Body>> {
         let headers = HEADERS.into_iter();
         let response = headers.fold(Response::builder(), |response, (name, value)| {
             response.header(name, value)
@@ -100,14 +102,17 @@ impl Server {
         let (status, content_type, body) = if path.starts_with(API) {
             match self.call(request).await {
                 Ok(body) => (200, JSON, body),
-                Err(error) => (error.http_status(), JSON, whole(error.to_json())),
+                Err(error) => (error.http_status(), JSON, full_body(error.to_json())),
             }
         } else if let Some(asset) = reeve_console::asset(path) {
-            (200, asset.content_type, whole(asset.body))
+            (200, asset.content_type, full_body(asset.body))
         } else if matches!(path, "/" | "/console") {
-            return response.status(307).header(LOCATION, ROOT).body(whole(""));
+            return response
+                .status(307)
+                .header(LOCATION, ROOT)
+                .body(full_body(""));
         } else {
-            (404, JSON, whole(ApiError::NotFound.to_json()))
+            (404, JSON, full_body(ApiError::NotFound.to_json()))
         };
         response
             .status(status)
@@ -123,11 +128,13 @@ impl Server {
         let name = head.uri.path().strip_prefix(API);
         if name == Some("session") {
             let session = self.access.redeem(secret)?;
-            return Ok(whole(serde_json::json!({ "session": session }).to_string()));
+            return Ok(full_body(
+                serde_json::json!({ "session": session }).to_string(),
+            ));
         }
         self.access.check(secret)?;
         if name == Some("settings") {
-            return Ok(whole(reeve_console::settings(
+            return Ok(full_body(reeve_console::settings(
                 self.mode,
                 self.cluster.user(),
             )));
@@ -154,27 +161,27 @@ impl Server {
                     responses.map(|response| Ok(Frame::data(line(response, method.response))));
                 Ok(Either::Right(StreamBody::new(Box::pin(lines))))
             }
-            _ => route.answer(&caller, parse(&body)?).await.map(whole),
+            _ => route.answer(&caller, parse(&body)?).await.map(full_body),
         }
     }
 }
 
-fn whole(body: impl Into<Bytes>) -> Body {
+fn full_body(body: impl Into<Bytes>) -> Body {
     Either::Left(Full::new(body.into()))
 }
 
-fn to_protobuf(json: &[u8], shape: &'static Message) -> Result<Bytes, ApiError> {
+fn to_protobuf(json: &[u8], schema: &'static Message) -> Result<Bytes, ApiError> {
     // The conversion expects well-formed JSON.
     let checked = serde_json::from_slice::<serde::de::IgnoredAny>(json);
     checked.map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let message = reeve_json::to_protobuf(json, shape);
+    let message = reeve_json::to_protobuf(json, schema);
     message.map(Bytes::from).map_err(ApiError::Invalid)
 }
 
 /// One line of a streamed response, in the format of the JSON gateway.
-fn line(response: Result<Bytes, ApiError>, shape: &'static Message) -> Bytes {
+fn line(response: Result<Bytes, ApiError>, schema: &'static Message) -> Bytes {
     let convert =
-        |message: Bytes| reeve_json::to_json(&message, shape).map_err(|_| ApiError::BadResponse);
+        |message: Bytes| reeve_json::to_json(&message, schema).map_err(|_| ApiError::BadResponse);
     match response.and_then(convert) {
         Ok(json) => [b"{\"result\":", json.as_slice(), b"}\n"].concat().into(),
         Err(error) => format!("{{\"error\":{}}}\n", error.to_json()).into(),

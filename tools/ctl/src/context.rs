@@ -1,11 +1,11 @@
-//! What all commands are given.
+//! The context that all commands receive.
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Globals;
 use crate::output::Display;
 
-/// The flags that go with every command, and what follows from them.
+/// The global flags, from which clients and output settings are derived.
 pub(crate) struct Context {
     pub(crate) globals: Globals,
 }
@@ -15,7 +15,7 @@ impl Context {
         Display::new(&self.globals)
     }
 
-    /// A client, and how to write what it answers.
+    /// Returns a client and the output settings.
     pub(crate) async fn connect(&self) -> Result<(Client, Display), Failure> {
         let display = self.display()?;
         let client = Client::new(&self.globals, &self.globals.endpoints).await?;

@@ -2,10 +2,10 @@
 
 use crate::failure::Failure;
 use crate::options::Globals;
-use crate::output::say;
+use crate::output::print_stderr;
 use reeve_names::{Lookup, client_endpoints};
 
-/// The endpoints that the flags lead to; none without a domain. Blocks as `lookup` does.
+/// Returns the discovered endpoints, or none if no domain is set. Blocks during the DNS lookup.
 pub(crate) fn endpoints(globals: &Globals, lookup: Lookup) -> Result<Vec<String>, Failure> {
     let domain = &globals.discovery_srv;
     if domain.is_empty() {
@@ -17,7 +17,7 @@ pub(crate) fn endpoints(globals: &Globals, lookup: Lookup) -> Result<Vec<String>
         let is_wanted = endpoint.is_secure || globals.insecure_discovery;
         if !is_wanted {
             let url = endpoint.url();
-            say(&format!("ignoring discovered insecure endpoint {url:?}"));
+            print_stderr(&format!("ignoring discovered insecure endpoint {url:?}"));
         }
         is_wanted
     });
@@ -31,7 +31,7 @@ mod tests {
     use reeve_names::Service;
 
     #[test]
-    fn records_name_the_endpoints() {
+    fn endpoints_come_from_srv_records() {
         let lookup: Lookup = |name| {
             let port = match name {
                 "_etcd-client-ssl._tcp.example.org" => 1,

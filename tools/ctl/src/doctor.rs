@@ -1,19 +1,19 @@
-//! `doctor`: looks at each member, says in plain words what is not as it should be, and what to do.
+//! `doctor`: inspects each member, reports problems and suggests fixes.
 
 mod bundle;
 mod certificates;
 mod http;
-mod look;
+mod survey;
 
 pub(crate) use certificates::own as own_certificates;
 pub(crate) use http::Http;
-pub(crate) use look::read_pages;
 pub(crate) use reeve_doctor::metrics::value as metric;
+pub(crate) use survey::read_pages;
 
 use crate::colour::{Colour, Paint};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::go_json::{Ordered, escaped};
+use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Doctor, Format};
 use crate::output::{Text, columns, print};
 use reeve_cli::human_bytes;
@@ -24,30 +24,35 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
-    let picture = look::look(context).await?;
-    let findings = reeve_doctor::findings(&picture);
+    let cluster_state = survey::survey(context).await?;
+    let findings = reeve_doctor::findings(&cluster_state);
     match display.format {
-        Format::Json => print(json(&picture, &findings)),
-        _ => report(&picture, &findings, Paint::new()).print(),
+        Format::Json => print(json(&cluster_state, &findings)),
+        _ => report(&cluster_state, &findings, Paint::new()).print(),
     }
     if let Some(path) = &doctor.bundle {
-        let report = report(&picture, &findings, Paint::none());
-        bundle::write(path, &picture, &report, &json(&picture, &findings))
-            .map_err(Failure::file)?;
-        // An answer in JSON stays one.
-        crate::output::say(&format!(
+        let report = report(&cluster_state, &findings, Paint::none());
+        bundle::write(
+            path,
+            &cluster_state,
+            &report,
+            &json(&cluster_state, &findings),
+        )
+        .map_err(Failure::file)?;
+        // Use stderr, so that JSON output stays valid.
+        crate::output::print_stderr(&format!(
             "Wrote the diagnostics archive: {}",
             path.display()
         ));
     }
     match findings.iter().any(|it| it.severity == Severity::Problem) {
-        true => Err(Failure::said(1)),
+        true => Err(Failure::silent(1)),
         false => Ok(()),
     }
 }
 
-/// What there is to know of a member, as a row.
-fn row(picture: &ClusterState, member: &Member) -> [String; 9] {
+/// The table row for a member.
+fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
     let unknown = || "-".to_owned();
     let status = member.status.as_ref().ok();
     let bytes = |bytes: i64| human_bytes(bytes.unsigned_abs());
@@ -55,12 +60,12 @@ fn row(picture: &ClusterState, member: &Member) -> [String; 9] {
         (Some(_), true) => "learner",
         (Some(it), false) if it.leader == member.id => "leader",
         (Some(_), false) => "follower",
-        (None, _) => "no answer",
+        (None, _) => "unreachable",
     };
-    let behind = status.and_then(|status| picture.behind(status));
-    let flush = member
+    let behind = status.and_then(|status| cluster_state.behind(status));
+    let fsync = member
         .wal_fsync_latency()
-        .map(|it| format!("{:.0} ms", it.slow * 1000.0));
+        .map(|it| format!("{:.0} ms", it.p99 * 1000.0));
     [
         format!("{:x}", member.id),
         role.to_owned(),
@@ -72,12 +77,12 @@ fn row(picture: &ClusterState, member: &Member) -> [String; 9] {
         }),
         behind.map_or_else(unknown, |it| it.to_string()),
         member.clock.map_or_else(unknown, clock),
-        flush.unwrap_or_else(unknown),
+        fsync.unwrap_or_else(unknown),
         member.display_name(),
     ]
 }
 
-/// A difference between clocks, as exactly as it is seen.
+/// Formats a clock offset at the precision of its measurement.
 fn clock(ahead: f64) -> String {
     match ahead.abs() {
         ..1.0 => "same".to_owned(),
@@ -85,14 +90,14 @@ fn clock(ahead: f64) -> String {
     }
 }
 
-const NAMES: [&str; 9] = [
-    "ID", "ROLE", "VERSION", "IN USE", "QUOTA", "BEHIND", "CLOCK", "FLUSH", "NAME",
+const HEADER: [&str; 9] = [
+    "ID", "ROLE", "VERSION", "IN USE", "QUOTA", "BEHIND", "CLOCK", "FSYNC", "NAME",
 ];
 
-fn report(picture: &ClusterState, findings: &[Finding], paint: Paint) -> Text {
-    let members = picture.members.iter();
-    let rows: Vec<_> = members.map(|member| row(picture, member)).collect();
-    let mut text = columns(NAMES, &rows);
+fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> Text {
+    let members = cluster_state.members.iter();
+    let rows: Vec<_> = members.map(|member| row(cluster_state, member)).collect();
+    let mut text = columns(HEADER, &rows);
     text.line("");
     for finding in findings {
         let (colour, severity) = match finding.severity {
@@ -106,20 +111,20 @@ fn report(picture: &ClusterState, findings: &[Finding], paint: Paint) -> Text {
             text.line(format!("        {}", finding.advice));
         }
     }
-    let is_well = findings.iter().all(|it| it.severity == Severity::Note);
-    if is_well {
+    let is_healthy = findings.iter().all(|it| it.severity == Severity::Note);
+    if is_healthy {
         let well = paint.paint(Colour::Green, "No problems found.");
         text.line(well);
     }
     text
 }
 
-fn json(picture: &ClusterState, findings: &[Finding]) -> String {
+fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
     let text = |text: &str| escaped(&text.into());
     let number = |number: Option<f64>| number.map_or("null".to_owned(), |it| format!("{it:.3}"));
     let list = |parts: Vec<String>| format!("[{}]", parts.join(","));
     let member = |member: &Member| {
-        let object = Ordered::default()
+        let object = OrderedObject::default()
             .with("id", text(&format!("{:x}", member.id)))
             .with("name", text(&member.name))
             .with("endpoint", text(&member.endpoint))
@@ -127,7 +132,7 @@ fn json(picture: &ClusterState, findings: &[Finding]) -> String {
             .with("clock_difference_s", number(member.clock))
             .with(
                 "log_flush_p99_s",
-                number(member.wal_fsync_latency().map(|it| it.slow)),
+                number(member.wal_fsync_latency().map(|it| it.p99)),
             );
         match &member.status {
             Err(error) => object.with("error", text(error)),
@@ -153,16 +158,16 @@ fn json(picture: &ClusterState, findings: &[Finding]) -> String {
             Severity::Warning => "\"warning\"",
             Severity::Note => "\"note\"",
         };
-        Ordered::default()
+        OrderedObject::default()
             .with("weight", severity)
             .with("text", text(&finding.text))
             .with("advice", text(&finding.advice))
             .to_string()
     };
-    Ordered::default()
+    OrderedObject::default()
         .with(
             "members",
-            list(picture.members.iter().map(member).collect()),
+            list(cluster_state.members.iter().map(member).collect()),
         )
         .with("findings", list(findings.iter().map(finding).collect()))
         .to_string()

@@ -1,15 +1,15 @@
-//! What goes wrong, with etcdctl's exit codes and words.
+//! Command failures, with etcdctl's exit codes and messages.
 
 use tonic::Status;
 
 pub(crate) use reeve_cli::client::describe_status;
 
-/// Ends the command.
+/// An error that ends the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) code: u8,
-    /// What is said behind `Error: `; nothing if it was said already.
+    /// The message printed after `Error: `; empty if it has already been printed.
     pub(crate) text: String,
 }
 
@@ -27,22 +27,22 @@ impl Failure {
         Failure { code, text }
     }
 
-    /// Anything that has no code of its own.
+    /// A general error.
     pub(crate) fn error(text: impl Into<String>) -> Self {
         Self::new(ERROR, text)
     }
 
-    /// The arguments make no sense.
+    /// Invalid arguments.
     pub(crate) fn arguments(text: impl Into<String>) -> Self {
         Self::new(BAD_ARGUMENTS, text)
     }
 
-    /// A flag has a value that does not exist.
+    /// An unsupported flag value.
     pub(crate) fn feature(text: impl Into<String>) -> Self {
         Self::new(BAD_FEATURE, text)
     }
 
-    /// The standard input makes no sense.
+    /// Invalid input on stdin.
     pub(crate) fn input(text: impl Into<String>) -> Self {
         Self::new(INVALID_INPUT, text)
     }
@@ -52,24 +52,24 @@ impl Failure {
         Self::new(BAD_FILE, text)
     }
 
-    /// It was ended from outside.
+    /// The operation was interrupted.
     pub(crate) fn interrupted(text: impl Into<String>) -> Self {
         Self::new(INTERRUPTED, text)
     }
 
-    /// The same as a failure to connect.
-    pub(crate) fn of_connection(self) -> Self {
+    /// Changes the exit code to that of a connection failure.
+    pub(crate) fn into_connection_error(self) -> Self {
         Self::new(BAD_CONNECTION, self.text)
     }
 
-    /// Ends with this code, and everything was said.
-    pub(crate) fn said(code: u8) -> Self {
+    /// Exits with this code without printing anything more.
+    pub(crate) fn silent(code: u8) -> Self {
         Self::new(code, "")
     }
 
-    /// The same with more words around it.
-    pub(crate) fn within(self, before: &str) -> Self {
-        let text = format!("{before} ({})", self.text);
+    /// Wraps the message as `context (message)`.
+    pub(crate) fn with_context(self, context: &str) -> Self {
+        let text = format!("{context} ({})", self.text);
         Self::new(self.code, text)
     }
 }

@@ -1,5 +1,5 @@
-//! A protobuf message as Go's `encoding/json` writes the struct that stands for it: names of the `.proto` text, numbers as numbers,
-//! bytes in base64, and nothing for what is zero.
+//! Formats protobuf messages as Go's `encoding/json` formats the generated structs: `.proto` field names, unquoted numbers, base64
+//! for bytes, and zero values omitted.
 
 use crate::failure::Failure;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -7,23 +7,23 @@ use prost::encoding::{WireType, decode_varint};
 use reeve_api::schema::{Field, Kind, Message, method};
 use serde_json::{Map, Value};
 
-/// The answer of a method as an object. Its fields are sorted by [`text`].
-pub(crate) fn answer(path: &str, bytes: &[u8]) -> Result<Value, Failure> {
-    let shape = method(path).ok_or_else(|| bad(path))?;
-    message(shape.response, bytes).ok_or_else(|| bad(path))
+/// Decodes a method's response into a JSON object. [`text`] puts the fields in order.
+pub(crate) fn decode_response(path: &str, bytes: &[u8]) -> Result<Value, Failure> {
+    let schema = method(path).ok_or_else(|| bad(path))?;
+    message(schema.response, bytes).ok_or_else(|| bad(path))
 }
 
 fn bad(path: &str) -> Failure {
-    Failure::error(format!("{path} answers no message that can be shown"))
+    Failure::error(format!("{path} returned a response that cannot be decoded"))
 }
 
-/// The answer of a method with all fields in the order of their numbers, as Go writes them. Servers need not.
+/// Re-encodes a method's response with the fields in number order, as Go does. Servers may use any order.
 pub(crate) fn in_order(path: &str, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
-    let shape = method(path).ok_or_else(|| bad(path))?;
-    sorted(shape.response, bytes).ok_or_else(|| bad(path))
+    let schema = method(path).ok_or_else(|| bad(path))?;
+    sorted(schema.response, bytes).ok_or_else(|| bad(path))
 }
 
-fn sorted(shape: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
+fn sorted(schema: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
     let (mut fields, mut rest) = (Vec::new(), bytes);
     while !rest.is_empty() {
         let start = rest;
@@ -32,10 +32,10 @@ fn sorted(shape: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
         let length = decode_varint(&mut rest).ok()?;
         let mut field = start.get(..start.len() - rest.len())?.to_vec();
         if key & 7 == WireType::LengthDelimited as u64 {
-            let (value, behind) = rest.split_at_checked(usize::try_from(length).ok()?)?;
-            rest = behind;
-            match shape.field(number).map(|field| field.kind) {
-                Some(Kind::Message(shape)) => field.extend(sorted(shape, value)?),
+            let (value, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+            rest = after;
+            match schema.field(number).map(|field| field.kind) {
+                Some(Kind::Message(schema)) => field.extend(sorted(schema, value)?),
                 _ => field.extend_from_slice(value),
             }
         }
@@ -45,8 +45,8 @@ fn sorted(shape: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
     Some(fields.into_iter().flat_map(|(_, field)| field).collect())
 }
 
-/// A message as an object.
-pub(crate) fn message(shape: &'static Message, mut bytes: &[u8]) -> Option<Value> {
+/// Decodes a message into a JSON object.
+pub(crate) fn message(schema: &'static Message, mut bytes: &[u8]) -> Option<Value> {
     let mut object = Map::new();
     while !bytes.is_empty() {
         let key = decode_varint(&mut bytes).ok()?;
@@ -60,7 +60,7 @@ pub(crate) fn message(shape: &'static Message, mut bytes: &[u8]) -> Option<Value
             }
             _ => return None,
         };
-        if let Some(field) = shape.field(u32::try_from(key >> 3).ok()?) {
+        if let Some(field) = schema.field(u32::try_from(key >> 3).ok()?) {
             put(&mut object, field, value)?;
         }
     }
@@ -101,62 +101,62 @@ fn value(kind: Kind, wire: Wire<'_>) -> Option<Value> {
         (Kind::Uint32 | Kind::Uint64, Wire::Number(number)) => number.into(),
         (Kind::Text, Wire::Bytes(bytes)) => String::from_utf8_lossy(bytes).into(),
         (Kind::Bytes, Wire::Bytes(bytes)) => STANDARD.encode(bytes).into(),
-        (Kind::Message(shape), Wire::Bytes(bytes)) => message(shape, bytes)?,
+        (Kind::Message(schema), Wire::Bytes(bytes)) => message(schema, bytes)?,
         _ => return None,
     })
 }
 
-/// An object whose fields stand in the order in which they are given.
+/// A JSON object that keeps its fields in insertion order.
 #[derive(Debug, Default)]
-pub(crate) struct Ordered(Vec<String>);
+pub(crate) struct OrderedObject(Vec<String>);
 
-impl Ordered {
-    /// With one more field.
+impl OrderedObject {
+    /// Appends a field whose value is already JSON.
     pub(crate) fn with(mut self, name: &str, value: impl std::fmt::Display) -> Self {
         self.0.push(format!("\"{name}\":{value}"));
         self
     }
 
-    /// With the fields of another object.
-    pub(crate) fn with_all(mut self, object: &Value, shape: &'static Message) -> Self {
-        self.0.extend(fields(object, shape));
+    /// Appends the fields of another object.
+    pub(crate) fn with_all(mut self, object: &Value, schema: &'static Message) -> Self {
+        self.0.extend(fields(object, schema));
         self
     }
 }
 
-impl std::fmt::Display for Ordered {
+impl std::fmt::Display for OrderedObject {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(to, "{{{}}}", self.0.join(","))
     }
 }
 
-/// An object as text, its fields in the order of the `.proto` text.
-pub(crate) fn text(object: &Value, shape: &'static Message) -> String {
-    let text = format!("{{{}}}", fields(object, shape).join(","));
-    match shape.name {
-        // Its fields exclude one another, for which Go has another level.
+/// Serializes an object with its fields in `.proto` order.
+pub(crate) fn text(object: &Value, schema: &'static Message) -> String {
+    let text = format!("{{{}}}", fields(object, schema).join(","));
+    match schema.name {
+        // Go nests the fields of a `oneof` one level deeper.
         "etcdserverpb.ResponseOp" => format!("{{\"Response\":{text}}}"),
         _ => text,
     }
 }
 
-fn fields(object: &Value, shape: &'static Message) -> Vec<String> {
+fn fields(object: &Value, schema: &'static Message) -> Vec<String> {
     let written = |field: &Field| {
         let value = object.get(field.name)?;
         let text = match (field.kind, value) {
-            (Kind::Message(shape), Value::Array(list)) => {
-                let list: Vec<String> = list.iter().map(|it| text(it, shape)).collect();
+            (Kind::Message(schema), Value::Array(list)) => {
+                let list: Vec<String> = list.iter().map(|it| text(it, schema)).collect();
                 format!("[{}]", list.join(","))
             }
-            (Kind::Message(shape), value) => text(value, shape),
+            (Kind::Message(schema), value) => text(value, schema),
             (_, value) => escaped(value),
         };
         Some(format!("\"{}\":{text}", field.name))
     };
-    shape.fields.iter().filter_map(written).collect()
+    schema.fields.iter().filter_map(written).collect()
 }
 
-/// A value as Go writes it, with what could be read as HTML or as the end of a line of JavaScript as escapes.
+/// Serializes a value as Go does, escaping HTML characters and JavaScript line separators.
 pub(crate) fn escaped(value: &Value) -> String {
     let text = value.to_string();
     let text = text.replace('&', "\\u0026").replace('<', "\\u003c");

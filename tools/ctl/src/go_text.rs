@@ -1,6 +1,6 @@
-//! Texts in quotes as Go writes and reads them.
+//! Quoting and unquoting of strings in Go's syntax.
 
-/// `%q`: bytes in quotes, with what cannot be printed as escapes.
+/// Quotes bytes like Go's `%q`, escaping unprintable characters.
 pub(crate) fn quoted(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
@@ -13,20 +13,19 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
     out
 }
 
-/// Bytes in a line for people: as they are if that is plain text, or else as [`quoted`]. What users have stored never
-/// steers a terminal.
+/// Returns printable text unchanged and anything else [`quoted`], so that stored data cannot control the terminal.
 pub(crate) fn readable(bytes: &[u8]) -> String {
     let plain = std::str::from_utf8(bytes).ok();
     let plain = plain.filter(|it| !it.is_empty() && is_printable(it));
     plain.map_or_else(|| quoted(bytes), str::to_owned)
 }
 
-/// Whether a text shows as what it is.
+/// Whether the text has no control or invisible characters.
 pub(crate) fn is_printable(text: &str) -> bool {
     !text.contains(is_hidden)
 }
 
-/// Whether a character moves the cursor, changes the order of letters or stays unseen.
+/// Whether a character is a control character, changes the text direction, or is invisible.
 fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
@@ -49,7 +48,7 @@ fn escape(character: char, out: &mut String) {
     }
 }
 
-/// Reads a text in quotes from the front; gives it and what follows.
+/// Parses a quoted string at the start of `text`. Returns its bytes and the remaining text.
 pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         let (inside, rest) = raw.split_once('`')?;
@@ -69,7 +68,7 @@ pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
     }
 }
 
-/// Reads what stands behind a backslash.
+/// Parses the escape sequence after a backslash.
 fn unescape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
     let kind = text.chars().next()?;
     let rest = &text[kind.len_utf8()..];
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_quoted_comes_back() {
+    fn quoting_round_trips() {
         let bytes = b"a \"b\" \\ \n\x01\x7f\xff \xc3\xa4\xc2\x85";
         let text = quoted(bytes);
         assert_eq!(

@@ -1,8 +1,8 @@
-//! Ranges of keys, as the flags of commands name them.
+//! Key ranges as specified by command flags.
 
 use bytes::Bytes;
 
-/// The end of the range of all keys that begin like this.
+/// The range end that covers all keys with this prefix.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let Some(last) = prefix.iter().rposition(|byte| *byte < 0xff) else {
         return vec![0];
@@ -12,12 +12,12 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// Key and end of the range that the flags `--prefix` and `--from-key` mean.
+/// The key and range end for `--prefix` and `--from-key`.
 pub(crate) fn interval(key: &str, prefix: bool, from_key: bool) -> (Bytes, Bytes) {
-    let whole = || Bytes::from_static(&[0]);
+    let unbounded = || Bytes::from_static(&[0]);
     match key {
-        "" if prefix || from_key => (whole(), whole()),
-        key if from_key => (key.to_owned().into(), whole()),
+        "" if prefix || from_key => (unbounded(), unbounded()),
+        key if from_key => (key.to_owned().into(), unbounded()),
         key if prefix => (key.to_owned().into(), prefix_end(key.as_bytes()).into()),
         key => (key.to_owned().into(), Bytes::new()),
     }
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_those_of_etcds_client() {
+    fn ranges_match_etcds_client() {
         assert_eq!(prefix_end(b"ab"), b"ac");
         assert_eq!(prefix_end(b"a\xff"), b"b");
         assert_eq!(prefix_end(b"\xff"), b"\0");

@@ -1,4 +1,4 @@
-//! `reevectl`: what `etcdctl` does, for clusters of reeve and etcd.
+//! `reevectl`: an etcdctl-compatible client for Reeve and etcd clusters.
 
 mod client;
 mod colour;
@@ -23,17 +23,19 @@ use options::{Command, Options};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// What to do with keys and values that are no text.
-pub(crate) const BYTES: &str =
-    "only a value that put reads from the standard input may hold other bytes";
+/// The hint printed for an argument that is not UTF-8.
+pub(crate) const BINARY_HINT: &str =
+    "binary data is supported only as a value that put reads from stdin";
 
 fn main() -> ExitCode {
     if v2::is_selected() {
         return v2::main();
     }
     let arguments = std::env::args_os().map(|word| {
-        // Another key or value than the one that was meant would be changed.
-        let refused = |word: OsString| Failure::arguments(format!("{word:?} is no UTF-8: {BYTES}"));
+        // A lossy conversion would modify a different key or value than intended.
+        let refused = |word: OsString| {
+            Failure::arguments(format!("{word:?} is not valid UTF-8: {BINARY_HINT}"))
+        };
         word.into_string().map_err(refused)
     });
     let environment = |name: &str| std::env::var(name).ok();
@@ -44,28 +46,28 @@ fn main() -> ExitCode {
         Ok(options) => run(options),
         Err(error) => {
             if let Some(text) = options::usage_error(&error) {
-                output::say(&format!("Error: {text}"));
+                output::print_stderr(&format!("Error: {text}"));
             }
             let _ = error.print();
-            let is_answer = matches!(
+            let is_help = matches!(
                 error.kind(),
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
             );
-            Err(Failure::said(u8::from(!is_answer)))
+            Err(Failure::silent(u8::from(!is_help)))
         }
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.text.is_empty() {
-                output::say(&format!("Error: {}", failure.text));
+                output::print_stderr(&format!("Error: {}", failure.text));
             }
             ExitCode::from(failure.code)
         }
     }
 }
 
-/// Reads the command line. `help member add` is another way to write `member add --help`.
+/// Parses the command line. `help member add` is equivalent to `member add --help`.
 fn read(words: Vec<String>) -> Result<Options, clap::Error> {
     let program = words.first().cloned();
     match options::read::<Options>(words)? {
@@ -86,7 +88,7 @@ fn run(options: Options) -> Result<(), Failure> {
         .build();
     let runtime = runtime.map_err(|error| Failure::error(error.to_string()))?;
     let outcome = runtime.block_on(commands::run(options));
-    // A thread may still wait for the standard input.
+    // A thread may still be blocked on stdin.
     runtime.shutdown_background();
     outcome
 }

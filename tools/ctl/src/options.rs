@@ -1,13 +1,13 @@
-//! The command line: etcdctl's.
+//! The command line, which is compatible with etcdctl's.
 
 mod added;
 mod arguments;
-mod arrangement;
 mod examples;
 mod integer;
-mod wrong;
+mod reorder;
+mod usage;
 
-pub(crate) use wrong::usage_error;
+pub(crate) use usage::usage_error;
 
 pub(crate) use added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
 pub(crate) use arguments::{
@@ -38,7 +38,7 @@ pub(crate) struct Options {
     pub(crate) command: Command,
 }
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     Simple,
@@ -48,10 +48,10 @@ pub(crate) enum Format {
     Table,
 }
 
-/// Time for one request, unless the flag says something else.
+/// The default of `--command-timeout`.
 const COMMAND_TIMEOUT: GoDuration = GoDuration(std::time::Duration::from_secs(5));
 
-/// The flags that go with every command.
+/// The flags that apply to every command.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Globals {
@@ -129,15 +129,15 @@ pub(crate) struct Globals {
     /// Password for authentication
     #[arg(long, global = true)]
     pub(crate) password: Option<String>,
-    /// The password that was asked for.
+    /// The password entered at the prompt.
     #[arg(skip)]
-    pub(crate) asked: Rc<OnceCell<String>>,
+    pub(crate) prompted_password: Rc<OnceCell<String>>,
     #[arg(skip = "Password: ")]
     pub(crate) prompt: &'static str,
 }
 
 impl Globals {
-    /// What counts for each option, under the names of the variables that say the same. Secrets stay out.
+    /// The effective value of each option, under the name of its environment variable. Secrets are masked.
     pub(crate) fn settings(&self) -> Vec<String> {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let time = |time: GoDuration| reeve_duration::format_duration(time.0);
@@ -176,7 +176,7 @@ impl Globals {
             .collect()
     }
 
-    /// Refuses flags for files that name none, and half of an identity.
+    /// Rejects empty file flags, and a certificate without a key or vice versa.
     pub(crate) fn check_files(&self) -> Result<(), Failure> {
         let files = [
             ("cert", &self.cert),
@@ -204,32 +204,32 @@ impl Globals {
         format.map_err(|_| Failure::feature("unsupported output format"))
     }
 
-    /// Name and password. It is asked for if it is missing, once for all clones of these flags.
+    /// The user name and password. A missing password is prompted for once, and shared by all clones.
     pub(crate) fn login(&self) -> Result<Option<(String, String)>, Failure> {
         let login = client::login(self.user.as_deref(), self.password.as_deref(), || {
-            if let Some(password) = self.asked.get() {
+            if let Some(password) = self.prompted_password.get() {
                 return Ok(password.clone());
             }
             let password = client::ask_password(self.prompt)?;
-            Ok(self.asked.get_or_init(|| password).clone())
+            Ok(self.prompted_password.get_or_init(|| password).clone())
         });
         login.map_err(Failure::arguments)
     }
 
-    /// The files with the certificate to show and its key.
+    /// The paths of the client certificate and its key.
     pub(crate) fn identity(&self) -> Option<(PathBuf, PathBuf)> {
         let (certificate, key) = (self.cert.as_ref()?, self.key.as_ref()?);
         Some((certificate.into(), key.into()))
     }
 
-    /// The name that certificates have to have: that of the domain whose records led to the servers.
+    /// With secure SRV discovery, server certificates must match the discovery domain.
     pub(crate) fn server_name(&self) -> Option<String> {
         let domain = Some(&self.discovery_srv).filter(|it| !it.is_empty());
         domain.filter(|_| !self.insecure_discovery).cloned()
     }
 
-    /// Whether endpoints without a scheme are reached over TLS: as soon as something is said about it, as with etcdctl.
-    pub(crate) fn is_secure_by_itself(&self) -> bool {
+    /// Whether endpoints without a scheme use TLS. As with etcdctl, any TLS flag enables it.
+    pub(crate) fn uses_tls_by_default(&self) -> bool {
         !self.insecure_transport
             || self.insecure_skip_tls_verify
             || [&self.cert, &self.key, &self.cacert]
@@ -239,13 +239,13 @@ impl Globals {
     }
 }
 
-/// Asks for a secret, which is not shown while it is typed.
+/// Prompts for a password without echoing it.
 pub(crate) fn ask_password(prompt: &str) -> Result<String, Failure> {
     client::ask_password(prompt).map_err(Failure::arguments)
 }
 
-/// Flags as Go's libraries take them: `--flag` or `--flag=false`, and values that begin with a dash. Given twice, the last counts.
-fn as_in_go(command: clap::Command) -> clap::Command {
+/// Applies Go's flag conventions: `--flag` or `--flag=false`, values that start with a dash, and the last occurrence wins.
+fn with_go_conventions(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => {
             let is_on = arg
@@ -259,18 +259,20 @@ fn as_in_go(command: clap::Command) -> clap::Command {
                 .default_value(if is_on { "true" } else { "false" })
                 .hide_default_value(!is_on)
                 .value_name("true|false")
-                .value_parser(as_bool)
+                .value_parser(parse_bool)
         }
         ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
-            integer::as_in_go(arg.allow_hyphen_values(true))
+            integer::with_go_conventions(arg.allow_hyphen_values(true))
         }
         _ => arg,
     });
-    command.args_override_self(true).mut_subcommands(as_in_go)
+    command
+        .args_override_self(true)
+        .mut_subcommands(with_go_conventions)
 }
 
-/// Truth in all forms that Go takes.
-fn as_bool(text: &str) -> Result<bool, String> {
+/// Parses a boolean like Go's `strconv.ParseBool`.
+fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -280,20 +282,20 @@ fn as_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Reads a command line, the name of the program first.
+/// Parses a command line, including the program name.
 pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     words: impl IntoIterator<Item = String>,
 ) -> Result<T, clap::Error> {
-    let matches = briefly(shaped(T::command())).try_get_matches_from(words)?;
+    let matches = hide_globals(customize(T::command())).try_get_matches_from(words)?;
     T::from_arg_matches(&matches)
 }
 
-fn shaped(command: clap::Command) -> clap::Command {
-    as_in_go(examples::completed(command))
+fn customize(command: clap::Command) -> clap::Command {
+    with_go_conventions(examples::with_examples(command))
 }
 
-/// The options of all commands are not repeated in the help of each.
-fn briefly(program: clap::Command) -> clap::Command {
+/// Hides the global options from each command's help.
+fn hide_globals(program: clap::Command) -> clap::Command {
     let globals = Globals::augment_args(clap::Command::new(""));
     let is_global = |arg: &clap::Arg| {
         globals
@@ -306,25 +308,25 @@ fn briefly(program: clap::Command) -> clap::Command {
     })
 }
 
-/// The options of all commands, as the help shows them.
-pub(crate) fn for_all_commands() -> String {
+/// The help text for the global options.
+pub(crate) fn global_options_help() -> String {
     let globals = Globals::augment_args(clap::Command::new("reevectl"));
-    let globals = as_in_go(globals.disable_help_flag(true));
+    let globals = with_go_conventions(globals.disable_help_flag(true));
     globals
         .help_template("{all-args}")
         .render_help()
         .to_string()
 }
 
-/// The whole program, for manual pages and scripts.
+/// The complete command definition, for man pages and completion scripts.
 pub(crate) fn program() -> clap::Command {
-    shaped(Options::command())
+    customize(Options::command())
 }
 
-/// Adds what the environment says (`ETCDCTL_ENDPOINTS` and so on) in front of the flags.
+/// Inserts flags for `ETCDCTL_*` environment variables before the arguments.
 ///
 /// # Errors
-/// The same is said in both ways.
+/// An option is set both by a flag and by its variable.
 pub(crate) fn with_environment(
     arguments: Vec<String>,
     environment: impl Fn(&str) -> Option<String>,
@@ -351,13 +353,13 @@ pub(crate) fn with_environment(
         }
         added.push(format!("{flag}={value}"));
     }
-    let arguments = arrangement::arranged(&program(), with_endpoints_first(arguments));
+    let arguments = reorder::reordered(&program(), with_endpoints_first(arguments));
     let mut arguments = arguments.into_iter();
     let program = arguments.next();
     Ok(program.into_iter().chain(added).chain(arguments).collect())
 }
 
-/// `--endpoints` may be given several times, before and behind the command: all of them count.
+/// Merges all `--endpoints` flags, before and after the command, into one.
 fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
     const FLAG: &str = "--endpoints";
     let (mut endpoints, mut others) = (Vec::new(), Vec::new());
@@ -390,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_taken_as_in_go() {
+    fn flags_follow_go_conventions() {
         let options = options(&["get", "--prefix=false", "a", "--rev", "-1", "-w=json", "b"]);
         let Command::Get(get) = &options.command else {
             panic!("{options:?}");
@@ -401,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_says_the_same_as_flags_and_not_both() {
+    fn variables_act_as_flags_and_conflicts_are_rejected() {
         let environment = |name: &str| (name == "ETCDCTL_ENDPOINTS").then(|| "h:1,h:2".to_owned());
         let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
         let with = with_environment(words(&["reevectl", "get", "a"]), environment).unwrap();

@@ -1,4 +1,4 @@
-//! Answers on the standard output, in the five forms of etcdctl.
+//! Prints responses in etcdctl's five output formats.
 
 mod fields;
 mod simple;
@@ -6,14 +6,14 @@ mod simple;
 pub(crate) use fields::{header, lease_id};
 pub(crate) use simple::{member_row, role};
 
-use crate::client::Answer;
+use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::go_json;
 use crate::options::{Format, Globals};
 use prost::Message;
 use std::io::Write as _;
 
-/// Text that may hold any bytes.
+/// An output buffer, which may contain arbitrary bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Text(pub(crate) Vec<u8>);
 
@@ -24,7 +24,7 @@ impl Text {
         self.0.push(b'\n');
     }
 
-    /// Prints it. A closed pipe is the reader's choice.
+    /// Writes the text to stdout. Errors, such as a closed pipe, are ignored.
     pub(crate) fn print(&self) {
         let mut out = std::io::stdout().lock();
         let _ = out.write_all(&self.0).and_then(|()| out.flush());
@@ -38,24 +38,24 @@ pub(crate) fn print(line: impl AsRef<[u8]>) {
     text.print();
 }
 
-/// Says something beside the answer.
-pub(crate) fn say(line: &str) {
+/// Prints a line to stderr.
+pub(crate) fn print_stderr(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Lines and columns of the terminal, if somebody looks at the answer there.
+/// The terminal's rows and columns, if stdout is a terminal.
 pub(crate) fn terminal() -> Option<(usize, usize)> {
     let (lines, columns) = console::Term::stdout().size_checked()?;
     (columns > 0).then_some((lines.into(), columns.into()))
 }
 
-/// A table as etcdctl draws it. On a terminal that is too narrow for that, each row stands as a list of its own.
+/// Renders a table in etcdctl's style. If the terminal is too narrow, each row becomes a list of names and values.
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = terminal().map_or(usize::MAX, |(_, columns)| columns);
-    fitting(header, rows, columns)
+    fit_table(header, rows, columns)
 }
 
-fn fitting(header: &[&str], rows: &[Vec<String>], columns: usize) -> String {
+fn fit_table(header: &[&str], rows: &[Vec<String>], columns: usize) -> String {
     let drawn = reeve_cli::table(header, rows);
     let width = drawn.lines().next().map_or(0, |line| line.chars().count());
     if width <= columns || rows.is_empty() {
@@ -71,21 +71,20 @@ fn fitting(header: &[&str], rows: &[Vec<String>], columns: usize) -> String {
     listed.join("\n")
 }
 
-/// Letters of a text that still mean something.
-const SHORTEST: usize = 12;
+/// The minimum width at which a truncated text column is still useful.
+const MIN_TEXT_WIDTH: usize = 12;
 
-/// Rows under their names: numbers end below one another, and the last column, which is text, begins there. What is too long for
-/// the terminal ends with dots.
+/// Renders right-aligned columns followed by a left-aligned text column, which is truncated to the terminal's width.
 pub(crate) fn columns<const N: usize>(names: [&str; N], rows: &[[String; N]]) -> Text {
     let names = names.map(str::to_owned);
     let all = || std::iter::once(&names).chain(rows);
     let width = |column: usize| all().map(|row| row[column].chars().count()).max();
     let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
-    // Numbers are never cut off.
+    // Numeric columns are never truncated.
     let numbers: usize = widths.iter().rev().skip(1).map(|width| width + 2).sum();
-    let room = terminal().map(|(_, columns)| columns);
-    let most = room.filter(|columns| *columns >= numbers + SHORTEST);
-    let most = most.unwrap_or(usize::MAX);
+    let terminal_width = terminal().map(|(_, columns)| columns);
+    let max_width = terminal_width.filter(|columns| *columns >= numbers + MIN_TEXT_WIDTH);
+    let max_width = max_width.unwrap_or(usize::MAX);
     let mut text = Text::default();
     for row in all() {
         let cell = |(column, cell): (usize, &String)| match column + 1 == N {
@@ -93,21 +92,21 @@ pub(crate) fn columns<const N: usize>(names: [&str; N], rows: &[[String; N]]) ->
             false => format!("{cell:>width$}", width = widths[column]),
         };
         let cells: Vec<String> = row.iter().enumerate().map(cell).collect();
-        text.line(shortened(&cells.join("  "), most));
+        text.line(truncate(&cells.join("  "), max_width));
     }
     text
 }
 
-/// As much of a line as there is room for.
-fn shortened(line: &str, most: usize) -> String {
-    if line.chars().count() <= most {
+/// Truncates a line to `max_width` characters, ending it with an ellipsis.
+fn truncate(line: &str, max_width: usize) -> String {
+    if line.chars().count() <= max_width {
         return line.to_owned();
     }
-    let rest: String = line.chars().take(most.saturating_sub(1)).collect();
+    let rest: String = line.chars().take(max_width.saturating_sub(1)).collect();
     rest + "…"
 }
 
-/// How answers are written.
+/// The output settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Display {
     pub(crate) format: Format,
@@ -115,12 +114,12 @@ pub(crate) struct Display {
     pub(crate) value_only: bool,
 }
 
-/// An answer that can be written as plain text.
+/// A response that supports the `simple` format.
 pub(crate) trait Simple: Message + Default {
     fn simple(&self, display: &Display, text: &mut Text);
 }
 
-/// An answer that can be written field by field.
+/// A response that supports the `fields` format.
 pub(crate) trait Fields: Message + Default {
     fn fields(&self, display: &Display, text: &mut Text);
 }
@@ -134,38 +133,49 @@ impl Display {
         })
     }
 
-    /// Writes an answer that has all forms but a table.
-    pub(crate) fn show<T: Simple + Fields>(&self, answer: &Answer) -> Result<(), Failure> {
+    /// Prints a response in any format except `table`.
+    pub(crate) fn show<T: Simple + Fields>(&self, answer: &RawResponse) -> Result<(), Failure> {
         match self.format {
-            Format::Fields => self.written(|text| {
+            Format::Fields => self.render(|text| {
                 answer.read::<T>()?.fields(self, text);
                 Ok(())
             }),
-            _ => self.show_plainly::<T>(answer),
+            _ => self.show_without_fields::<T>(answer),
         }
     }
 
-    /// Writes an answer that has no fields for etcdctl.
-    pub(crate) fn show_plainly<T: Simple>(&self, answer: &Answer) -> Result<(), Failure> {
+    /// Prints a response that has no `fields` format in etcdctl.
+    pub(crate) fn show_without_fields<T: Simple>(
+        &self,
+        answer: &RawResponse,
+    ) -> Result<(), Failure> {
         self.show_as(answer, |text| {
             answer.read::<T>()?.simple(self, text);
             Ok(())
         })
     }
 
-    /// Writes an answer whose plain text says what was asked for.
-    pub(crate) fn show_done<T: Fields>(&self, answer: &Answer, done: &str) -> Result<(), Failure> {
+    /// Prints a response whose `simple` format is the confirmation `done`.
+    pub(crate) fn show_message<T: Fields>(
+        &self,
+        answer: &RawResponse,
+        done: &str,
+    ) -> Result<(), Failure> {
         match self.format {
-            Format::Fields => self.written(|text| {
+            Format::Fields => self.render(|text| {
                 answer.read::<T>()?.fields(self, text);
                 Ok(())
             }),
-            _ => self.show_done_plainly(answer, done),
+            _ => self.show_message_without_fields(answer, done),
         }
     }
 
-    /// The same without fields.
-    pub(crate) fn show_done_plainly(&self, answer: &Answer, done: &str) -> Result<(), Failure> {
+    /// Like [`Display::show_message`], for a response without a `fields` format.
+    pub(crate) fn show_message_without_fields(
+        &self,
+        answer: &RawResponse,
+        done: &str,
+    ) -> Result<(), Failure> {
         self.show_as(answer, |text| {
             text.line(done);
             Ok(())
@@ -174,10 +184,10 @@ impl Display {
 
     fn show_as(
         &self,
-        answer: &Answer,
+        answer: &RawResponse,
         simple: impl FnOnce(&mut Text) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.written(|text| {
+        self.render(|text| {
             match self.format {
                 Format::Simple => simple(text)?,
                 Format::Json => text.line(self.json(answer)?),
@@ -190,14 +200,14 @@ impl Display {
         })
     }
 
-    fn json(&self, answer: &Answer) -> Result<String, Failure> {
-        let object = go_json::answer(answer.path, &answer.bytes)?;
-        let shape = reeve_api::schema::method(answer.path).map(|method| method.response);
-        let shape = shape.ok_or_else(|| self.unsupported())?;
-        Ok(go_json::text(&object, shape))
+    fn json(&self, answer: &RawResponse) -> Result<String, Failure> {
+        let object = go_json::decode_response(answer.path, &answer.bytes)?;
+        let schema = reeve_api::schema::method(answer.path).map(|method| method.response);
+        let schema = schema.ok_or_else(|| self.unsupported())?;
+        Ok(go_json::text(&object, schema))
     }
 
-    /// This form does not exist for the answer.
+    /// The error for an output format that the command does not support.
     pub(crate) fn unsupported(&self) -> Failure {
         let name = match self.format {
             Format::Simple => "simple",
@@ -209,8 +219,8 @@ impl Display {
         Failure::feature(format!("{name} not supported as output format"))
     }
 
-    /// Prints what is written, unless that fails.
-    pub(crate) fn written(
+    /// Prints the output of `write`, or nothing if it fails.
+    pub(crate) fn render(
         &self,
         write: impl FnOnce(&mut Text) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -232,10 +242,10 @@ mod tests {
             vec!["m2".to_owned(), String::new()],
         ];
         let header = ["name", "is leader"];
-        assert!(fitting(&header, &rows, 20).starts_with('┌'));
+        assert!(fit_table(&header, &rows, 20).starts_with('┌'));
         let narrow = "     name  m1\nis leader  true\n\n     name  m2\nis leader  \n";
-        assert_eq!(fitting(&header, &rows, 19), narrow);
-        assert_eq!(shortened("löng", 4), "löng");
-        assert_eq!(shortened("longer", 4), "lon…");
+        assert_eq!(fit_table(&header, &rows, 19), narrow);
+        assert_eq!(truncate("löng", 4), "löng");
+        assert_eq!(truncate("longer", 4), "lon…");
     }
 }

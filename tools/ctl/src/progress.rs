@@ -1,8 +1,8 @@
-//! A line that tells how far long work has come. It is there on a terminal alone.
+//! A progress bar for long operations, shown only on a terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// What is counted.
+/// The unit of progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     Keys,
@@ -10,12 +10,12 @@ pub(crate) enum Unit {
     Seconds,
 }
 
-/// Gone when it is dropped.
+/// A progress bar that is cleared on drop.
 #[derive(Debug)]
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Without a total there is no bar and no time that is left.
+    /// Without a total, it shows a counter instead of a bar and an ETA.
     pub(crate) fn new(what: &'static str, unit: Unit, total: Option<u64>) -> Self {
         let counted = match (unit, total.is_some()) {
             (Unit::Keys, true) => "{human_pos} of {human_len} keys",

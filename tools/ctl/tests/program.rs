@@ -1,4 +1,4 @@
-//! The program as a whole, without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
+//! Tests of `reevectl` without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
 #![allow(clippy::unwrap_used)]
 
 use std::ffi::OsStr;
@@ -12,7 +12,7 @@ fn run(words: &[&str]) -> Output {
 }
 
 #[test]
-fn wrong_arguments_end_with_etcdctls_codes() {
+fn invalid_arguments_exit_with_etcdctls_codes() {
     for (words, code, text) in [
         (&["get"][..], 128, "get command needs one argument"),
         (&["get", "a", "--order=x"], 4, "bad sort order x"),
@@ -20,7 +20,7 @@ fn wrong_arguments_end_with_etcdctls_codes() {
         (&["put"], 128, "put command needs 1 argument"),
         (&["lease", "revoke", "xyz"], 128, "bad lease ID arg"),
         (&["get", "a", "-w", "yaml"], 4, "unsupported output format"),
-        // Of several the last counts.
+        // The last occurrence of a flag wins.
         (
             &["-w=json", "get", "a", "-w=json", "-w=yaml"],
             4,
@@ -48,18 +48,18 @@ fn wrong_arguments_end_with_etcdctls_codes() {
 }
 
 #[test]
-fn what_is_no_text_is_refused_and_not_changed() {
+fn non_utf8_arguments_are_rejected() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
     let output = command.arg("del").arg(OsStr::from_bytes(b"a\xff")).output();
     let output = output.unwrap();
     assert_eq!(output.status.code(), Some(128));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("is no UTF-8"), "{said}");
+    assert!(said.contains("is not valid UTF-8"), "{said}");
 }
 
 #[test]
-fn a_snapshot_takes_no_longer_than_it_may() {
-    // Nobody accepts there.
+fn snapshot_save_honors_the_command_timeout() {
+    // This listener never accepts.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let file = std::env::temp_dir().join(format!("reevectl-{}", std::process::id()));
@@ -71,29 +71,29 @@ fn a_snapshot_takes_no_longer_than_it_may() {
 }
 
 #[test]
-fn any_of_several_members_is_asked_first() {
-    // Nobody answers there, and the time is over before somebody else is asked.
+fn the_first_endpoint_is_chosen_at_random() {
+    // Neither listener responds, and the command times out before it tries the other endpoint.
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let addresses = listeners.each_ref().map(|it| {
         it.set_nonblocking(true).unwrap();
         it.local_addr().unwrap().to_string()
     });
     let endpoints = format!("--endpoints={}", addresses.join(","));
-    let mut was_asked = [false; 2];
+    let mut was_dialed = [false; 2];
     for _ in 0..60 {
         run(&["get", "a", &endpoints, "--command-timeout=100ms"]);
-        for (was_asked, listener) in was_asked.iter_mut().zip(&listeners) {
-            *was_asked |= listener.accept().is_ok();
+        for (was_dialed, listener) in was_dialed.iter_mut().zip(&listeners) {
+            *was_dialed |= listener.accept().is_ok();
         }
-        if was_asked == [true; 2] {
+        if was_dialed == [true; 2] {
             return;
         }
     }
-    panic!("{was_asked:?}");
+    panic!("{was_dialed:?}");
 }
 
 #[test]
-fn manual_pages_and_completion_know_all_commands() {
+fn man_pages_and_completion_cover_all_commands() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let pages = folder.path().join("man1");
     let written = run(&["man-pages", pages.to_str().unwrap()]);

@@ -1,4 +1,4 @@
-//! `defrag`: the trees are written anew, without gaps, and take the place of the old file.
+//! `defrag`: rewrites the trees into a new, dense page file, which replaces the old one.
 
 use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, sizes, source, state};
@@ -8,21 +8,21 @@ use reeve_engine::snapshot::{BuilderOptions, Building, SnapshotBuilder, Snapshot
 use std::io;
 use std::path::Path;
 
-/// Bytes that are read at once.
-const PIECE_BYTES: usize = 1 << 20;
+/// The size of each chunk that is read from the old store.
+const CHUNK_BYTES: usize = 1 << 20;
 
 pub(crate) fn defragment(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, Failure> {
     let files = MemberFiles::lock(data_dir, wal_dir)?;
     let path = files.pages.with_extension("pages.new");
-    let told = write_anew(&files, &path);
-    if told.is_err() {
-        // The disk may be full, and no server would remove it. There may be none.
+    let outcome = rewrite(&files, &path);
+    if outcome.is_err() {
+        // Remove the partial file, if any: the disk may be full, and no server would clean it up.
         let _ = std::fs::remove_file(&path);
     }
-    told
+    outcome
 }
 
-fn write_anew(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
+fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     let mut disk = disk()?;
     let log = files.open_log(&mut disk)?;
     let opened = files.open_pages(&mut disk, &log.wal)?;
@@ -35,24 +35,29 @@ fn write_anew(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
         dirty_bytes: 64 << 20,
         slice_bytes: 8 << 20,
         sync_bytes: 64 << 20,
-        input_bytes: PIECE_BYTES,
+        input_bytes: CHUNK_BYTES,
     };
     let mut builder = SnapshotBuilder::new(path.to_path_buf(), 0, options);
     let reader = opened.store.reader();
     let pin = reader.pin();
     let mut stream = SnapshotReader::new();
     loop {
-        match go_on(&mut builder, &mut disk, path)? {
+        match step_builder(&mut builder, &mut disk, path)? {
             Building::Hungry => {}
             Building::Durable => break,
             _ => continue,
         }
-        let mut piece = Vec::new();
+        let mut chunk = Vec::new();
         let step = match reader.view_pinned(&pin) {
-            Some(view) => stream.step(&view, PIECE_BYTES, &mut piece),
-            None => return Err(Failure::at(&files.pages, "its pages were given up")),
+            Some(view) => stream.step(&view, CHUNK_BYTES, &mut chunk),
+            None => {
+                return Err(Failure::at(
+                    &files.pages,
+                    "the pinned revision is no longer readable",
+                ));
+            }
         };
-        builder.feed(&piece);
+        builder.feed(&chunk);
         match step {
             Ok(false) => {}
             Ok(true) => builder.finish(stream.summary(), (state.applied_index, state.applied_term)),
@@ -74,7 +79,7 @@ fn write_anew(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     ))
 }
 
-fn go_on(
+fn step_builder(
     builder: &mut SnapshotBuilder,
     disk: &mut FileDisk,
     path: &Path,

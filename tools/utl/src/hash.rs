@@ -1,4 +1,4 @@
-//! `hashkv`: the number that servers answer for the same history.
+//! `hashkv`: computes the hash that `HashKV` returns for the same history.
 
 use crate::failure::Failure;
 use crate::history::{Compactions, each_change};
@@ -8,7 +8,7 @@ use reeve_bbolt::schema::RevisionKey;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// What `etcdutl hashkv` tells.
+/// The output of `etcdutl hashkv`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryHash {
     pub(crate) hash: u32,
@@ -16,7 +16,8 @@ pub(crate) struct HistoryHash {
     pub(crate) compact_revision: i64,
 }
 
-/// The hash up to a revision; 0 for all. See `reeve_engine::mvcc::HashKvTask` for what counts.
+/// The hash up to revision `wanted`, or of all revisions if that is 0. `reeve_engine::mvcc::HashKvTask` defines which revisions are
+/// included.
 pub(crate) fn hash(path: &Path, wanted: i64) -> Result<HistoryHash, Failure> {
     let file = SnapshotFile::open(path)?;
     let compacted = Compactions::read(&file)?.asked_for;

@@ -1,10 +1,10 @@
-//! `reeveutl`: what `etcdutl` does for etcd, on the files of a stopped server and on snapshots.
+//! `reeveutl`: the equivalent of `etcdutl`, for snapshots and the files of a stopped server.
 
 mod defragment;
 mod dump;
 mod follow;
-mod founders;
 mod hash;
+mod initial_cluster;
 mod migrate;
 mod new_directory;
 mod options;
@@ -26,11 +26,11 @@ fn main() -> ExitCode {
         Ok(options) => options,
         Err(error) => {
             let _ = error.print();
-            let is_answer = matches!(
+            let is_help = matches!(
                 error.kind(),
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
             );
-            return ExitCode::from(u8::from(!is_answer));
+            return ExitCode::from(u8::from(!is_help));
         }
     };
     let (text, code) = match run(&options) {
@@ -43,12 +43,12 @@ fn main() -> ExitCode {
     };
     match std::io::stdout().write_all(text.as_bytes()) {
         Ok(()) => code,
-        // A closed pipe is the reader's choice.
+        // A closed pipe is not an error.
         Err(_) => ExitCode::SUCCESS,
     }
 }
 
-/// Carries the command out, and answers what goes to the standard output.
+/// Runs the command and returns its output.
 fn run(options: &Options) -> Result<String, Failure> {
     let format = options.write_out;
     match &options.command {

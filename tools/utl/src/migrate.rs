@@ -3,29 +3,28 @@
 
 use crate::failure::Failure;
 use crate::follow::follow;
-use crate::founders::Founders;
+use crate::initial_cluster::InitialCluster;
 use crate::options::{ConnectionFlags, Membership, Migrate, Rollback};
-use crate::restore::{Later, make};
+use crate::restore::{PostImport, make};
 use reeve_import::etcd::EtcdMember;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::{Version, rollback};
 
 pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
     let Some(from) = &options.from else {
-        return other_version(options);
+        return change_storage_version(options);
     };
     let urls = from.to_str().filter(|from| from.contains("://"));
     if let Some(urls) = urls {
         return follow(options, urls.split(',').map(str::to_owned).collect());
     }
     if options.cut_over || options.connection != ConnectionFlags::default() {
-        let what =
-            "--cut-over and the flags of a connection go with a running etcd: --from=http://...";
+        let what = "--cut-over and the connection flags require a running etcd: --from=http://...";
         return Err(Failure::Arguments(what.to_owned()));
     }
     let source = Layout::new(from, options.from_wal_dir.as_deref());
     if source.kind() != Kind::Etcd {
-        let what = "no etcd data here: --from names the data directory of a stopped etcd, or the URL of a running one (http://...)";
+        let what = "no etcd data here: --from must be the data directory of a stopped etcd, or the URL of a running one (http://...)";
         return Err(Failure::at(from, what));
     }
     let member = EtcdMember::open(&source)?;
@@ -34,9 +33,15 @@ pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
                     stop etcd with SIGTERM and run this command again. Nothing was changed";
         return Err(Failure::at(from, what));
     }
-    let founders = Founders::new(&membership(&options.membership, &member)?)?;
+    let initial_cluster = InitialCluster::new(&membership(&options.membership, &member)?)?;
     let (data, wal) = (&options.data_dir, options.wal_dir.as_deref());
-    make(&member.file, &founders, Later::Replayed(&member), data, wal)
+    make(
+        &member.file,
+        &initial_cluster,
+        PostImport::ReplayWal(&member),
+        data,
+        wal,
+    )
 }
 
 pub(crate) fn roll_back(options: &Rollback) -> Result<String, Failure> {
@@ -55,8 +60,8 @@ pub(crate) fn roll_back(options: &Rollback) -> Result<String, Failure> {
     rollback::roll_back(&options.data_dir, options.wal_dir.as_deref(), version)
 }
 
-/// What etcdutl's command of this name is for: there is nothing to change.
-fn other_version(options: &Migrate) -> Result<String, Failure> {
+/// Handles etcdutl's form of `migrate`, which changes the storage version. Reeve's files need no such change.
+fn change_storage_version(options: &Migrate) -> Result<String, Failure> {
     let data = &options.data_dir;
     if options.target_version.is_none() {
         let what =
@@ -64,14 +69,11 @@ fn other_version(options: &Migrate) -> Result<String, Failure> {
         return Err(Failure::Arguments(what.to_owned()));
     }
     if Layout::new(data, options.wal_dir.as_deref()).kind() == Kind::Etcd {
-        let what = "these are the files of etcd, whose version etcdutl changes; with --from reeve takes them over";
+        let what = "this is an etcd data directory: use etcdutl to change its version, or --from to migrate it to Reeve";
         return Err(Failure::at(data, what));
     }
     std::fs::read_dir(data).map_err(|error| Failure::at(data, error))?;
-    Ok(
-        "Nothing to do: the files of reeve are the same for all versions of etcd's API\n"
-            .to_owned(),
-    )
+    Ok("Nothing to do: Reeve's files are the same for all etcd API versions\n".to_owned())
 }
 
 /// A single member keeps its name and peer URLs, unless flags are given.
@@ -90,5 +92,5 @@ fn membership(options: &Membership, source: &EtcdMember) -> Result<Membership, F
     } else {
         &member.name
     };
-    Ok(Membership::alone(name, &member.peer_urls, options))
+    Ok(Membership::single_member(name, &member.peer_urls, options))
 }

@@ -1,8 +1,8 @@
-//! The directory of a new member: everything in it is made under another name and gets its own when it is complete and
-//! durable, the member's directory last.
+//! Creates a new member's directories atomically. They are built under staging names and renamed once they are complete and
+//! durable, the member directory last.
 
 use crate::failure::Failure;
-use crate::founders::Founders;
+use crate::initial_cluster::InitialCluster;
 use crate::member_files::{LOG, MEMBER, PAGES, create_wal};
 use reeve_engine::disk::FileDisk;
 use reeve_import::layout;
@@ -11,32 +11,32 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-/// Where things lie until they are complete.
+/// The staging and final paths of a new member's directories.
 #[derive(Debug)]
 pub(crate) struct NewDirectory {
-    /// The directory that is made, and what it will be called.
+    /// The member directory's staging and final paths.
     member: [PathBuf; 2],
-    /// The same for a log that lies outside of it.
+    /// The same pair for a WAL directory outside the member directory.
     log: Option<[PathBuf; 2]>,
-    /// The place of the log in the directory, if it lies there.
+    /// The WAL's relative path, if it is inside the member directory.
     inside: PathBuf,
 }
 
 impl NewDirectory {
-    /// A directory that is not there yet, or empty but for what an earlier attempt has left. Until it is complete, its name ends
-    /// with `unfinished`.
+    /// Fails unless the data directory is missing or contains only an earlier attempt's staging directory. `unfinished` is the
+    /// suffix of the staging names.
     pub(crate) fn new(data: &Path, wal: Option<&Path>, unfinished: &str) -> Result<Self, Failure> {
-        let draft = |path: &Path| {
+        let staging = |path: &Path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             path.with_file_name(format!("{name}.{unfinished}"))
         };
         let member = data.join(MEMBER);
-        let member = [draft(&member), member];
+        let member = [staging(&member), member];
         match fs::read_dir(data) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::at(data, error)),
             Ok(entries) => {
-                // What an interrupted attempt has left is no reason.
+                // Ignore what an interrupted attempt has left.
                 let is_other = |entry: io::Result<fs::DirEntry>| {
                     entry.map_or(true, |entry| entry.path() != member[0])
                 };
@@ -46,71 +46,72 @@ impl NewDirectory {
             }
         }
         if let Some(wal) = wal.filter(|wal| wal.exists()) {
-            // It gets its name before the member does.
+            // The WAL directory is renamed before the member directory, so a crash in between leaves only it.
             let what = match member[0].exists() {
                 true => {
-                    "wal-dir exists. If an earlier attempt has made it, which was killed at its very end, remove it and give the command \
+                    "wal-dir exists. If an earlier attempt created it and was killed just before finishing, remove it and run the command \
                      again"
                 }
                 false => "wal-dir exists",
             };
             return Err(Failure::at(wal, what));
         }
-        // `--wal-dir` may name a place in the member's directory, which does not exist before everything is complete.
-        let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+        // `--wal-dir` may be inside the member directory, which does not exist until the end.
+        let absolute =
+            |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let inside = wal.map_or_else(
             || Some(PathBuf::from(LOG)),
             |wal| {
-                let inside = whole(wal);
-                let inside = inside.strip_prefix(whole(&member[1]));
+                let inside = absolute(wal);
+                let inside = inside.strip_prefix(absolute(&member[1]));
                 inside.ok().map(Path::to_path_buf)
             },
         );
         Ok(NewDirectory {
             log: wal
                 .filter(|_| inside.is_none())
-                .map(|wal| [draft(wal), wal.to_path_buf()]),
+                .map(|wal| [staging(wal), wal.to_path_buf()]),
             inside: inside.unwrap_or_default(),
             member,
         })
     }
 
-    fn log_draft(&self) -> PathBuf {
+    fn staged_wal(&self) -> PathBuf {
         let own = || self.member[0].join(&self.inside);
         self.log
             .as_ref()
-            .map_or_else(own, |[draft, _]| draft.clone())
+            .map_or_else(own, |[staging, _]| staging.clone())
     }
 
-    /// The directory that is made, under the name that it has meanwhile.
-    pub(crate) fn draft(&self) -> &Path {
+    /// The member directory's staging path.
+    pub(crate) fn staging(&self) -> &Path {
         &self.member[0]
     }
 
-    /// The directory that is made, under its own name.
+    /// The member directory's final path.
     pub(crate) fn member(&self) -> &Path {
         &self.member[1]
     }
 
-    /// The page file, under the name that it has meanwhile.
+    /// The page file's staging path.
     pub(crate) fn pages(&self) -> PathBuf {
         self.member[0].join(PAGES)
     }
 
-    /// Makes the directory, if it is not there.
+    /// Creates the staging directory if it does not exist.
     pub(crate) fn make(&self) -> Result<(), Failure> {
         make_directory(&self.member[0])
     }
 
-    /// Begins the log of the new member, which goes on behind what its store has.
+    /// Creates the new member's WAL, which continues after the store's applied index.
     pub(crate) fn begin_log(
         &self,
         disk: &mut FileDisk,
-        founders: &Founders,
+        initial_cluster: &InitialCluster,
     ) -> Result<(), Failure> {
-        let log = self.log_draft();
+        let log = self.staged_wal();
         make_directory(&log)?;
-        // An earlier attempt may have come so far. The log may lie beside the page file.
+        // Remove the segments of an earlier attempt, and nothing else: the WAL may share its directory with the page file.
         let named = |error: io::Error| Failure::at(&log, error);
         for entry in fs::read_dir(&log).map_err(named)? {
             let path = entry.map_err(named)?.path();
@@ -119,31 +120,31 @@ impl NewDirectory {
                 fs::remove_file(&path).map_err(named)?;
             }
         }
-        let identity = founders.identity();
+        let identity = initial_cluster.identity();
         create_wal(disk, &log, identity, |wal| {
-            founders.members().begin_log(wal)
+            initial_cluster.members().begin_log(wal)
         })?;
-        // They serve other programs, and the server warns if the file system cannot have them.
-        let _ = layout::write_markers(self.draft());
+        // The marker files are only for other programs, and the server warns if the file system does not support them.
+        let _ = layout::write_markers(self.staging());
         Ok(())
     }
 
-    /// Gives everything its name, durably; or nothing.
-    pub(crate) fn name(&self) -> Result<(), Failure> {
+    /// Durably renames the directories to their final paths. On failure, the WAL's rename is undone.
+    pub(crate) fn commit(&self) -> Result<(), Failure> {
         let parent = |path: &Path| path.parent().unwrap_or(Path::new("/")).to_path_buf();
-        for [draft, path] in self.log.iter().chain([&self.member]) {
-            let named = sync(draft)
-                .and_then(|()| fs::rename(draft, path))
+        for [staging, path] in self.log.iter().chain([&self.member]) {
+            let named = sync(staging)
+                .and_then(|()| fs::rename(staging, path))
                 .and_then(|()| sync(&parent(path)));
             if let Err(error) = named {
-                // A log without its member would be in the way of the next attempt.
-                for [draft, path] in self.log.iter().filter(|_| !self.member[1].exists()) {
-                    let _ = fs::rename(path, draft);
+                // A WAL without its member directory would block the next attempt.
+                for [staging, path] in self.log.iter().filter(|_| !self.member[1].exists()) {
+                    let _ = fs::rename(path, staging);
                 }
                 return Err(Failure::at(path, error));
             }
         }
-        // The data directory may be new as well. Where its parent may not be read, the system has to do without.
+        // The data directory may be new too. If its parent is not readable, it cannot be synced.
         let data = parent(&self.member[1]);
         match sync(&parent(&data)) {
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => {
@@ -153,11 +154,11 @@ impl NewDirectory {
         }
     }
 
-    /// Removes what was made under another name.
+    /// Removes the staging directories.
     pub(crate) fn remove(&self) {
-        for [draft, _] in self.log.iter().chain([&self.member]) {
-            // There may be none; and what is in the way shows when it is made.
-            let _ = fs::remove_dir_all(draft);
+        for [staging, _] in self.log.iter().chain([&self.member]) {
+            // They may not exist. Any other problem shows when they are created.
+            let _ = fs::remove_dir_all(staging);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The command line: that of etcdutl 3.7, and more.
+//! The command line: a superset of etcdutl 3.7's.
 
 use crate::failure::Failure;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -26,7 +26,7 @@ pub(crate) struct Options {
     pub(crate) command: Command,
 }
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     Simple,
@@ -188,7 +188,7 @@ impl TreeName {
     }
 }
 
-/// With whom a new cluster begins: the same on all of its members, but for the name.
+/// The bootstrap flags of a new cluster. All members must use the same initial cluster and token.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct Membership {
     /// The name of this member.
@@ -206,8 +206,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// A member that is alone, with these names.
-    pub(crate) fn alone(name: &str, urls: &[String], others: &Membership) -> Self {
+    /// The flags for a single-member cluster with this name and these peer URLs.
+    pub(crate) fn single_member(name: &str, urls: &[String], others: &Membership) -> Self {
         let parts: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
         Membership {
             name: name.to_owned(),
@@ -217,14 +217,14 @@ impl Membership {
         }
     }
 
-    /// The same, where the only member need not be named twice.
-    pub(crate) fn completed(&self) -> Self {
+    /// Derives `--initial-cluster` from the name and peer URLs if it is not set.
+    pub(crate) fn with_default_cluster(&self) -> Self {
         if self.initial_cluster != Membership::default().initial_cluster {
             return self.clone();
         }
         let urls = self.initial_advertise_peer_urls.split(',');
         let urls: Vec<String> = urls.map(str::to_owned).collect();
-        Membership::alone(&self.name, &urls, self)
+        Membership::single_member(&self.name, &urls, self)
     }
 }
 
@@ -314,7 +314,7 @@ pub(crate) struct Rollback {
     pub(crate) target_version: Option<String>,
 }
 
-/// How the running etcd is reached, with etcdctl's flags.
+/// etcdctl's flags for connecting to the running etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct ConnectionFlags {
     /// Client certificate for connections to etcd.
@@ -335,7 +335,7 @@ pub(crate) struct ConnectionFlags {
 }
 
 impl ConnectionFlags {
-    /// What the client has to know.
+    /// The client's connection settings.
     pub(crate) fn settings(&self) -> Result<Connection, Failure> {
         let ask = || ask_password("Password: ");
         let login = login(self.user.as_deref(), self.password.as_deref(), ask);
@@ -348,7 +348,7 @@ impl ConnectionFlags {
     }
 }
 
-/// The only file. Another number of them is an error of its own for etcdutl.
+/// Returns the single file argument, or fails with etcdutl's message.
 pub(crate) fn only<'a>(files: &'a [PathBuf], command: &str) -> Result<&'a Path, Failure> {
     match files {
         [file] => Ok(file),

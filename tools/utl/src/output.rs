@@ -1,4 +1,4 @@
-//! Answers as etcdutl writes them.
+//! Output in etcdutl's formats.
 
 use crate::failure::Failure;
 use crate::hash::HistoryHash;
@@ -7,7 +7,7 @@ use crate::status::Status;
 use reeve_cli::{human_bytes, table};
 use reeve_node::CLUSTER_VERSION;
 
-/// The version of etcd whose etcdutl this one is like.
+/// The etcdutl version that this tool is compatible with.
 const ETCDUTL_VERSION: &str = "3.7.3";
 
 pub(crate) fn version() -> String {

@@ -1,7 +1,7 @@
-//! `snapshot restore`: a data directory of a new cluster, with what a snapshot holds.
+//! `snapshot restore`: creates a data directory for a new cluster from a snapshot.
 
 use crate::failure::Failure;
-use crate::founders::Founders;
+use crate::initial_cluster::InitialCluster;
 use crate::member_files::disk;
 use crate::new_directory::NewDirectory;
 use crate::new_store::NewStore;
@@ -13,13 +13,13 @@ use reeve_import::{export, layout};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// What comes behind the history in a file.
+/// What is applied after the history in the file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Later<'a> {
-    /// The revision is raised by so much; if it is, all before it counts as compacted.
-    Raised(i64),
+pub(crate) enum PostImport<'a> {
+    /// Raises the revision by this amount. If it is not zero, all earlier revisions count as compacted.
+    BumpRevision(i64),
     /// The WAL entries of this member that its database does not have yet.
-    Replayed(&'a EtcdMember),
+    ReplayWal(&'a EtcdMember),
 }
 
 pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
@@ -29,32 +29,32 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     }
     let bump = i64::try_from(options.bump_revision);
     let bump = bump.map_err(|_| Failure::Arguments("--bump-revision is too large".to_owned()))?;
-    let founders = Founders::new(&options.membership)?;
+    let initial_cluster = InitialCluster::new(&options.membership)?;
     let path = only(&options.files, "snapshot restore")?;
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
-    let (later, wal) = (Later::Raised(bump), options.wal_dir.as_deref());
+    let (post_import, wal) = (PostImport::BumpRevision(bump), options.wal_dir.as_deref());
     if layout::is_page_file(path) {
         if !options.skip_hash_check {
             let what = "snapshot missing hash but --skip-hash-check=false: this is a copy of member/snap/db";
             return Err(Failure::at(path, what));
         }
-        let places = NewDirectory::new(&data, wal, "restoring")?;
-        return complete(&places, || {
-            let file = convert(path, &places)?;
-            fill(&places, &file, &founders, later)
+        let directory = NewDirectory::new(&data, wal, "restoring")?;
+        return complete(&directory, || {
+            let file = convert(path, &directory)?;
+            fill(&directory, &file, &initial_cluster, post_import)
         });
     }
     let file = SnapshotFile::open(path)?;
     if !options.skip_hash_check {
         file.check_hash()?;
     }
-    make(&file, &founders, later, &data, wal)
+    make(&file, &initial_cluster, post_import, &data, wal)
 }
 
 /// Converts a copy of Reeve's `member/snap/db`, which is a page file, to a snapshot that is unlinked once it is open.
-fn convert(pages: &Path, places: &NewDirectory) -> Result<SnapshotFile, Failure> {
-    let path = places.draft().join("converted.snapshot");
+fn convert(pages: &Path, directory: &NewDirectory) -> Result<SnapshotFile, Failure> {
+    let path = directory.staging().join("converted.snapshot");
     let revision = export::page_file_to_database(pages, &path)?;
     warn(&format!(
         "{} ends at its last checkpoint, revision {revision}. Unless the member was stopped cleanly, later writes are only in its \
@@ -74,62 +74,70 @@ fn warn(text: &str) {
     );
 }
 
-/// Makes a data directory. Nothing of it is left if that fails.
+/// Creates a data directory, and removes it again on failure.
 pub(crate) fn make(
     file: &SnapshotFile,
-    founders: &Founders,
-    later: Later<'_>,
+    initial_cluster: &InitialCluster,
+    post_import: PostImport<'_>,
     data: &Path,
     wal: Option<&Path>,
 ) -> Result<String, Failure> {
-    let places = NewDirectory::new(data, wal, "restoring")?;
-    complete(&places, || fill(&places, file, founders, later))
+    let directory = NewDirectory::new(data, wal, "restoring")?;
+    complete(&directory, || {
+        fill(&directory, file, initial_cluster, post_import)
+    })
 }
 
 /// Fills the directory and renames it into place, or removes it.
 fn complete(
-    places: &NewDirectory,
+    directory: &NewDirectory,
     fill: impl FnOnce() -> Result<String, Failure>,
 ) -> Result<String, Failure> {
-    places.remove();
-    let made = places.make().and_then(|()| fill());
-    let told = made.and_then(|told| places.name().map(|()| told));
-    if told.is_err() {
-        places.remove();
+    directory.remove();
+    let made = directory.make().and_then(|()| fill());
+    let outcome = made.and_then(|outcome| directory.commit().map(|()| outcome));
+    if outcome.is_err() {
+        directory.remove();
     }
-    told
+    outcome
 }
 
 fn fill(
-    places: &NewDirectory,
+    directory: &NewDirectory,
     file: &SnapshotFile,
-    founders: &Founders,
-    later: Later<'_>,
+    initial_cluster: &InitialCluster,
+    post_import: PostImport<'_>,
 ) -> Result<String, Failure> {
-    let identity = founders.identity();
+    let identity = initial_cluster.identity();
     let mut disk = disk()?;
-    let mut store = NewStore::create(&mut disk, &places.pages(), identity)?;
-    let bump = match later {
-        Later::Raised(bump) => bump,
-        Later::Replayed(_) => 0,
+    let mut store = NewStore::create(&mut disk, &directory.pages(), identity)?;
+    let bump = match post_import {
+        PostImport::BumpRevision(bump) => bump,
+        PostImport::ReplayWal(_) => 0,
     };
-    let mut taken = take_over(file, &mut store, founders.members(), bump, &mut |_| {})?;
+    let mut taken = take_over(
+        file,
+        &mut store,
+        initial_cluster.members(),
+        bump,
+        &mut |_| {},
+    )?;
     let mut replayed = String::new();
-    if let Later::Replayed(member) = later {
+    if let PostImport::ReplayWal(member) = post_import {
         let outcome = member.replay(&mut store)?;
         taken.revision = outcome.revision;
         outcome.warnings.iter().for_each(|warning| warn(warning));
         if outcome.requests > 0 {
-            replayed = format!(" and {} requests of etcd's log", outcome.requests);
+            replayed = format!(" and {} requests from etcd's WAL", outcome.requests);
         }
     }
-    store.finish(founders.members().applied())?;
-    places.begin_log(&mut disk, founders)?;
+    store.finish(initial_cluster.members().applied())?;
+    directory.begin_log(&mut disk, initial_cluster)?;
     Ok(format!(
         "restored revision {} with {} changes{replayed} to {}: member {:x} of cluster {:x}\n",
         taken.revision,
         taken.changes,
-        places.member().display(),
+        directory.member().display(),
         identity.member_id,
         identity.cluster_id,
     ))

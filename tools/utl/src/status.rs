@@ -1,4 +1,4 @@
-//! `snapshot status`: everything in a file is looked at.
+//! `snapshot status`: reads and hashes the whole file.
 
 use crate::failure::Failure;
 use crate::history::each_change;
@@ -8,7 +8,7 @@ use reeve_bbolt::schema;
 use std::collections::HashSet;
 use std::path::Path;
 
-/// What `etcdutl snapshot status` tells.
+/// The output of `etcdutl snapshot status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) hash: u32,
@@ -52,7 +52,7 @@ pub(crate) fn status(path: &Path) -> Result<Status, Failure> {
         revision: last,
         total_keys: keys.len(),
         total_bytes: file.database.bytes(),
-        // Whoever made the file must not steer the terminal.
+        // The file is untrusted, so it must not be able to control the terminal.
         version: version.replace(char::is_control, "\u{fffd}"),
     })
 }

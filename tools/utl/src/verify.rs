@@ -1,4 +1,4 @@
-//! `verify`: reads every page and every record, and compares checksums.
+//! `verify`: checks the checksum of every page and WAL record.
 
 use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, state};
@@ -12,8 +12,8 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     let damaged = |error: &dyn std::fmt::Display| Failure::at(&files.pages, error);
     opened.store.verify().map_err(|damage| damaged(&damage))?;
     let state = state(&opened.store, &files.pages)?;
-    let told = format!(
-        "{} is well: {} bytes in use, revision {} at entry {}\n{} is well: entries {} to {}\n",
+    let summary = format!(
+        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: entries {} to {}\n",
         files.pages.display(),
         opened.store.used_bytes(),
         state.revision,
@@ -24,5 +24,5 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     );
     drop(opened);
     log.wal.close(&mut disk);
-    Ok(told)
+    Ok(summary)
 }

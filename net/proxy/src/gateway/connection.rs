@@ -1,4 +1,4 @@
-//! One client's connection and the one to its member. Either side may end its half while the other goes on.
+//! Relays bytes between a client and a member. Half-closed connections are supported.
 
 use super::endpoints::Endpoints;
 use socket2::{SockRef, TcpKeepalive};
@@ -12,90 +12,90 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// What is read at a time.
-const BUFFER: usize = 32 << 10;
+/// The size of the read buffer.
+const BUFFER_BYTES: usize = 32 << 10;
 
-/// A connection without a byte for so long is at rest.
-const REST: Duration = Duration::from_millis(500);
+/// During shutdown, a connection is closed after this long without traffic.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All connections.
+/// All client connections.
 pub(super) struct Connections {
     endpoints: Arc<Endpoints>,
-    /// Says that the gateway ends. Each connection holds a receiver, so that the end can wait for them.
-    ends: watch::Sender<bool>,
+    /// Signals shutdown. Each connection holds a receiver, so that shutdown can wait for all of them.
+    shutdown: watch::Sender<bool>,
 }
 
 impl Connections {
     pub(super) fn new(endpoints: Arc<Endpoints>) -> Self {
         Connections {
             endpoints,
-            ends: watch::Sender::new(false),
+            shutdown: watch::Sender::new(false),
         }
     }
 
-    /// Serves a client.
-    pub(super) fn begin(&self, client: TcpStream) {
-        let (endpoints, ends) = (Arc::clone(&self.endpoints), self.ends.subscribe());
+    /// Spawns a task that serves a client.
+    pub(super) fn spawn(&self, client: TcpStream) {
+        let (endpoints, shutdown) = (Arc::clone(&self.endpoints), self.shutdown.subscribe());
         tokio::spawn(async move {
-            // Without a member the client is told by the end of its connection.
+            // If no member is reachable, the client's connection is closed.
             if let Some(member) = endpoints.connect().await {
-                pass(client, member, ends).await;
+                relay(client, member, shutdown).await;
             }
         });
     }
 
-    /// Ends connections as they come to rest, and all of them in the end.
-    pub(super) async fn come_to_rest(self, grace: Duration) {
-        self.ends.send_replace(true);
-        let _ = timeout(grace, self.ends.closed()).await;
+    /// Closes each connection once it is idle, and waits for at most `grace`.
+    pub(super) async fn drain(self, grace: Duration) {
+        self.shutdown.send_replace(true);
+        let _ = timeout(grace, self.shutdown.closed()).await;
     }
 }
 
-async fn pass(client: TcpStream, member: TcpStream, mut ends: watch::Receiver<bool>) {
+async fn relay(client: TcpStream, member: TcpStream, mut shutdown: watch::Receiver<bool>) {
     for stream in [&client, &member] {
         let socket = SockRef::from(stream);
-        // Those who are gone without a word are found in the end. Neither is worth an error.
+        // Keepalive detects dead peers. Failing to set either option is harmless.
         let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(30));
         let _ = socket.set_tcp_keepalive(&keepalive);
         let _ = socket.set_tcp_nodelay(true);
     }
-    let passed = AtomicU64::new(0);
+    let reads = AtomicU64::new(0);
     let (from_client, to_client) = client.into_split();
     let (from_member, to_member) = member.into_split();
     let both = async {
-        // An error of one direction ends both.
+        // An error in either direction ends both.
         let _ = tokio::try_join!(
-            copy(from_client, to_member, &passed),
-            copy(from_member, to_client, &passed),
+            copy(from_client, to_member, &reads),
+            copy(from_member, to_client, &reads),
         );
     };
-    let rests = async {
-        if ends.wait_for(|ends| *ends).await.is_ok() {
+    let idle = async {
+        if shutdown.wait_for(|shutdown| *shutdown).await.is_ok() {
             let mut before = None;
-            while before != Some(passed.load(Ordering::Relaxed)) {
-                before = Some(passed.load(Ordering::Relaxed));
-                tokio::time::sleep(REST).await;
+            while before != Some(reads.load(Ordering::Relaxed)) {
+                before = Some(reads.load(Ordering::Relaxed));
+                tokio::time::sleep(IDLE_TIMEOUT).await;
             }
         }
     };
     tokio::select! {
         () = both => {}
-        () = rests => {}
+        () = idle => {}
     }
 }
 
-/// Passes one direction on, its end included.
-async fn copy(from: OwnedReadHalf, mut to: OwnedWriteHalf, passed: &AtomicU64) -> io::Result<()> {
+/// Copies one direction, including its EOF.
+async fn copy(from: OwnedReadHalf, mut to: OwnedWriteHalf, reads: &AtomicU64) -> io::Result<()> {
     loop {
         from.readable().await?;
-        // Connections at rest hold no memory.
-        let mut buffer = Vec::with_capacity(BUFFER);
+        // Allocated only while data flows, so idle connections hold no buffer.
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
         loop {
             match from.try_read_buf(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 read => read?,
             };
-            passed.fetch_add(1, Ordering::Relaxed);
+            reads.fetch_add(1, Ordering::Relaxed);
             if buffer.is_empty() {
                 return to.shutdown().await;
             }

@@ -1,4 +1,4 @@
-//! Which member a connection goes to. One that fails is left alone for a while.
+//! Chooses the member for each connection. A member that fails is deactivated until it is reachable again.
 
 use reeve_log as log;
 use reeve_names::{Service, authority};
@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Time to reach a member; a machine that is off says nothing.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Timeout for connecting to a member. A host that is powered off never refuses the connection.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One member.
+/// One member's endpoint.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     pub(super) service: Service,
@@ -27,7 +27,7 @@ impl Endpoint {
         }
     }
 
-    /// An address with or without a scheme, which means nothing here.
+    /// Parses an address. A scheme is ignored.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let authority = text.split_once("://").map_or(text, |(_, behind)| behind);
         let authority =
@@ -36,7 +36,7 @@ impl Endpoint {
         let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
         let (host, port) = parts
             .filter(|(host, _)| !host.is_empty())
-            .ok_or_else(|| format!("error parsing endpoint {text:?}: it has to be HOST:PORT"))?;
+            .ok_or_else(|| format!("error parsing endpoint {text:?}: expected HOST:PORT"))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         Ok(Self::new(Service {
             target: host.to_owned(),
@@ -52,16 +52,16 @@ impl Endpoint {
 
     async fn dial(&self) -> io::Result<TcpStream> {
         let dialled = TcpStream::connect((&*self.service.target, self.service.port));
-        let stream = timeout(PATIENCE, dialled).await;
+        let stream = timeout(DIAL_TIMEOUT, dialled).await;
         stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-/// All members.
+/// The endpoints of all members.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     all: Vec<Endpoint>,
-    /// Whose turn it is among equals.
+    /// The round-robin counter.
     turn: AtomicUsize,
     retry_delay: Duration,
 }
@@ -79,8 +79,7 @@ impl Endpoints {
         self.all.iter().map(Endpoint::name).collect()
     }
 
-    /// Connects to the first member that can be reached. Those that failed lately come last, and not at all if another one
-    /// can be reached.
+    /// Connects to the first reachable member. Deactivated members are tried last.
     pub(super) async fn connect(&self) -> Option<TcpStream> {
         for endpoint in self.order() {
             match endpoint.dial().await {
@@ -103,13 +102,13 @@ impl Endpoints {
         None
     }
 
-    /// Members by priority; among those with the same, one by its weight and the others in turn (RFC 2782).
+    /// Orders members by priority, then randomly by weight, then round-robin (RFC 2782).
     fn order(&self) -> Vec<&Endpoint> {
         let count = self.all.len();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % count;
         let (behind, ahead) = self.all.split_at(turn);
         let mut order: Vec<&Endpoint> = ahead.iter().chain(behind).collect();
-        // A draw with weight as exponent of a random number gives each its share.
+        // Weighted random sampling: the sort key is a random number to the power of 1/weight.
         let drawn = |endpoint: &Endpoint| match endpoint.service.weight {
             0 => 0.0,
             weight => fastrand::f64().powf(1.0 / f64::from(weight)),
@@ -125,7 +124,7 @@ impl Endpoints {
                 )
             })
             .collect();
-        // Stable: without weights the turn decides.
+        // The sort is stable, so members without weights keep the round-robin order.
         keyed.sort_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then(a.2.total_cmp(&b.2)));
         keyed
             .into_iter()
@@ -133,9 +132,9 @@ impl Endpoints {
             .collect()
     }
 
-    /// Looks after members that failed, until it is dropped.
-    pub(super) async fn watch(self: Arc<Self>) {
-        // Without a pause this would do nothing else.
+    /// Periodically probes deactivated members. Runs until dropped.
+    pub(super) async fn monitor(self: Arc<Self>) {
+        // A zero delay would cause a busy loop.
         let pause = self.retry_delay.max(Duration::from_millis(10));
         loop {
             tokio::time::sleep(pause).await;
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_with_and_without_schemes() {
+    fn parses_addresses_with_and_without_a_scheme() {
         let read = |text| Endpoint::read(text).map(|it| it.name());
         assert_eq!(read("127.0.0.1:1").unwrap(), "127.0.0.1:1");
         assert_eq!(read("http://a.example:2379/").unwrap(), "a.example:2379");
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn equals_take_turns_and_those_that_failed_come_last() {
+    fn order_is_round_robin_with_failed_members_last() {
         let all = endpoints(&[(1, 0, 0), (2, 0, 0), (3, 1, 0)]);
         assert_eq!(ports(&all.order()), [1, 2, 3]);
         assert_eq!(ports(&all.order()), [2, 1, 3]);
@@ -205,10 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn weights_are_shares() {
+    fn selection_is_proportional_to_weight() {
         let all = endpoints(&[(1, 0, 10), (2, 0, 30), (3, 0, 0)]);
         let first = (0..4000).filter(|_| ports(&all.order())[0] == 2).count();
-        // 3000 are expected, with a deviation of 27.
+        // The expected count is 3000, with a standard deviation of 27.
         assert!((2800..3200).contains(&first), "{first}");
     }
 }

@@ -1,14 +1,15 @@
-//! `reeve gateway start`: passes connections on to the members of a cluster, as bytes.
+//! `reeve gateway start`: a TCP proxy that forwards connections to cluster members.
 //!
-//! A client is only turned away when no member can be reached. What was under way when the gateway is asked to end gets a
-//! little time to come to rest.
+//! A client is rejected only if no member is reachable. On shutdown, active connections get a short grace period.
 
 mod connection;
 mod endpoints;
 
 use crate::discovery::discover;
 use crate::options::Gateway;
-use crate::process::{ACCEPT_PAUSE, asked_to_stop, listen, tell_ready, with_host};
+use crate::process::{
+    ACCEPT_RETRY_DELAY, listen, notify_systemd_ready, wait_for_stop_signal, with_host,
+};
 use connection::Connections;
 use endpoints::{Endpoint, Endpoints};
 use reeve_log as log;
@@ -18,10 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, lookup_host};
 
-/// How long the end may wait for connections that are busy.
-const GRACE: Duration = Duration::from_secs(5);
+/// How long shutdown waits for active connections.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Runs the gateway until it is asked to stop.
+/// Runs the gateway until it receives a stop signal.
 pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> {
     let members = &options.members;
     let found = discover(
@@ -45,7 +46,7 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
     if endpoints.is_empty() {
         return Err("no endpoints found".to_owned());
     }
-    refuse_circle(&options.listen_addr, &endpoints).await?;
+    reject_loop(&options.listen_addr, &endpoints).await?;
     let listener = listen(&options.listen_addr).await?;
     let endpoints = Arc::new(Endpoints::new(endpoints, options.retry_delay.0));
     log::info!(
@@ -53,36 +54,36 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
         "address" => options.listen_addr,
         "endpoints" => endpoints.names(),
     );
-    tell_ready();
-    let watch = tokio::spawn(Arc::clone(&endpoints).watch());
+    notify_systemd_ready();
+    let monitor = tokio::spawn(Arc::clone(&endpoints).monitor());
     let connections = Connections::new(endpoints);
     tokio::select! {
-        stopped = asked_to_stop() => stopped?,
+        stopped = wait_for_stop_signal() => stopped?,
         () = accept(&listener, &connections) => {}
     }
     drop(listener);
-    watch.abort();
-    connections.come_to_rest(GRACE).await;
+    monitor.abort();
+    connections.drain(SHUTDOWN_GRACE).await;
     Ok(())
 }
 
 async fn accept(listener: &TcpListener, connections: &Connections) {
     loop {
         match listener.accept().await {
-            Ok((client, _)) => connections.begin(client),
+            Ok((client, _)) => connections.spawn(client),
             Err(error) => {
                 log::warn!("failed to accept a connection", "error" => error.to_string());
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// A gateway that passes connections on to itself would do so for ever.
-async fn refuse_circle(listens: &str, endpoints: &[Endpoint]) -> Result<(), String> {
-    let own = lookup_host(with_host(listens)).await;
-    let own =
-        own.map_err(|error| format!("failed to validate listen address {listens}: {error}"))?;
+/// Rejects endpoints that resolve to the gateway itself, which would loop forever.
+async fn reject_loop(listen_address: &str, endpoints: &[Endpoint]) -> Result<(), String> {
+    let own = lookup_host(with_host(listen_address)).await;
+    let own = own
+        .map_err(|error| format!("failed to validate listen address {listen_address}: {error}"))?;
     let own: Vec<_> = own.collect();
     for endpoint in endpoints {
         let (host, port) = (&endpoint.service.target, endpoint.service.port);
@@ -98,7 +99,7 @@ async fn refuse_circle(listens: &str, endpoints: &[Endpoint]) -> Result<(), Stri
                 .any(|own| own.port() == port && is_same(own.ip()))
             {
                 return Err(format!(
-                    "SRV or endpoint ({}->{address}) should not resolve to the gateway listen addr ({listens})",
+                    "SRV or endpoint ({}->{address}) should not resolve to the gateway listen addr ({listen_address})",
                     authority(host, port),
                 ));
             }

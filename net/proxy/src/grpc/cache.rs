@@ -1,30 +1,30 @@
-//! Answers to reads, kept for serializable ones. They are forgotten when a write through this proxy changes what they say,
-//! and after a few seconds, because others write as well.
+//! The cache of range responses for serializable reads. An entry is invalidated by a write through this proxy, and expires after a
+//! few seconds because other clients write too.
 
 use crate::upstream::Identity;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// Answers that are kept, as with etcd.
-const MOST: usize = 2048;
+/// The maximum number of entries, as in etcd.
+const MAX_ENTRIES: usize = 2048;
 
-/// Their bytes, keys and requests included.
-const MOST_BYTES: usize = 64 << 20;
+/// The maximum total size, including keys and requests.
+const MAX_BYTES: usize = 64 << 20;
 
-/// A larger answer is not kept.
-const LARGEST: usize = 1 << 20;
+/// Larger entries are not cached.
+const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// How long an answer is kept. Nobody reads anything older from here.
-const AGE: Duration = Duration::from_secs(5);
+/// The lifetime of an entry, which bounds how stale a cached read can be.
+const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Writes that are remembered for reads that were under way at the same time.
-const WRITES: usize = 1024;
+/// The number of recent writes that are kept to invalidate concurrent reads.
+const MAX_RECENT_WRITES: usize = 1024;
 
-/// Those with longer keys are not.
-const LONGEST: usize = 4 << 10;
+/// A write with a longer key range is not kept; it raises `floor` instead.
+const MAX_WRITE_KEY_BYTES: usize = 4 << 10;
 
-/// Keys from the first to before the second; an empty second means the first alone, a zero byte no end.
+/// A key range with etcd's conventions: the end is exclusive, an empty end means a single key, and `\0` means no upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Interval(pub(super) Bytes, pub(super) Bytes);
 
@@ -33,8 +33,8 @@ impl Interval {
         self.0.len() + self.1.len()
     }
 
-    /// The same in memory of its own. Otherwise it would keep the whole request, with its value.
-    fn apart(&self) -> Self {
+    /// Copies the keys, so that the cache does not retain the whole request, including its value.
+    fn deep_copy(&self) -> Self {
         Interval(
             Bytes::copy_from_slice(&self.0),
             Bytes::copy_from_slice(&self.1),
@@ -45,8 +45,8 @@ impl Interval {
         self.1.is_empty()
     }
 
-    /// Whether a key lies before the end.
-    fn reaches(&self, key: &Bytes) -> bool {
+    /// Whether `key` is below the end of the range. For a single key, whether it is that key.
+    fn extends_to(&self, key: &Bytes) -> bool {
         match &*self.1 {
             b"" => *key == self.0,
             b"\0" => true,
@@ -56,146 +56,147 @@ impl Interval {
 
     fn overlaps(&self, other: &Self) -> bool {
         match self.0 <= other.0 {
-            true => self.reaches(&other.0),
-            false => other.reaches(&self.0),
+            true => self.extends_to(&other.0),
+            false => other.extends_to(&self.0),
         }
     }
 }
 
-/// Who asked, and what.
+/// The client's credentials and the encoded request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Question(pub(super) Identity, pub(super) Bytes);
+pub(super) struct CacheKey(pub(super) Identity, pub(super) Bytes);
 
 #[derive(Debug)]
-struct Kept {
-    question: Question,
+struct Entry {
+    cache_key: CacheKey,
     interval: Interval,
-    /// The store's when it was given.
+    /// The store's revision at the time of the response.
     revision: i64,
-    answer: Bytes,
+    response: Bytes,
     since: Instant,
 }
 
-impl Kept {
+impl Entry {
     fn bytes(&self) -> usize {
-        self.answer.len() + self.question.1.len() + self.interval.len()
+        self.response.len() + self.cache_key.1.len() + self.interval.len()
     }
 }
 
-/// The answers.
+/// Cached range responses.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    /// By their number; the oldest comes first.
-    kept: BTreeMap<u64, Kept>,
-    by_question: HashMap<Question, u64>,
-    /// Those that tell of one key, by it.
+    /// Entries by sequence number, oldest first.
+    entries: BTreeMap<u64, Entry>,
+    by_key: HashMap<CacheKey, u64>,
+    /// The entries for single keys, indexed by key.
     points: HashMap<Bytes, BTreeSet<u64>>,
-    /// The others that writes can change.
+    /// The entries for key ranges. Neither index has reads of a past revision, which writes cannot change.
     spans: BTreeSet<u64>,
     next: u64,
     bytes: usize,
-    /// The latest writes, by their revision and a number.
+    /// Recent writes, by revision and sequence number.
     writes: BTreeMap<(i64, u64), Interval>,
-    /// No answer from before this revision is taken: writes since then have been forgotten.
+    /// Responses older than this revision are not cached, because `writes` no longer covers them.
     floor: i64,
-    /// How often everything was forgotten.
+    /// How often the cache has been cleared.
     epoch: u64,
 }
 
 impl Cache {
     pub(super) fn len(&self) -> usize {
-        self.kept.len()
+        self.entries.len()
     }
 
-    /// Changes when everything is forgotten: what was asked before is not to be kept then, whatever its revision.
+    /// Changes whenever the cache is cleared. A read that started in an earlier epoch must not be cached, whatever its revision.
     pub(super) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    pub(super) fn get(&mut self, question: &Question, now: Instant) -> Option<Bytes> {
-        let number = *self.by_question.get(question)?;
-        let kept = self.kept.get(&number)?;
-        if now.saturating_duration_since(kept.since) > AGE {
+    pub(super) fn get(&mut self, cache_key: &CacheKey, now: Instant) -> Option<Bytes> {
+        let number = *self.by_key.get(cache_key)?;
+        let entry = self.entries.get(&number)?;
+        if now.saturating_duration_since(entry.since) > MAX_AGE {
             self.remove(number);
             return None;
         }
-        Some(kept.answer.clone())
+        Some(entry.response.clone())
     }
 
-    /// Keeps an answer, unless a write has changed what it says. None changes what is past.
+    /// Caches a response, unless a later write has invalidated it. Writes never invalidate a read of a past revision.
     pub(super) fn add(
         &mut self,
-        question: Question,
+        cache_key: CacheKey,
         interval: Interval,
         is_past: bool,
-        (revision, answer): (i64, Bytes),
+        (revision, response): (i64, Bytes),
         now: Instant,
     ) {
-        let mut kept = Kept {
-            question,
+        let mut entry = Entry {
+            cache_key,
             interval,
             revision,
-            answer,
+            response,
             since: now,
         };
-        if kept.bytes() > LARGEST || !is_past && self.is_outdated(&kept) {
+        if entry.bytes() > MAX_ENTRY_BYTES || !is_past && self.is_outdated(&entry) {
             return;
         }
-        kept.interval = kept.interval.apart();
-        kept.answer = Bytes::copy_from_slice(&kept.answer);
-        if let Some(number) = self.by_question.get(&kept.question) {
+        entry.interval = entry.interval.deep_copy();
+        entry.response = Bytes::copy_from_slice(&entry.response);
+        if let Some(number) = self.by_key.get(&entry.cache_key) {
             self.remove(*number);
         }
         let number = self.next;
         self.next += 1;
-        self.bytes += kept.bytes();
-        self.by_question.insert(kept.question.clone(), number);
-        match (is_past, kept.interval.is_point()) {
+        self.bytes += entry.bytes();
+        self.by_key.insert(entry.cache_key.clone(), number);
+        match (is_past, entry.interval.is_point()) {
             (true, _) => {}
             (false, true) => {
-                let key = kept.interval.0.clone();
+                let key = entry.interval.0.clone();
                 self.points.entry(key).or_default().insert(number);
             }
             (false, false) => {
                 self.spans.insert(number);
             }
         }
-        self.kept.insert(number, kept);
-        while self.kept.len() > MOST || self.bytes > MOST_BYTES {
-            let Some(oldest) = self.kept.keys().next().copied() else {
+        self.entries.insert(number, entry);
+        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
+            let Some(oldest) = self.entries.keys().next().copied() else {
                 break;
             };
             self.remove(oldest);
         }
     }
 
-    fn is_outdated(&self, kept: &Kept) -> bool {
-        let since = (kept.revision + 1, 0)..;
-        kept.revision < self.floor
+    fn is_outdated(&self, entry: &Entry) -> bool {
+        let since = (entry.revision + 1, 0)..;
+        entry.revision < self.floor
             || self
                 .writes
                 .range(since)
-                .any(|(_, written)| written.overlaps(&kept.interval))
+                .any(|(_, written)| written.overlaps(&entry.interval))
     }
 
-    /// Forgets what a write at this revision has changed, now and in answers that are still under way.
-    pub(super) fn written(&mut self, interval: &Interval, revision: i64) {
-        self.forget(interval);
-        if interval.len() > LONGEST {
+    /// Records a write at `revision`. It invalidates cached entries and the responses that are still in flight.
+    pub(super) fn record_write(&mut self, interval: &Interval, revision: i64) {
+        self.invalidate(interval);
+        if interval.len() > MAX_WRITE_KEY_BYTES {
             self.floor = self.floor.max(revision);
             return;
         }
-        self.writes.insert((revision, self.next), interval.apart());
+        self.writes
+            .insert((revision, self.next), interval.deep_copy());
         self.next += 1;
-        while self.writes.len() > WRITES {
+        while self.writes.len() > MAX_RECENT_WRITES {
             if let Some(((revision, _), _)) = self.writes.pop_first() {
                 self.floor = self.floor.max(revision);
             }
         }
     }
 
-    /// Forgets what tells of these keys.
-    pub(super) fn forget(&mut self, interval: &Interval) {
+    /// Removes the entries that overlap `interval`.
+    pub(super) fn invalidate(&mut self, interval: &Interval) {
         let mut numbers: Vec<u64> = match interval.is_point() {
             true => self
                 .points
@@ -207,39 +208,39 @@ impl Cache {
             false => {
                 let points = self.points.iter();
                 let touched =
-                    points.filter(|(key, _)| **key >= interval.0 && interval.reaches(key));
+                    points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
                 touched.flat_map(|(_, numbers)| numbers).copied().collect()
             }
         };
         numbers.extend(self.spans.iter().filter(|number| {
-            let kept = self.kept.get(*number);
-            kept.is_some_and(|kept| kept.interval.overlaps(interval))
+            let entry = self.entries.get(*number);
+            entry.is_some_and(|entry| entry.interval.overlaps(interval))
         }));
         for number in numbers {
             self.remove(number);
         }
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub(super) fn clear(&mut self) {
         self.epoch += 1;
-        let numbers: Vec<u64> = self.kept.keys().copied().collect();
+        let numbers: Vec<u64> = self.entries.keys().copied().collect();
         for number in numbers {
             self.remove(number);
         }
     }
 
     fn remove(&mut self, number: u64) {
-        let Some(kept) = self.kept.remove(&number) else {
+        let Some(entry) = self.entries.remove(&number) else {
             return;
         };
-        self.bytes -= kept.bytes();
-        self.by_question.remove(&kept.question);
+        self.bytes -= entry.bytes();
+        self.by_key.remove(&entry.cache_key);
         self.spans.remove(&number);
-        if let Some(numbers) = self.points.get_mut(&kept.interval.0) {
+        if let Some(numbers) = self.points.get_mut(&entry.interval.0) {
             numbers.remove(&number);
             if numbers.is_empty() {
-                self.points.remove(&kept.interval.0);
+                self.points.remove(&entry.interval.0);
             }
         }
     }
@@ -256,17 +257,17 @@ mod tests {
         )
     }
 
-    fn question(key: &str, end: &str) -> Question {
-        Question(Identity::default(), format!("{key} {end}").into())
+    fn cache_key(key: &str, end: &str) -> CacheKey {
+        CacheKey(Identity::default(), format!("{key} {end}").into())
     }
 
-    /// The cache against a store that remembers all of its writes: no answer from it may be older than the last write.
+    /// Checks the cache against a model that keeps all writes: a cached response must never be older than the last write.
     #[test]
-    fn no_answer_is_older_than_the_last_write_through_the_proxy() {
+    fn no_response_is_older_than_the_last_write_through_the_proxy() {
         let mut random = fastrand::Rng::with_seed(14);
         let now = Instant::now();
         let (mut cache, mut writes) = (Cache::default(), Vec::<(i64, Interval)>::new());
-        let mut under_way = Vec::new();
+        let mut in_flight = Vec::new();
         let (mut hits, mut revision) = (0, 1);
         let keys = ["a", "b", "c", "d", "e"];
         for _ in 0..200_000 {
@@ -276,31 +277,37 @@ mod tests {
                 0 => {
                     revision += 1;
                     writes.push((revision, interval(key, end)));
-                    cache.written(&interval(key, end), revision);
+                    cache.record_write(&interval(key, end), revision);
                 }
-                // An answer is given now, and arrives later.
-                1 | 2 if under_way.len() < 4 => under_way.push((key, end, revision)),
-                3 if !under_way.is_empty() => {
+                // The server responds now, but the response arrives later.
+                1 | 2 if in_flight.len() < 4 => in_flight.push((key, end, revision)),
+                3 if !in_flight.is_empty() => {
                     let (key, end, revision) =
-                        under_way.swap_remove(random.usize(..under_way.len()));
-                    let answer = (revision, Bytes::from(revision.to_string()));
-                    cache.add(question(key, end), interval(key, end), false, answer, now);
+                        in_flight.swap_remove(random.usize(..in_flight.len()));
+                    let response = (revision, Bytes::from(revision.to_string()));
+                    cache.add(
+                        cache_key(key, end),
+                        interval(key, end),
+                        false,
+                        response,
+                        now,
+                    );
                 }
                 _ => {
-                    let Some(answer) = cache.get(&question(key, end), now) else {
+                    let Some(response) = cache.get(&cache_key(key, end), now) else {
                         continue;
                     };
                     hits += 1;
-                    let told: i64 = std::str::from_utf8(&answer).unwrap().parse().unwrap();
+                    let cached: i64 = std::str::from_utf8(&response).unwrap().parse().unwrap();
                     let asked = interval(key, end);
-                    let newer = writes.iter().rev().take_while(|(at, _)| *at > told);
+                    let newer = writes.iter().rev().take_while(|(at, _)| *at > cached);
                     for (_, written) in newer {
                         let differs = keys.iter().any(|key| {
                             let key = Bytes::from(*key);
-                            let holds = |it: &Interval| key >= it.0 && it.reaches(&key);
+                            let holds = |it: &Interval| key >= it.0 && it.extends_to(&key);
                             holds(written) && holds(&asked)
                         });
-                        assert!(!differs, "{asked:?} at {told} after {written:?}");
+                        assert!(!differs, "{asked:?} at {cached} after {written:?}");
                     }
                 }
             }
@@ -309,47 +316,59 @@ mod tests {
     }
 
     #[test]
-    fn answers_grow_old_and_few_are_kept() {
+    fn entries_expire_and_the_size_is_bounded() {
         let (mut cache, start) = (Cache::default(), Instant::now());
         let add = |cache: &mut Cache, key: &str, length: usize| {
-            let answer = (1, Bytes::from(vec![0; length]));
-            cache.add(question(key, ""), interval(key, ""), false, answer, start);
+            let response = (1, Bytes::from(vec![0; length]));
+            cache.add(
+                cache_key(key, ""),
+                interval(key, ""),
+                false,
+                response,
+                start,
+            );
         };
         add(&mut cache, "a", 1);
-        assert!(cache.get(&question("a", ""), start + AGE).is_some());
-        let later = start + AGE + Duration::from_millis(1);
-        assert!(cache.get(&question("a", ""), later).is_none());
+        assert!(cache.get(&cache_key("a", ""), start + MAX_AGE).is_some());
+        let later = start + MAX_AGE + Duration::from_millis(1);
+        assert!(cache.get(&cache_key("a", ""), later).is_none());
         assert_eq!((cache.len(), cache.bytes), (0, 0));
-        for number in 0..MOST + 5 {
+        for number in 0..MAX_ENTRIES + 5 {
             add(&mut cache, &format!("k{number}"), 1);
         }
-        assert_eq!(cache.len(), MOST);
-        assert!(cache.get(&question("k4", ""), start).is_none());
-        assert!(cache.get(&question("k5", ""), start).is_some());
+        assert_eq!(cache.len(), MAX_ENTRIES);
+        assert!(cache.get(&cache_key("k4", ""), start).is_none());
+        assert!(cache.get(&cache_key("k5", ""), start).is_some());
         for number in 0..100 {
-            add(&mut cache, &format!("large{number}"), LARGEST - 100);
+            add(&mut cache, &format!("large{number}"), MAX_ENTRY_BYTES - 100);
         }
         assert!(
-            cache.bytes <= MOST_BYTES && cache.len() < 100,
+            cache.bytes <= MAX_BYTES && cache.len() < 100,
             "{}",
             cache.len()
         );
-        add(&mut cache, "too large", LARGEST);
-        assert!(cache.get(&question("too large", ""), start).is_none());
+        add(&mut cache, "too large", MAX_ENTRY_BYTES);
+        assert!(cache.get(&cache_key("too large", ""), start).is_none());
         cache.clear();
-        let is_empty = cache.points.is_empty() && cache.by_question.is_empty();
+        let is_empty = cache.points.is_empty() && cache.by_key.is_empty();
         assert!(is_empty && cache.bytes == 0);
     }
 
     #[test]
-    fn a_write_with_a_long_key_is_heeded_by_reads_under_way() {
+    fn a_write_with_a_long_key_invalidates_reads_in_flight() {
         let (mut cache, now) = (Cache::default(), Instant::now());
-        let long = "k".repeat(LONGEST + 1);
-        cache.written(&interval(&long, ""), 9);
+        let long = "k".repeat(MAX_WRITE_KEY_BYTES + 1);
+        cache.record_write(&interval(&long, ""), 9);
         let add = |cache: &mut Cache, revision| {
-            let answer = (revision, Bytes::from("x"));
-            cache.add(question("a", ""), interval(&long, ""), false, answer, now);
-            cache.get(&question("a", ""), now).is_some()
+            let response = (revision, Bytes::from("x"));
+            cache.add(
+                cache_key("a", ""),
+                interval(&long, ""),
+                false,
+                response,
+                now,
+            );
+            cache.get(&cache_key("a", ""), now).is_some()
         };
         assert!(!add(&mut cache, 8));
         assert!(add(&mut cache, 9));
@@ -357,11 +376,17 @@ mod tests {
     }
 
     #[test]
-    fn what_was_is_not_changed_by_writes() {
+    fn writes_do_not_invalidate_past_revisions() {
         let (mut cache, now) = (Cache::default(), Instant::now());
-        let answer = (1, Bytes::from("x"));
-        cache.add(question("a", "past"), interval("a", ""), true, answer, now);
-        cache.written(&interval("a", "\0"), 9);
-        assert!(cache.get(&question("a", "past"), now).is_some());
+        let response = (1, Bytes::from("x"));
+        cache.add(
+            cache_key("a", "past"),
+            interval("a", ""),
+            true,
+            response,
+            now,
+        );
+        cache.record_write(&interval("a", "\0"), 9);
+        assert!(cache.get(&cache_key("a", "past"), now).is_some());
     }
 }

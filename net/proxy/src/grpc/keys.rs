@@ -1,7 +1,7 @@
-//! Keys: reads from the cache or the cluster, writes that tell the cache, and the namespace around both.
+//! The KV service: cached reads, writes that invalidate the cache, and namespace translation.
 
 use super::Proxy;
-use super::cache::{Cache, Interval, Question};
+use super::cache::{Cache, CacheKey, Interval};
 use super::methods::Method;
 use crate::upstream::{Call, Identity};
 use bytes::Bytes;
@@ -17,33 +17,34 @@ use std::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// What every answer begins with. The rest is passed over.
+/// Decodes only the header, which is the first field of every response.
 #[derive(Clone, PartialEq, Message)]
-struct Headed {
+struct HeaderOnly {
     #[prost(message, optional, tag = "1")]
     header: Option<ResponseHeader>,
 }
 
 fn revision_of(answer: &Bytes) -> i64 {
-    let read = Headed::decode(answer.clone()).unwrap_or_default();
+    let read = HeaderOnly::decode(answer.clone()).unwrap_or_default();
     read.header.map_or(0, |header| header.revision)
 }
 
-/// Reads a message.
+/// Decodes a request.
 pub(super) fn read<T: Message + Default>(bytes: Bytes) -> Result<T, Status> {
     T::decode(bytes)
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
 
-/// Changes an answer, if there is something to change.
-fn change<T: Message + Default>(
+/// Decodes a response, modifies it and encodes it again.
+fn modify<T: Message + Default>(
     bytes: Bytes,
-    change: impl FnOnce(&mut T),
+    modify: impl FnOnce(&mut T),
 ) -> Result<Bytes, Status> {
     let read = T::decode(bytes);
-    let mut message =
-        read.map_err(|error| Status::internal(format!("the server's answer is none: {error}")))?;
-    change(&mut message);
+    let mut message = read.map_err(|error| {
+        Status::internal(format!("failed to decode the server's response: {error}"))
+    })?;
+    modify(&mut message);
     Ok(message.encode_to_vec().into())
 }
 
@@ -52,15 +53,15 @@ impl Proxy {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the cache, and how many answers it has then.
-    fn with_cache(&self, change: impl FnOnce(&mut Cache)) {
+    /// Modifies the cache and updates its size metric.
+    fn with_cache(&self, modify: impl FnOnce(&mut Cache)) {
         let mut cache = self.cache();
-        change(&mut cache);
+        modify(&mut cache);
         self.metrics.cache_keys.set(cache.len() as u64);
     }
 
-    /// After what may have changed anything.
-    pub(super) fn forget_all(&self) {
+    /// Clears the cache after a request that may have changed any key.
+    pub(super) fn clear_cache(&self) {
         self.with_cache(Cache::clear);
     }
 
@@ -72,14 +73,14 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: RangeRequest = read(message)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
-        // What was read in a stronger way answers weaker questions as well.
-        let question = Question(Identity::of(metadata), request.encode_to_vec().into());
-        let (epoch, kept) = {
+        // The key ignores `serializable`, so a linearizable read also fills the cache for serializable ones.
+        let cache_key = CacheKey(Identity::of(metadata), request.encode_to_vec().into());
+        let (epoch, cached) = {
             let mut cache = self.cache();
-            let kept = is_serializable.then(|| cache.get(&question, Instant::now()));
-            (cache.epoch(), kept.flatten())
+            let cached = is_serializable.then(|| cache.get(&cache_key, Instant::now()));
+            (cache.epoch(), cached.flatten())
         };
-        if let Some(answer) = kept.filter(|answer| self.is_in_order(answer)) {
+        if let Some(answer) = cached.filter(|answer| self.is_in_order(answer)) {
             self.metrics.cache_hits.add(1);
             return Ok(answer);
         }
@@ -90,15 +91,15 @@ impl Proxy {
         let is_past = request.revision > 0;
         request.serializable = is_serializable;
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
-        let call = Call::new(method.path, metadata).repeatable();
+            .add_to_request(&mut request.key, &mut request.range_end)?;
+        let call = Call::new(method.path, metadata).retryable();
         let mut answer = self
             .cluster
             .unary(&call, request.encode_to_vec().into())
             .await?;
         let mut revision = revision_of(&answer);
-        if self.keeps_order {
-            if is_serializable && revision < self.newest.load(Ordering::Relaxed) {
+        if self.monotonic_reads {
+            if is_serializable && revision < self.newest_revision.load(Ordering::Relaxed) {
                 request.serializable = false;
                 answer = self
                     .cluster
@@ -106,25 +107,25 @@ impl Proxy {
                     .await?;
                 revision = revision_of(&answer);
             }
-            self.newest.fetch_max(revision, Ordering::Relaxed);
+            self.newest_revision.fetch_max(revision, Ordering::Relaxed);
         }
         if !self.namespace.is_empty() {
-            answer = change(answer, |it: &mut RangeResponse| {
-                self.namespace.leave_all(&mut it.kvs)
+            answer = modify(answer, |it: &mut RangeResponse| {
+                self.namespace.strip_from_kvs(&mut it.kvs)
             })?;
         }
-        let kept = (revision, answer.clone());
+        let cached = (revision, answer.clone());
         self.with_cache(|cache| {
             if cache.epoch() == epoch {
-                cache.add(question, interval, is_past, kept, Instant::now());
+                cache.add(cache_key, interval, is_past, cached, Instant::now());
             }
         });
         Ok(answer)
     }
 
-    /// Whether an answer is new enough for those who are never to go back.
+    /// Whether a cached response is recent enough for `--experimental-serializable-ordering`.
     fn is_in_order(&self, answer: &Bytes) -> bool {
-        !self.keeps_order || revision_of(answer) >= self.newest.load(Ordering::Relaxed)
+        !self.monotonic_reads || revision_of(answer) >= self.newest_revision.load(Ordering::Relaxed)
     }
 
     pub(super) async fn put(
@@ -139,7 +140,7 @@ impl Proxy {
             true => message,
             false => {
                 self.namespace
-                    .enter_named(&mut request.key, &mut Bytes::new())?;
+                    .add_to_request(&mut request.key, &mut Bytes::new())?;
                 request.encode_to_vec().into()
             }
         };
@@ -147,8 +148,8 @@ impl Proxy {
         if self.namespace.is_empty() {
             return Ok(answer);
         }
-        change(answer, |it: &mut PutResponse| {
-            self.namespace.leave_all(&mut it.prev_kv)
+        modify(answer, |it: &mut PutResponse| {
+            self.namespace.strip_from_kvs(&mut it.prev_kv)
         })
     }
 
@@ -161,14 +162,14 @@ impl Proxy {
         let mut request: DeleteRangeRequest = read(message)?;
         let written = [Interval(request.key.clone(), request.range_end.clone())];
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
+            .add_to_request(&mut request.key, &mut request.range_end)?;
         let message = request.encode_to_vec().into();
         let answer = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
             return Ok(answer);
         }
-        change(answer, |it: &mut DeleteRangeResponse| {
-            self.namespace.leave_all(&mut it.prev_kvs)
+        modify(answer, |it: &mut DeleteRangeResponse| {
+            self.namespace.strip_from_kvs(&mut it.prev_kvs)
         })
     }
 
@@ -180,11 +181,11 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: TxnRequest = read(message.clone())?;
         let mut written = Vec::new();
-        written_by(&request, &mut written);
+        collect_written_ranges(&request, &mut written);
         let message = match self.namespace.is_empty() {
             true => message,
             false => {
-                self.namespace.enter_txn(&mut request)?;
+                self.namespace.add_to_txn(&mut request)?;
                 request.encode_to_vec().into()
             }
         };
@@ -192,7 +193,9 @@ impl Proxy {
         if self.namespace.is_empty() {
             return Ok(answer);
         }
-        change(answer, |it: &mut TxnResponse| self.namespace.leave_txn(it))
+        modify(answer, |it: &mut TxnResponse| {
+            self.namespace.strip_from_txn(it)
+        })
     }
 
     async fn write(
@@ -206,18 +209,18 @@ impl Proxy {
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await;
-        if self.keeps_order
+        if self.monotonic_reads
             && let Ok(answer) = &answer
         {
-            self.newest
+            self.newest_revision
                 .fetch_max(revision_of(answer), Ordering::Relaxed);
         }
         self.with_cache(|cache| {
             for interval in written {
                 match &answer {
-                    Ok(answer) => cache.written(interval, revision_of(answer)),
-                    // It may have been carried out, or still be.
-                    Err(_) => cache.forget(interval),
+                    Ok(answer) => cache.record_write(interval, revision_of(answer)),
+                    // The write may have been applied, or may still be.
+                    Err(_) => cache.invalidate(interval),
                 }
             }
         });
@@ -235,21 +238,21 @@ impl Proxy {
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await?;
-        // What is kept of past revisions may be gone.
-        self.forget_all();
+        // Cached reads of past revisions may now be compacted.
+        self.clear_cache();
         Ok(answer)
     }
 
-    /// Ends a lease, with keys that nobody names here.
+    /// Revokes a lease. The proxy does not know its keys, so the whole cache is cleared.
     pub(super) async fn revoke(
         &self,
         method: Method,
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).repeatable();
+        let call = Call::new(method.path, metadata).retryable();
         let answer = self.cluster.unary(&call, message).await;
-        self.forget_all();
+        self.clear_cache();
         answer
     }
 
@@ -259,39 +262,40 @@ impl Proxy {
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).repeatable();
+        let call = Call::new(method.path, metadata).retryable();
         let answer = self.cluster.unary(&call, message).await?;
         if self.namespace.is_empty() {
             return Ok(answer);
         }
-        change(answer, |it: &mut LeaseTimeToLiveResponse| {
-            self.namespace.leave_known(&mut it.keys)
+        modify(answer, |it: &mut LeaseTimeToLiveResponse| {
+            self.namespace.filter_and_strip(&mut it.keys)
         })
     }
 
-    /// A request for a stream of pairs, as the cluster is asked.
-    pub(super) fn enter_range(&self, message: Bytes) -> Result<Bytes, Status> {
+    /// Adds the namespace to a `RangeStream` request.
+    pub(super) fn prefix_range_stream(&self, message: Bytes) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
             return Ok(message);
         }
         let mut request: RangeRequest = read(message)?;
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
+            .add_to_request(&mut request.key, &mut request.range_end)?;
         Ok(request.encode_to_vec().into())
     }
 
-    /// A piece of its answer, as the client knows the keys.
-    pub(super) fn leave_piece(&self, message: Bytes) -> Result<Bytes, Status> {
-        change(message, |it: &mut RangeStreamResponse| {
+    /// Strips the namespace from one `RangeStream` response.
+    pub(super) fn strip_range_stream(&self, message: Bytes) -> Result<Bytes, Status> {
+        modify(message, |it: &mut RangeStreamResponse| {
             if let Some(answer) = &mut it.range_response {
-                self.namespace.leave_all(&mut answer.kvs);
+                self.namespace.strip_from_kvs(&mut answer.kvs);
             }
         })
     }
 }
 
-/// What a transaction may write, in either branch, and what it compares: its outcome may tell that an older answer is wrong.
-fn written_by(txn: &TxnRequest, into: &mut Vec<Interval>) {
+/// Collects the ranges that either branch of a transaction may write. Compared ranges are included, because the outcome may reveal
+/// that a cached response is stale.
+fn collect_written_ranges(txn: &TxnRequest, into: &mut Vec<Interval>) {
     let compared = txn.compare.iter();
     into.extend(compared.map(|it| Interval(it.key.clone(), it.range_end.clone())));
     for RequestOp { request } in txn.success.iter().chain(&txn.failure) {
@@ -300,7 +304,7 @@ fn written_by(txn: &TxnRequest, into: &mut Vec<Interval>) {
             Some(Request::RequestDeleteRange(it)) => {
                 into.push(Interval(it.key.clone(), it.range_end.clone()));
             }
-            Some(Request::RequestTxn(it)) => written_by(it, into),
+            Some(Request::RequestTxn(it)) => collect_written_ranges(it, into),
             Some(Request::RequestRange(_)) | None => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Renewals of leases. Clients that say the same of who they are share one stream to the cluster, and one renewal serves all who
-//! ask for the same lease at the same time.
+//! Coalesces lease keep-alives. Clients with the same credentials share one upstream stream, and one renewal serves all concurrent
+//! requests for a lease.
 
 use super::keys::read;
 use crate::upstream::{Call, Cluster, Identity, Message};
@@ -15,31 +15,31 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
-/// Renewals of one client stream in flight: as many as a member takes from one stream.
-const WAITING: usize = 4096;
+/// The maximum renewals in flight per client stream, equal to a member's limit.
+const MAX_IN_FLIGHT: usize = 4096;
 
-/// A stream that nobody uses is closed after this time.
-const IDLE: Duration = Duration::from_secs(60);
+/// An unused upstream stream is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A member that answers no renewal for so long is left: leases do not wait.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The proxy fails over if a member sends no response for this long, before leases expire.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two attempts to renew.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay between attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Attempts after which the clients are told.
-const ATTEMPTS: u32 = 30;
+/// After this many failed attempts, the clients receive the error.
+const MAX_ATTEMPTS: u32 = 30;
 
-/// Room for one of them, so that no client can hold up the others.
-type Room = mpsc::OwnedPermit<Result<Message, Status>>;
+/// A reserved slot in a client's response queue, so that a slow client cannot block the others.
+type ResponseSlot = mpsc::OwnedPermit<Result<Message, Status>>;
 
-/// What clients ask for: a lease, and where the answer goes.
-type Requests = mpsc::Receiver<(i64, Room)>;
+/// Pending renewals: the lease ID and the slot for the response.
+type Requests = mpsc::Receiver<(i64, ResponseSlot)>;
 
-/// The streams to the cluster.
+/// The upstream keep-alive streams, one per client identity.
 pub(super) struct Renewals {
     cluster: Arc<Cluster>,
-    streams: Mutex<HashMap<Identity, mpsc::Sender<(i64, Room)>>>,
+    streams: Mutex<HashMap<Identity, mpsc::Sender<(i64, ResponseSlot)>>>,
 }
 
 impl Renewals {
@@ -50,22 +50,22 @@ impl Renewals {
         }
     }
 
-    /// Serves a client's stream.
+    /// Serves a client's keep-alive stream.
     pub(super) fn serve(
         self: Arc<Self>,
         metadata: MetadataMap,
         mut requests: Streaming<Message>,
     ) -> ReceiverStream<Result<Message, Status>> {
-        let (answers, receiver) = mpsc::channel(WAITING);
+        let (answers, receiver) = mpsc::channel(MAX_IN_FLIGHT);
         tokio::spawn(async move {
             let served = async {
                 while let Some(message) = requests.message().await? {
                     let request: LeaseKeepAliveRequest = read(message.into_bytes())?;
-                    // Without room for the answer the client has gone.
-                    let Ok(room) = answers.clone().reserve_owned().await else {
+                    // Reserving fails only if the client has disconnected.
+                    let Ok(slot) = answers.clone().reserve_owned().await else {
                         break;
                     };
-                    self.renew(&metadata, request.id, room).await;
+                    self.renew(&metadata, request.id, slot).await;
                 }
                 Ok(())
             };
@@ -80,12 +80,12 @@ impl Renewals {
         ReceiverStream::new(receiver)
     }
 
-    /// Renews a lease of the proxy's own. Answers the seconds that it has left, 0 if it is gone.
+    /// Renews the proxy's own lease. Returns its TTL in seconds, or 0 if it has expired.
     pub(super) async fn renew_once(self: &Arc<Self>, lease: i64) -> Result<i64, Status> {
         let (answers, mut receiver) = mpsc::channel(1);
-        let gone = || Status::unavailable("the proxy ends");
-        let room = answers.reserve_owned().await.map_err(|_| gone())?;
-        self.renew(&MetadataMap::new(), lease, room).await;
+        let gone = || Status::unavailable("the proxy is shutting down");
+        let slot = answers.reserve_owned().await.map_err(|_| gone())?;
+        self.renew(&MetadataMap::new(), lease, slot).await;
         let answer = receiver.recv().await.ok_or_else(gone)??;
         let answer = LeaseKeepAliveResponse::decode(answer.into_bytes());
         answer
@@ -93,108 +93,113 @@ impl Renewals {
             .map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn renew(self: &Arc<Self>, metadata: &MetadataMap, lease: i64, room: Room) {
+    async fn renew(self: &Arc<Self>, metadata: &MetadataMap, lease: i64, slot: ResponseSlot) {
         let identity = Identity::of(metadata);
-        let mut asked = (lease, room);
+        let mut renewals = (lease, slot);
         loop {
             let stream = {
                 let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
                 let stream = streams.entry(identity.clone()).or_insert_with(|| {
-                    let (sender, receiver) = mpsc::channel(WAITING);
-                    let call = Call::new(lease_methods::LEASE_KEEP_ALIVE, metadata).unlimited();
+                    let (sender, receiver) = mpsc::channel(MAX_IN_FLIGHT);
+                    let call =
+                        Call::new(lease_methods::LEASE_KEEP_ALIVE, metadata).without_deadline();
                     tokio::spawn(Arc::clone(self).boxed(identity.clone(), call, receiver));
                     sender
                 });
                 stream.clone()
             };
-            match stream.send(asked).await {
+            match stream.send(renewals).await {
                 Ok(()) => return,
-                // It has just ended for want of use.
-                Err(mpsc::error::SendError(unsent)) => asked = unsent,
+                // The stream has just been closed for being idle.
+                Err(mpsc::error::SendError(unsent)) => renewals = unsent,
             }
-            self.forget(&identity);
+            self.remove_closed(&identity);
         }
     }
 
-    /// Forgets a stream that has ended.
-    fn forget(&self, identity: &Identity) {
+    /// Removes a stream that has closed.
+    fn remove_closed(&self, identity: &Identity) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         if streams.get(identity).is_some_and(mpsc::Sender::is_closed) {
             streams.remove(identity);
         }
     }
 
-    /// The compiler cannot see by itself that what calls itself may move between threads.
+    /// Boxes the future, because the compiler cannot infer `Send` for a recursive async function.
     fn boxed(
         self: Arc<Self>,
         identity: Identity,
         call: Call,
-        asked: Requests,
+        renewals: Requests,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(self.run(identity, call, asked))
+        Box::pin(self.run(identity, call, renewals))
     }
 
-    /// Keeps a stream to the cluster as long as somebody uses it.
-    async fn run(self: Arc<Self>, identity: Identity, call: Call, mut asked: Requests) {
-        let mut waiting = HashMap::<i64, Vec<Room>>::new();
+    /// Maintains an upstream stream as long as it is in use.
+    async fn run(self: Arc<Self>, identity: Identity, call: Call, mut renewals: Requests) {
+        let mut waiting = HashMap::<i64, Vec<ResponseSlot>>::new();
         let mut attempts = 0;
         loop {
             if waiting.is_empty() {
-                let Ok(Some((lease, room))) = timeout(IDLE, asked.recv()).await else {
+                let Ok(Some((lease, slot))) = timeout(IDLE_TIMEOUT, renewals.recv()).await else {
                     break;
                 };
-                waiting.entry(lease).or_default().push(room);
+                waiting.entry(lease).or_default().push(slot);
             }
-            match self.exchange(&call, &mut asked, &mut waiting).await {
+            match self.exchange(&call, &mut renewals, &mut waiting).await {
                 Ended::Idle => break,
                 Ended::Failed(status, has_served) => {
                     attempts = if has_served { 1 } else { attempts + 1 };
-                    let passes = [Code::Unavailable, Code::Cancelled, Code::Unknown];
-                    let is_final = !passes.contains(&status.code());
-                    if is_final || attempts >= ATTEMPTS {
-                        for room in waiting.drain().flat_map(|(_, rooms)| rooms) {
-                            room.send(Err(status.clone()));
+                    let retryable = [Code::Unavailable, Code::Cancelled, Code::Unknown];
+                    let is_final = !retryable.contains(&status.code());
+                    if is_final || attempts >= MAX_ATTEMPTS {
+                        for slot in waiting.drain().flat_map(|(_, slots)| slots) {
+                            slot.send(Err(status.clone()));
                         }
                         attempts = 0;
                     }
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
-        asked.close();
-        self.forget(&identity);
-        // Those who came at the last moment start a stream of their own.
-        while let Some((lease, room)) = asked.recv().await {
-            self.renew(&call.metadata, lease, room).await;
+        renewals.close();
+        self.remove_closed(&identity);
+        // Requests that arrived during the close start a new stream.
+        while let Some((lease, slot)) = renewals.recv().await {
+            self.renew(&call.metadata, lease, slot).await;
         }
     }
 
-    /// Uses one stream until it fails, or nobody has used it for a while.
+    /// Uses one upstream stream until it fails or becomes idle.
     async fn exchange(
         &self,
         call: &Call,
-        asked: &mut Requests,
-        waiting: &mut HashMap<i64, Vec<Room>>,
+        renewals: &mut Requests,
+        waiting: &mut HashMap<i64, Vec<ResponseSlot>>,
     ) -> Ended {
         let (requests, receiver) = mpsc::unbounded_channel();
-        // There are no more of them than rooms.
-        let ask = |lease| {
+        // The reserved response slots bound this queue.
+        let send_renewal = |lease| {
             let request = LeaseKeepAliveRequest { id: lease };
             let _ = requests.send(Message::encode(&request));
         };
-        waiting.keys().copied().for_each(ask);
+        waiting.keys().copied().for_each(send_renewal);
         let requested = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
         let (member, mut answers) = match self.cluster.stream(call, requested).await {
             Ok(opened) => opened,
             Err(status) => return Ended::Failed(status, false),
         };
-        let (mut has_served, mut heard) = (false, Instant::now());
+        let (mut has_served, mut last_response) = (false, Instant::now());
         let failed = |status: Status, has_served| {
-            self.cluster.note_failure(&member, &status);
+            self.cluster.record_failure(&member, &status);
             Ended::Failed(Status::new(status.code(), status.message()), has_served)
         };
         loop {
-            let patience = if waiting.is_empty() { IDLE } else { PATIENCE };
+            let limit = if waiting.is_empty() {
+                IDLE_TIMEOUT
+            } else {
+                RESPONSE_TIMEOUT
+            };
             tokio::select! {
                 answer = answers.message() => {
                     let ended = || Status::unavailable("the server ended the stream");
@@ -202,40 +207,40 @@ impl Renewals {
                         Ok(answer) => answer,
                         Err(status) => return failed(status, has_served),
                     };
-                    (has_served, heard) = (true, Instant::now());
+                    (has_served, last_response) = (true, Instant::now());
                     let read = LeaseKeepAliveResponse::decode(answer.clone().into_bytes());
                     let lease = read.unwrap_or_default().id;
-                    for room in waiting.remove(&lease).unwrap_or_default() {
-                        room.send(Ok(answer.clone()));
+                    for slot in waiting.remove(&lease).unwrap_or_default() {
+                        slot.send(Ok(answer.clone()));
                     }
                 }
-                next = asked.recv() => match next {
-                    Some((lease, room)) => {
+                next = renewals.recv() => match next {
+                    Some((lease, slot)) => {
                         if waiting.is_empty() {
-                            heard = Instant::now();
+                            last_response = Instant::now();
                         }
-                        let rooms = waiting.entry(lease).or_default();
-                        if rooms.is_empty() {
-                            ask(lease);
+                        let slots = waiting.entry(lease).or_default();
+                        if slots.is_empty() {
+                            send_renewal(lease);
                         }
-                        rooms.push(room);
+                        slots.push(slot);
                     }
                     None => return Ended::Idle,
                 },
-                () = sleep_until(heard + patience) => {
+                () = sleep_until(last_response + limit) => {
                     if waiting.is_empty() {
                         return Ended::Idle;
                     }
-                    return failed(Status::unavailable("the server does not answer"), has_served);
+                    return failed(Status::unavailable("the server is not responding"), has_served);
                 }
             }
         }
     }
 }
 
-/// Why a stream is no longer used.
+/// Why an upstream stream ended.
 enum Ended {
     Idle,
-    /// With what was said, and whether it had answered before.
+    /// The error, and whether the stream had delivered any response.
     Failed(Status, bool),
 }

@@ -1,5 +1,5 @@
-//! Who the members are. Clients are told of proxies, not of the servers behind them: of those that registered below the same
-//! prefix, or of this one.
+//! Member lists and proxy registration. `MemberList` returns proxies instead of servers: those registered under
+//! `--resolver-prefix`, or else this one.
 
 use super::Proxy;
 use super::methods::Method;
@@ -18,17 +18,17 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// Between two attempts to register.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Delay between registration attempts.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How this proxy is known.
+/// How this proxy advertises itself.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Own {
-    /// Where clients reach it; empty if they are to know the servers.
+pub(super) struct Advertisement {
+    /// The advertised client URL. If it is empty, `MemberList` returns the servers.
     pub(super) url: String,
-    /// In front of the keys under which proxies register; empty if they do not.
+    /// The key prefix under which proxies register; empty to disable registration.
     pub(super) prefix: String,
-    /// Seconds after which one that has ended is forgotten.
+    /// The TTL of the registration, in seconds.
     pub(super) ttl: i64,
 }
 
@@ -46,20 +46,20 @@ impl Proxy {
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        if self.own.url.is_empty() {
+        if self.advertisement.url.is_empty() {
             return self
                 .cluster
-                .unary(&Call::new(method.path, metadata).repeatable(), message)
+                .unary(&Call::new(method.path, metadata).retryable(), message)
                 .await;
         }
-        let mut members = match self.own.prefix.is_empty() {
+        let mut members = match self.advertisement.prefix.is_empty() {
             true => Vec::new(),
             false => self.registered(metadata).await,
         };
         if members.is_empty() {
             members.push(Member {
                 name: host_name(),
-                client_ur_ls: vec![self.own.url.clone()],
+                client_ur_ls: vec![self.advertisement.url.clone()],
                 ..Member::default()
             });
         }
@@ -70,19 +70,19 @@ impl Proxy {
         Ok(answer.encode_to_vec().into())
     }
 
-    /// The proxies that registered; none if they cannot be read.
+    /// The registered proxies; empty if the read fails.
     async fn registered(&self, metadata: &MetadataMap) -> Vec<Member> {
-        // A zero follows the slash.
-        let mut key = Bytes::from(format!("{}/", self.own.prefix));
-        let mut range_end = Bytes::from(format!("{}0", self.own.prefix));
-        self.namespace.enter(&mut key, &mut range_end);
+        // `0` is the byte after `/`.
+        let mut key = Bytes::from(format!("{}/", self.advertisement.prefix));
+        let mut range_end = Bytes::from(format!("{}0", self.advertisement.prefix));
+        self.namespace.add_to_range(&mut key, &mut range_end);
         let request = RangeRequest {
             key,
             range_end,
             serializable: true,
             ..RangeRequest::default()
         };
-        let call = Call::new(kv_methods::RANGE, metadata).repeatable();
+        let call = Call::new(kv_methods::RANGE, metadata).retryable();
         let answer = self
             .cluster
             .unary(&call, request.encode_to_vec().into())
@@ -98,23 +98,23 @@ impl Proxy {
     }
 }
 
-/// A registered proxy, as etcd's resolver writes it.
+/// Parses a registration in the format of etcd's resolver.
 fn member_of(value: &[u8]) -> Option<Member> {
-    let told: Value = serde_json::from_slice(value).ok()?;
-    let about: Value = serde_json::from_str(told.get("Metadata")?.as_str()?).ok()?;
+    let entry: Value = serde_json::from_slice(value).ok()?;
+    let metadata_json: Value = serde_json::from_str(entry.get("Metadata")?.as_str()?).ok()?;
     Some(Member {
-        name: about.get("name")?.as_str()?.to_owned(),
-        client_ur_ls: vec![told.get("Addr")?.as_str()?.to_owned()],
+        name: metadata_json.get("name")?.as_str()?.to_owned(),
+        client_ur_ls: vec![entry.get("Addr")?.as_str()?.to_owned()],
         ..Member::default()
     })
 }
 
-/// Registers this proxy, and again whenever that is forgotten. Ends with the lease that it has in the end.
-pub(super) async fn register(proxy: Arc<Proxy>, ends: impl Future<Output = ()>) {
+/// Registers this proxy, and again whenever its lease expires. Revokes the lease on shutdown.
+pub(super) async fn register(proxy: Arc<Proxy>, shutdown: impl Future<Output = ()>) {
     let mut lease = None;
-    let keeps = async {
+    let maintain = async {
         loop {
-            match registered_once(&proxy, &mut lease).await {
+            match run_session(&proxy, &mut lease).await {
                 Ok(()) => {
                     log::warn!("session expired; possible network partition or server restart");
                     log::warn!("creating a new session to rejoin");
@@ -123,17 +123,17 @@ pub(super) async fn register(proxy: Arc<Proxy>, ends: impl Future<Output = ()>) 
                     log::warn!("failed to create a session", "error" => status.message());
                 }
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     };
     tokio::select! {
-        () = keeps => {}
-        () = ends => {}
+        () = maintain => {}
+        () = shutdown => {}
     }
     if let Some(id) = lease {
         let request = reeve_api::etcdserverpb::LeaseRevokeRequest { id };
         let call = Call::own(lease_methods::LEASE_REVOKE);
-        // Without an answer it is forgotten a little later.
+        // If this fails, the lease expires shortly afterwards.
         let _ = proxy
             .cluster
             .unary(&call, request.encode_to_vec().into())
@@ -141,14 +141,14 @@ pub(super) async fn register(proxy: Arc<Proxy>, ends: impl Future<Output = ()>) 
     }
 }
 
-/// Registers, and keeps that up until the lease is lost.
-async fn registered_once(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Status> {
-    let (cluster, own) = (&proxy.cluster, &proxy.own);
+/// Registers, and renews the lease until it is lost.
+async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Status> {
+    let (cluster, own) = (&proxy.cluster, &proxy.advertisement);
     let request = LeaseGrantRequest {
         ttl: own.ttl,
         id: 0,
     };
-    let granted = Call::own(lease_methods::LEASE_GRANT).repeatable();
+    let granted = Call::own(lease_methods::LEASE_GRANT).retryable();
     let granted = cluster
         .unary(&granted, request.encode_to_vec().into())
         .await?;
@@ -156,9 +156,9 @@ async fn registered_once(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), S
     let granted = granted.map_err(|error| Status::internal(error.to_string()))?;
     *lease = Some(granted.id);
     let mut key = Bytes::from(format!("{}/{}", own.prefix, own.url));
-    proxy.namespace.enter(&mut key, &mut Bytes::new());
-    let about = json!({ "name": host_name() }).to_string();
-    let value = json!({ "Op": 0, "Addr": own.url, "Metadata": about });
+    proxy.namespace.add_to_range(&mut key, &mut Bytes::new());
+    let metadata_json = json!({ "name": host_name() }).to_string();
+    let value = json!({ "Op": 0, "Addr": own.url, "Metadata": metadata_json });
     let request = PutRequest {
         key,
         value: value.to_string().into(),
@@ -170,23 +170,23 @@ async fn registered_once(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), S
         .await?;
     log::info!("registered session with lease", "addr" => own.url, "lease-ttl" => granted.ttl);
     let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(1).max(1));
-    let mut lost = Instant::now() + ttl;
+    let mut expiry = Instant::now() + ttl;
     loop {
         sleep(ttl / 3).await;
         match proxy.renewals.renew_once(granted.id).await {
-            Ok(remaining) if remaining > 0 => lost = Instant::now() + ttl,
+            Ok(remaining) if remaining > 0 => expiry = Instant::now() + ttl,
             Ok(_) => return Ok(()),
-            Err(_) if Instant::now() >= lost => return Ok(()),
+            Err(_) if Instant::now() >= expiry => return Ok(()),
             Err(_) => {}
         }
     }
 }
 
-/// Asks the members again and again where clients reach them.
-pub(super) async fn follow(cluster: Arc<Cluster>, pause: Duration) {
+/// Periodically updates the endpoints from the member list.
+pub(super) async fn auto_sync_endpoints(cluster: Arc<Cluster>, pause: Duration) {
     loop {
         sleep(pause).await;
-        let call = Call::own(cluster_methods::MEMBER_LIST).repeatable();
+        let call = Call::own(cluster_methods::MEMBER_LIST).retryable();
         let request = MemberListRequest { linearizable: true };
         let answer = cluster.unary(&call, request.encode_to_vec().into()).await;
         let answer = answer.and_then(|answer| {
@@ -198,7 +198,7 @@ pub(super) async fn follow(cluster: Arc<Cluster>, pause: Duration) {
                 let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
                 cluster.replace(&urls);
             }
-            Err(status) => log::warn!("cannot ask for the members", "error" => status.message()),
+            Err(status) => log::warn!("failed to list members", "error" => status.message()),
         }
     }
 }
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proxies_are_read_as_etcd_writes_them() {
+    fn parses_etcds_registration_format() {
         let value = br#"{"Op":0,"Addr":"127.0.0.1:23790","Metadata":"{\"name\":\"host\"}"}"#;
         let member = member_of(value).unwrap();
         assert_eq!(

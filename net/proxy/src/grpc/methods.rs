@@ -1,4 +1,4 @@
-//! The methods that the proxy knows, and how each of them is carried out.
+//! The gRPC methods that the proxy supports, and how it forwards each.
 
 use reeve_api::etcdserverpb::{
     auth_methods as auth, cluster_methods as cluster, kv_methods as kv, lease_methods as lease,
@@ -8,83 +8,83 @@ use reeve_api::health::health_methods as health;
 use reeve_api::v3electionpb::election_methods as election;
 use reeve_api::v3lockpb::lock_methods as lock;
 
-/// How a method is carried out.
+/// How a method is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// One request, one answer; it is not sent twice if a member may have carried it out.
+    /// A unary request that is not retried if a member may have executed it.
     Once,
-    /// One request, one answer; another member may be asked as well.
-    Repeatable,
-    /// One request, many answers.
-    Answers,
-    /// Renewals of leases.
+    /// A unary request that may be retried on another member.
+    Retryable,
+    /// A server-streaming request.
+    ServerStream,
+    /// The lease keep-alive stream.
     KeepAlive,
-    /// Watches.
+    /// The watch stream.
     Watch,
 }
 
-use Kind::{Answers, KeepAlive, Once, Repeatable, Watch};
+use Kind::{KeepAlive, Once, Retryable, ServerStream, Watch};
 
-/// All of them; the most frequent come first.
+/// All methods, the most frequent first.
 pub(super) const METHODS: [(&str, Kind); 52] = [
-    (kv::RANGE, Repeatable),
+    (kv::RANGE, Retryable),
     (kv::PUT, Once),
     (kv::TXN, Once),
     (kv::DELETE_RANGE, Once),
-    (kv::RANGE_STREAM, Answers),
+    (kv::RANGE_STREAM, ServerStream),
     (kv::COMPACT, Once),
     (watch::WATCH, Watch),
     (lease::LEASE_KEEP_ALIVE, KeepAlive),
-    (lease::LEASE_GRANT, Repeatable),
-    (lease::LEASE_REVOKE, Repeatable),
-    (lease::LEASE_TIME_TO_LIVE, Repeatable),
-    (lease::LEASE_LEASES, Repeatable),
+    (lease::LEASE_GRANT, Retryable),
+    (lease::LEASE_REVOKE, Retryable),
+    (lease::LEASE_TIME_TO_LIVE, Retryable),
+    (lease::LEASE_LEASES, Retryable),
     (cluster::MEMBER_ADD, Once),
     (cluster::MEMBER_REMOVE, Once),
     (cluster::MEMBER_UPDATE, Once),
-    (cluster::MEMBER_LIST, Repeatable),
+    (cluster::MEMBER_LIST, Retryable),
     (cluster::MEMBER_PROMOTE, Once),
-    (maintenance::ALARM, Repeatable),
-    (maintenance::STATUS, Repeatable),
+    (maintenance::ALARM, Retryable),
+    (maintenance::STATUS, Retryable),
     (maintenance::DEFRAGMENT, Once),
-    (maintenance::HASH, Repeatable),
-    (maintenance::HASH_KV, Repeatable),
-    (maintenance::SNAPSHOT, Answers),
+    (maintenance::HASH, Retryable),
+    (maintenance::HASH_KV, Retryable),
+    (maintenance::SNAPSHOT, ServerStream),
     (maintenance::MOVE_LEADER, Once),
     (maintenance::DOWNGRADE, Once),
     (auth::AUTH_ENABLE, Once),
     (auth::AUTH_DISABLE, Once),
-    (auth::AUTH_STATUS, Repeatable),
-    (auth::AUTHENTICATE, Repeatable),
+    (auth::AUTH_STATUS, Retryable),
+    (auth::AUTHENTICATE, Retryable),
     (auth::USER_ADD, Once),
-    (auth::USER_GET, Repeatable),
-    (auth::USER_LIST, Repeatable),
+    (auth::USER_GET, Retryable),
+    (auth::USER_LIST, Retryable),
     (auth::USER_DELETE, Once),
     (auth::USER_CHANGE_PASSWORD, Once),
     (auth::USER_GRANT_ROLE, Once),
     (auth::USER_REVOKE_ROLE, Once),
     (auth::ROLE_ADD, Once),
-    (auth::ROLE_GET, Repeatable),
-    (auth::ROLE_LIST, Repeatable),
+    (auth::ROLE_GET, Retryable),
+    (auth::ROLE_LIST, Retryable),
     (auth::ROLE_DELETE, Once),
     (auth::ROLE_GRANT_PERMISSION, Once),
     (auth::ROLE_REVOKE_PERMISSION, Once),
     (election::CAMPAIGN, Once),
     (election::PROCLAIM, Once),
-    (election::LEADER, Repeatable),
-    (election::OBSERVE, Answers),
+    (election::LEADER, Retryable),
+    (election::OBSERVE, ServerStream),
     (election::RESIGN, Once),
     (lock::LOCK, Once),
     (lock::UNLOCK, Once),
-    (health::CHECK, Repeatable),
-    (health::LIST, Repeatable),
-    (health::WATCH, Answers),
+    (health::CHECK, Retryable),
+    (health::LIST, Retryable),
+    (health::WATCH, ServerStream),
 ];
 
-/// A method of the table.
+/// An entry of [`METHODS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Method {
-    /// Its place there.
+    /// Its index in the table.
     pub(super) index: usize,
     pub(super) path: &'static str,
     pub(super) kind: Kind,

@@ -1,4 +1,4 @@
-//! What the proxy counts, under etcd's names.
+//! The proxy's Prometheus metrics, under etcd's names.
 
 use super::methods::{Kind, METHODS, Method};
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Code;
 
-/// Codes of gRPC, as Go writes them.
+/// gRPC status codes in Go's spelling.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -27,7 +27,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Something that is counted.
+/// A counter or gauge.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -45,16 +45,16 @@ impl Count {
     }
 }
 
-/// Counts of one method.
+/// The counters of one method.
 #[derive(Debug, Default)]
-pub(super) struct OfMethod {
+pub(super) struct MethodCounters {
     pub(super) started: Count,
     pub(super) received: Count,
     pub(super) sent: Count,
     handled: [Count; CODES.len()],
 }
 
-impl OfMethod {
+impl MethodCounters {
     pub(super) fn handled(&self, code: Code) {
         if let Some(count) = self.handled.get(code as usize) {
             count.add(1);
@@ -62,10 +62,10 @@ impl OfMethod {
     }
 }
 
-/// All counts.
+/// All metrics of the proxy.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    methods: Vec<OfMethod>,
+    methods: Vec<MethodCounters>,
     pub(super) cache_hits: Count,
     pub(super) cache_misses: Count,
     pub(super) cache_keys: Count,
@@ -76,7 +76,7 @@ impl Metrics {
     pub(super) fn new() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Metrics {
-            methods: METHODS.iter().map(|_| OfMethod::default()).collect(),
+            methods: METHODS.iter().map(|_| MethodCounters::default()).collect(),
             cache_hits: Count::default(),
             cache_misses: Count::default(),
             cache_keys: Count::default(),
@@ -84,11 +84,11 @@ impl Metrics {
         }
     }
 
-    pub(super) fn of(&self, method: Method) -> Option<&OfMethod> {
+    pub(super) fn of(&self, method: Method) -> Option<&MethodCounters> {
         self.methods.get(method.index)
     }
 
-    /// As Prometheus reads them, with the watchers that share a watch, and the responses that this has saved.
+    /// Renders the Prometheus text format. The argument holds the numbers of coalesced watchers and responses.
     pub(super) fn text(&self, (watchers, responses): (u64, u64)) -> String {
         let mut text = String::with_capacity(64 << 10);
         for (kind, name, help, value) in [
@@ -132,7 +132,7 @@ impl Metrics {
     }
 
     fn write_methods(&self, text: &mut String) {
-        type Read = fn(&OfMethod) -> u64;
+        type Read = fn(&MethodCounters) -> u64;
         let families: [(&str, &str, Read); 3] = [
             (
                 "msg_received_total",
@@ -172,8 +172,8 @@ impl Metrics {
         }
     }
 
-    /// The methods that were called, with their labels.
-    fn labelled(&self) -> impl Iterator<Item = (String, &OfMethod)> {
+    /// The methods that have been called, with their labels.
+    fn labelled(&self) -> impl Iterator<Item = (String, &MethodCounters)> {
         let called = METHODS.iter().zip(&self.methods);
         let called = called.filter(|(_, counts)| counts.started.get() > 0);
         called.map(|((path, kind), counts)| {
@@ -182,8 +182,8 @@ impl Metrics {
                 .split_once('/')
                 .unwrap_or_default();
             let kind = match kind {
-                Kind::Once | Kind::Repeatable => "unary",
-                Kind::Answers => "server_stream",
+                Kind::Once | Kind::Retryable => "unary",
+                Kind::ServerStream => "server_stream",
                 Kind::KeepAlive | Kind::Watch => "bidi_stream",
             };
             let labels =

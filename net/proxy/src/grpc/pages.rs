@@ -1,4 +1,4 @@
-//! Pages for operators: those of the cluster, and below `/proxy` those of the proxy itself.
+//! The HTTP endpoints: `/metrics` and `/health` for the cluster, and the same under `/proxy` for the proxy itself.
 
 use super::Proxy;
 use crate::upstream::{Call, Message};
@@ -16,13 +16,16 @@ use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Time for the cluster to answer a read, and to begin a watch.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+/// Timeout for the health check's read.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Timeout for the health check's watch.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers a request that is none of gRPC.
-pub(super) async fn answer(proxy: &Proxy, request: &Parts) -> Response<Body> {
+/// Handles a request that is not gRPC.
+pub(super) async fn handle(proxy: &Proxy, request: &Parts) -> Response<Body> {
     let path = request.uri.path();
     let is_health = ["/health", "/proxy/health"].contains(&path);
     if is_health && request.method != Method::GET {
@@ -36,7 +39,7 @@ pub(super) async fn answer(proxy: &Proxy, request: &Parts) -> Response<Body> {
         "/metrics" => match proxy.cluster.get("/metrics").await {
             Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4", text),
             Err(error) => {
-                reeve_log::warn!("the cluster's metrics cannot be read", "error" => error);
+                reeve_log::warn!("failed to read the cluster's metrics", "error" => error);
                 page(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     TEXT,
@@ -45,16 +48,16 @@ pub(super) async fn answer(proxy: &Proxy, request: &Parts) -> Response<Body> {
             }
         },
         "/proxy/metrics" => {
-            let text = proxy.metrics.text(proxy.watches.spared());
+            let text = proxy.metrics.text(proxy.watches.coalesced());
             page(
                 StatusCode::OK,
                 "text/plain; version=0.0.4; charset=utf-8",
                 text,
             )
         }
-        "/health" => health(reads(proxy).await),
-        "/proxy/health" => health(match reads(proxy).await {
-            Ok(()) => watches(proxy).await,
+        "/health" => health(check_read(proxy).await),
+        "/proxy/health" => health(match check_read(proxy).await {
+            Ok(()) => check_watch(proxy).await,
             failed => failed,
         }),
         _ => page(
@@ -87,28 +90,28 @@ fn health(outcome: Result<(), String>) -> Response<Body> {
     page(status, "application/json", text)
 }
 
-/// Whether the cluster answers a read.
-async fn reads(proxy: &Proxy) -> Result<(), String> {
+/// Checks that the cluster serves a read.
+async fn check_read(proxy: &Proxy) -> Result<(), String> {
     let mut request = RangeRequest {
         key: "a".into(),
         ..RangeRequest::default()
     };
     proxy
         .namespace
-        .enter(&mut request.key, &mut request.range_end);
-    let call = Call::own(kv_methods::RANGE).repeatable();
-    let asked = proxy.cluster.unary(&call, request.encode_to_vec().into());
-    match timeout(PATIENCE.0, asked).await {
+        .add_to_range(&mut request.key, &mut request.range_end);
+    let call = Call::own(kv_methods::RANGE).retryable();
+    let response = proxy.cluster.unary(&call, request.encode_to_vec().into());
+    match timeout(READ_TIMEOUT, response).await {
         Ok(Ok(_)) => Ok(()),
-        // Who may not read has been answered all the same.
+        // A permission error still proves that the cluster responds.
         Ok(Err(status)) if status.message() == "etcdserver: permission denied" => Ok(()),
         Ok(Err(status)) => Err(format!("GET ERROR:{}", status.message())),
         Err(_) => Err("GET ERROR:context deadline exceeded".to_owned()),
     }
 }
 
-/// Whether the cluster begins a watch.
-async fn watches(proxy: &Proxy) -> Result<(), String> {
+/// Checks that the cluster creates a watch.
+async fn check_watch(proxy: &Proxy) -> Result<(), String> {
     let create = WatchCreateRequest {
         key: "a".into(),
         ..WatchCreateRequest::default()
@@ -123,7 +126,7 @@ async fn watches(proxy: &Proxy) -> Result<(), String> {
         responses.message().await?;
         Ok::<_, Status>(())
     };
-    match timeout(PATIENCE.1, begun).await {
+    match timeout(WATCH_TIMEOUT, begun).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(status)) => Err(format!("WATCH ERROR:{}", status.message())),
         Err(_) => Err("WATCH TIMEOUT".to_owned()),

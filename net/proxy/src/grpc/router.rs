@@ -1,9 +1,9 @@
-//! Which request is carried out how.
+//! Routes each request to its handler and records its metrics.
 
 use super::methods::{Kind, Method};
-use super::metrics::OfMethod;
+use super::metrics::MethodCounters;
 use super::{Proxy, pages};
-use crate::upstream::{Call, Message, Raw, plain};
+use crate::upstream::{Call, Message, Raw, client_status};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods};
@@ -19,20 +19,20 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tower::service_fn;
 
-/// Requests of clients are no larger, as with etcd.
-const LARGEST_REQUEST: usize = 4 << 20;
+/// The maximum size of a client request, as in etcd.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-/// Answers a request.
+/// Handles a gRPC or HTTP request.
 #[allow(clippy::too_many_lines, reason = "an arm for each method")]
-pub(super) async fn answer(
+pub(super) async fn handle(
     proxy: Arc<Proxy>,
     request: http::Request<Incoming>,
-    is_for_pages: bool,
+    is_http_only: bool,
 ) -> http::Response<Body> {
     let content = request.headers().get(http::header::CONTENT_TYPE);
     let is_grpc = content.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
-    if is_for_pages || !is_grpc {
-        return pages::answer(&proxy, &request.into_parts().0).await;
+    if is_http_only || !is_grpc {
+        return pages::handle(&proxy, &request.into_parts().0).await;
     }
     let Some(method) = Method::from_path(request.uri().path()) else {
         let path = request.uri().path().trim_start_matches('/');
@@ -44,67 +44,70 @@ pub(super) async fn answer(
     };
     let mut grpc = tonic::server::Grpc::new(Raw)
         .accept_compressed(CompressionEncoding::Gzip)
-        .max_decoding_message_size(LARGEST_REQUEST)
+        .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(usize::MAX);
-    let tally = Tally::begin(proxy, method);
+    let meter = RequestMeter::begin(proxy, method);
     match method.kind {
-        Kind::Once | Kind::Repeatable => {
-            let mut tally = Some(tally);
+        Kind::Once | Kind::Retryable => {
+            let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
-                let tally = tally.take();
+                let meter = meter.take();
                 async move {
-                    let mut tally = tally.ok_or_else(|| Status::internal("asked twice"))?;
+                    let mut meter =
+                        meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, message) = request.into_parts();
-                    tally.of(|counts| counts.received.add(1));
-                    let answer = unary(&tally.proxy, method, &metadata, message.into_bytes()).await;
-                    tally.note(answer.as_ref().map(|_| ()));
+                    meter.of(|counts| counts.received.add(1));
+                    let answer = unary(&meter.proxy, method, &metadata, message.into_bytes()).await;
+                    meter.record_outcome(answer.as_ref().map(|_| ()));
                     answer.map(|answer| Response::new(Message::from(answer)))
                 }
             });
             grpc.unary(service, request).await
         }
-        Kind::Answers => {
-            let mut tally = Some(tally);
+        Kind::ServerStream => {
+            let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
-                let tally = tally.take();
+                let meter = meter.take();
                 async move {
-                    let mut tally = tally.ok_or_else(|| Status::internal("asked twice"))?;
+                    let mut meter =
+                        meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, message) = request.into_parts();
-                    tally.of(|counts| counts.received.add(1));
-                    let answers =
-                        answers(&tally.proxy, method, &metadata, message.into_bytes()).await;
-                    let answers = answers.inspect_err(|status| tally.note(Err(status)))?;
-                    let ends = None;
-                    Ok(Response::new(Tallied {
-                        answers,
-                        tally,
-                        ends,
+                    meter.of(|counts| counts.received.add(1));
+                    let responses =
+                        server_stream(&meter.proxy, method, &metadata, message.into_bytes()).await;
+                    let responses =
+                        responses.inspect_err(|status| meter.record_outcome(Err(status)))?;
+                    let shutdown = None;
+                    Ok(Response::new(MeteredStream {
+                        responses,
+                        meter,
+                        shutdown,
                     }))
                 }
             });
             grpc.server_streaming(service, request).await
         }
         Kind::KeepAlive | Kind::Watch => {
-            let mut tally = Some(tally);
+            let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Streaming<Message>>| {
-                let tally = tally.take();
+                let meter = meter.take();
                 async move {
-                    let tally = tally.ok_or_else(|| Status::internal("asked twice"))?;
+                    let meter = meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, requests) = request.into_parts();
-                    let answers: Answers = match method.kind {
+                    let responses: ResponseStream = match method.kind {
                         Kind::Watch => {
-                            Box::pin(Arc::clone(&tally.proxy.watches).serve(&metadata, requests))
+                            Box::pin(Arc::clone(&meter.proxy.watches).serve(&metadata, requests))
                         }
-                        _ => Box::pin(Arc::clone(&tally.proxy.renewals).serve(metadata, requests)),
+                        _ => Box::pin(Arc::clone(&meter.proxy.renewals).serve(metadata, requests)),
                     };
-                    let mut ends = tally.proxy.ends.clone();
-                    let ends: Ends = Box::pin(async move {
-                        let _ = ends.wait_for(|ends| *ends).await;
+                    let mut shutdown = meter.proxy.shutdown.clone();
+                    let shutdown: Shutdown = Box::pin(async move {
+                        let _ = shutdown.wait_for(|shutdown| *shutdown).await;
                     });
-                    Ok::<_, Status>(Response::new(Tallied {
-                        answers,
-                        tally,
-                        ends: Some(ends),
+                    Ok::<_, Status>(Response::new(MeteredStream {
+                        responses,
+                        meter,
+                        shutdown: Some(shutdown),
                     }))
                 }
             });
@@ -130,72 +133,72 @@ async fn unary(
         cluster_methods::MEMBER_LIST => proxy.member_list(method, metadata, message).await,
         _ => {
             let mut call = Call::new(method.path, metadata);
-            call.is_repeatable = method.kind == Kind::Repeatable;
+            call.is_retryable = method.kind == Kind::Retryable;
             let answer = proxy.cluster.unary(&call, message).await;
-            if !call.is_repeatable {
-                // Locks and elections write keys, and who has lost a right may no longer read what was kept.
-                proxy.forget_all();
+            if !call.is_retryable {
+                // Locks and elections write keys, and a user who lost a permission must no longer read cached responses.
+                proxy.clear_cache();
             }
             answer
         }
     }
 }
 
-/// Answers that come one after the other.
-type Answers = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
+/// The responses of a streaming method.
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
 
-async fn answers(
+async fn server_stream(
     proxy: &Arc<Proxy>,
     method: Method,
     metadata: &MetadataMap,
     message: Bytes,
-) -> Result<Answers, Status> {
-    let call = Call::new(method.path, metadata).repeatable();
-    let is_named = method.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
-    let message = match is_named {
-        true => proxy.enter_range(message)?,
+) -> Result<ResponseStream, Status> {
+    let call = Call::new(method.path, metadata).retryable();
+    let is_namespaced = method.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
+    let message = match is_namespaced {
+        true => proxy.prefix_range_stream(message)?,
         false => message,
     };
-    let pieces = proxy.cluster.answers(&call, message).await?;
+    let pieces = proxy.cluster.server_stream(&call, message).await?;
     let proxy = Arc::clone(proxy);
     let passed = tokio_stream::StreamExt::map(pieces, move |piece| {
-        let piece = piece.map_err(|status| plain(&status))?;
-        match is_named {
-            true => Ok(proxy.leave_piece(piece.into_bytes())?.into()),
+        let piece = piece.map_err(|status| client_status(&status))?;
+        match is_namespaced {
+            true => Ok(proxy.strip_range_stream(piece.into_bytes())?.into()),
             false => Ok(piece),
         }
     });
     Ok(Box::pin(passed))
 }
 
-/// Counts a request, which ends when this is dropped.
-struct Tally {
+/// Records the metrics of one request, which counts as handled when this is dropped.
+struct RequestMeter {
     proxy: Arc<Proxy>,
     method: Method,
-    /// Until something else is known, the client has gone.
+    /// Remains `Cancelled` if the client disconnects before the outcome is known.
     code: Code,
     since: Instant,
 }
 
-impl Tally {
+impl RequestMeter {
     fn begin(proxy: Arc<Proxy>, method: Method) -> Self {
-        let tally = Tally {
+        let meter = RequestMeter {
             proxy,
             method,
             code: Code::Cancelled,
             since: Instant::now(),
         };
-        tally.of(|counts| counts.started.add(1));
-        tally
+        meter.of(|counts| counts.started.add(1));
+        meter
     }
 
-    fn of(&self, count: impl FnOnce(&OfMethod)) {
+    fn of(&self, count: impl FnOnce(&MethodCounters)) {
         if let Some(counts) = self.proxy.metrics.of(self.method) {
             count(counts);
         }
     }
 
-    fn note(&mut self, outcome: Result<(), &Status>) {
+    fn record_outcome(&mut self, outcome: Result<(), &Status>) {
         self.code = match outcome {
             Ok(()) => {
                 self.of(|counts| counts.sent.add(1));
@@ -206,7 +209,7 @@ impl Tally {
     }
 }
 
-impl Drop for Tally {
+impl Drop for RequestMeter {
     fn drop(&mut self) {
         self.of(|counts| counts.handled(self.code));
         if self.proxy.logs_requests {
@@ -220,34 +223,34 @@ impl Drop for Tally {
     }
 }
 
-/// Waits for the end of the proxy.
-type Ends = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Resolves on shutdown.
+type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Answers that are counted.
-struct Tallied {
-    answers: Answers,
-    tally: Tally,
-    /// For streams that would never end by themselves: their clients go on elsewhere.
-    ends: Option<Ends>,
+/// A response stream that records metrics.
+struct MeteredStream {
+    responses: ResponseStream,
+    meter: RequestMeter,
+    /// Ends watch and keep-alive streams on shutdown, so that their clients reconnect elsewhere.
+    shutdown: Option<Shutdown>,
 }
 
-impl Stream for Tallied {
+impl Stream for MeteredStream {
     type Item = Result<Message, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut answer = self.answers.as_mut().poll_next(cx);
+        let mut answer = self.responses.as_mut().poll_next(cx);
         if answer.is_pending()
-            && let Some(ends) = &mut self.ends
-            && ends.as_mut().poll(cx).is_ready()
+            && let Some(shutdown) = &mut self.shutdown
+            && shutdown.as_mut().poll(cx).is_ready()
         {
-            self.ends = None;
-            answer = Poll::Ready(Some(Err(Status::unavailable("the proxy ends"))));
+            self.shutdown = None;
+            answer = Poll::Ready(Some(Err(Status::unavailable("the proxy is shutting down"))));
         }
         let answer = ready!(answer);
         match &answer {
-            Some(Ok(_)) => self.tally.of(|counts| counts.sent.add(1)),
-            Some(Err(status)) => self.tally.code = status.code(),
-            None => self.tally.code = Code::Ok,
+            Some(Ok(_)) => self.meter.of(|counts| counts.sent.add(1)),
+            Some(Err(status)) => self.meter.code = status.code(),
+            None => self.meter.code = Code::Ok,
         }
         Poll::Ready(answer)
     }

@@ -1,9 +1,9 @@
-//! Connections of clients: gRPC by HTTP/2, pages by HTTP/1.1 and HTTP/2, on the same port.
+//! Client connections. One port serves gRPC over HTTP/2, and the HTTP endpoints over HTTP/1.1 and HTTP/2.
 
 use super::{Proxy, router};
 use crate::options::GrpcProxy;
-use crate::process::ACCEPT_PAUSE;
-use crate::tls::Accepting;
+use crate::process::ACCEPT_RETRY_DELAY;
+use crate::tls::ServerTls;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -17,28 +17,28 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Time for a client's greeting, and for the head of a request by HTTP/1.1.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for a client's TLS handshake or first bytes, and for HTTP/1.1 request headers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Clients are not checked more often, nor given less time, as with etcd.
-const LEAST_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum keepalive interval and timeout for clients, as in etcd.
+const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// What a client may send of requests that are not read yet: in one stream, and on one connection.
+/// The HTTP/2 receive windows per stream and per connection.
 const WINDOWS: (u32, u32) = (1 << 20, 8 << 20);
 
-/// Requests that a client may give up at once before they are looked at. Beyond that its connection ends.
-const GIVEN_UP: usize = 1024;
+/// A connection is closed when its client resets more than this many streams before they are accepted.
+const MAX_PENDING_RESETS: usize = 1024;
 
-/// Headers of a request are no larger.
-const LARGEST_HEAD: u32 = 64 << 10;
+/// The maximum size of a request's headers.
+const MAX_HEADER_BYTES: u32 = 64 << 10;
 
-/// What connections are served with.
+/// Serves client connections.
 #[derive(Clone)]
 pub(super) struct Server {
     builder: Arc<Builder<TokioExecutor>>,
     proxy: Arc<Proxy>,
-    /// Only pages are served.
-    is_for_pages: bool,
+    /// Whether gRPC is disabled, as on the metrics listener.
+    is_http_only: bool,
 }
 
 impl Server {
@@ -52,63 +52,63 @@ impl Server {
         builder
             .http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(PATIENCE);
+            .header_read_timeout(HANDSHAKE_TIMEOUT);
         builder
             .http2()
             .timer(TokioTimer::new())
             .max_concurrent_streams(streams)
-            .max_header_list_size(LARGEST_HEAD)
-            .max_pending_accept_reset_streams(GIVEN_UP)
+            .max_header_list_size(MAX_HEADER_BYTES)
+            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
             .initial_stream_window_size(WINDOWS.0)
             .initial_connection_window_size(WINDOWS.1)
-            .keep_alive_interval((!interval.is_zero()).then_some(interval.max(LEAST_INTERVAL)))
-            .keep_alive_timeout(options.grpc_keepalive_timeout.0.max(LEAST_INTERVAL));
+            .keep_alive_interval((!interval.is_zero()).then_some(interval.max(MIN_KEEPALIVE)))
+            .keep_alive_timeout(options.grpc_keepalive_timeout.0.max(MIN_KEEPALIVE));
         Server {
             builder: Arc::new(builder),
             proxy,
-            is_for_pages: false,
+            is_http_only: false,
         }
     }
 
-    /// The same for pages alone.
-    pub(super) fn pages_only(&self) -> Self {
+    /// Returns a server for the HTTP endpoints only.
+    pub(super) fn http_only(&self) -> Self {
         Server {
-            is_for_pages: true,
+            is_http_only: true,
             ..self.clone()
         }
     }
 
-    /// Takes connections until the proxy ends, and lets requests that are under way come to theirs.
-    pub(super) async fn accept(self, listener: TcpListener, greeting: Option<Arc<Accepting>>) {
-        let mut ends = self.proxy.ends.clone();
+    /// Accepts connections until shutdown, then waits for the requests in flight.
+    pub(super) async fn accept(self, listener: TcpListener, tls: Option<Arc<ServerTls>>) {
+        let mut shutdown = self.proxy.shutdown.clone();
         let open = watch::Sender::new(());
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
-                _ = ends.wait_for(|ends| *ends) => break,
+                _ = shutdown.wait_for(|shutdown| *shutdown) => break,
             };
             let stream = match accepted {
                 Ok((stream, _)) => stream,
                 Err(error) => {
                     log::warn!("failed to accept a connection", "error" => error.to_string());
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
-            // Neither is worth an error.
+            // Failing to set either option is harmless.
             let _ = stream.set_nodelay(true);
             let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(30));
             let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-            let (server, greeting, is_open) = (self.clone(), greeting.clone(), open.subscribe());
+            let (server, tls, is_open) = (self.clone(), tls.clone(), open.subscribe());
             tokio::spawn(async move {
-                match greeting {
-                    // A place is for those who say something.
+                match tls {
+                    // Close connections that never send anything.
                     None => {
-                        if server.greeted(stream.readable()).await.is_some() {
+                        if server.await_handshake(stream.readable()).await.is_some() {
                             server.serve(stream).await;
                         }
                     }
-                    Some(greeting) => match server.greeted(greeting.accept(stream)).await {
+                    Some(tls) => match server.await_handshake(tls.accept(stream)).await {
                         Some(Ok(stream)) => server.serve(stream).await,
                         Some(Err(error)) => {
                             log::warn!("rejected connection on client endpoint", "error" => error);
@@ -123,28 +123,28 @@ impl Server {
         open.closed().await;
     }
 
-    /// Waits for a client's greeting, unless that takes too long or the proxy ends.
-    async fn greeted<T>(&self, greeting: impl Future<Output = T>) -> Option<T> {
-        let mut ends = self.proxy.ends.clone();
+    /// Waits for a client's handshake. Returns `None` on timeout or shutdown.
+    async fn await_handshake<T>(&self, handshake: impl Future<Output = T>) -> Option<T> {
+        let mut shutdown = self.proxy.shutdown.clone();
         tokio::select! {
-            greeted = timeout(PATIENCE, greeting) => greeted.ok(),
-            _ = ends.wait_for(|ends| *ends) => None,
+            outcome = timeout(HANDSHAKE_TIMEOUT, handshake) => outcome.ok(),
+            _ = shutdown.wait_for(|shutdown| *shutdown) => None,
         }
     }
 
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-        let (proxy, is_for_pages) = (self.proxy, self.is_for_pages);
-        let mut ends = proxy.ends.clone();
+        let (proxy, is_http_only) = (self.proxy, self.is_http_only);
+        let mut shutdown = proxy.shutdown.clone();
         let service = service_fn(move |request| {
             let proxy = Arc::clone(&proxy);
-            async move { Ok::<_, Infallible>(router::answer(proxy, request, is_for_pages).await) }
+            async move { Ok::<_, Infallible>(router::handle(proxy, request, is_http_only).await) }
         });
         let connection = self.builder.serve_connection(TokioIo::new(stream), service);
         tokio::pin!(connection);
-        // Errors are the clients' business: mostly they have gone.
+        // Connection errors are ignored: usually the client has disconnected.
         tokio::select! {
             _ = connection.as_mut() => return,
-            _ = ends.wait_for(|ends| *ends) => connection.as_mut().graceful_shutdown(),
+            _ = shutdown.wait_for(|shutdown| *shutdown) => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;
     }

@@ -1,10 +1,10 @@
 //! The proxy's TLS flags mapped onto [`reeve_tls`].
 
-mod accepting;
-mod dialling;
+mod client;
+mod server;
 
-pub(crate) use accepting::Accepting;
-pub(crate) use dialling::Dialled;
+pub(crate) use client::ClientTls;
+pub(crate) use server::ServerTls;
 
 fn if_set(flag: &str) -> Option<std::path::PathBuf> {
     (!flag.is_empty()).then(|| flag.into())

@@ -1,10 +1,10 @@
-//! Messages as bytes: what they say is the business of those who handle them.
+//! Encoded gRPC messages, and a codec that passes them through.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// An encoded message in pieces, of which some may be shared with other messages.
+/// An encoded message in chunks, some of which may be shared with other messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Message(pub(crate) Vec<Bytes>);
 
@@ -32,7 +32,7 @@ impl From<Bytes> for Message {
     }
 }
 
-/// Passes messages through unread.
+/// Passes messages through without decoding them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Raw;
 

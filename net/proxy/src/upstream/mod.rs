@@ -1,15 +1,15 @@
-//! The cluster behind the proxy. Requests go to one member until it fails, and then to the next: so reads through the proxy do
-//! not jump between members that are not equally far.
+//! The cluster behind the proxy. Requests go to one member until it fails, and then to the next. This keeps reads from alternating
+//! between members that have applied different revisions.
 
 mod message;
 mod node;
 
 pub(crate) use message::{Message, Raw};
-pub(crate) use node::Dialling;
+pub(crate) use node::DialOptions;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use node::{Node, Place};
+use node::{Node, StreamSlot};
 use reeve_client::is_caused_by;
 use reeve_log as log;
 use std::error::Error as _;
@@ -21,17 +21,17 @@ use tonic::metadata::{KeyAndValueRef, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// How long a request waits for a member that can be reached.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a request is retried while no member is reachable.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Before all members are tried again.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay after all members have been tried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Others are asked after a member has left a client without an answer for so long: it may stand still.
-const SILENCE: Duration = Duration::from_secs(1);
+/// If a client gives up after waiting this long, the member may be hung, and the proxy fails over.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Headers that belong to one connection, not to a request.
-const OF_CONNECTION: [&str; 7] = [
+/// Hop-by-hop headers, which are not forwarded.
+const HOP_BY_HOP_HEADERS: [&str; 7] = [
     "content-length",
     "content-type",
     "grpc-accept-encoding",
@@ -41,42 +41,42 @@ const OF_CONNECTION: [&str; 7] = [
     "user-agent",
 ];
 
-/// What goes with a request: its method, and what the client sent along.
+/// The method and metadata of a request to forward.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) path: &'static str,
     pub(crate) metadata: MetadataMap,
-    /// Whether it does no harm to carry it out twice.
-    pub(crate) is_repeatable: bool,
+    /// Whether the request is safe to execute twice.
+    pub(crate) is_retryable: bool,
 }
 
 impl Call {
-    /// A call with what a client's request brought.
+    /// A request with a client's metadata.
     pub(crate) fn new(path: &'static str, metadata: &MetadataMap) -> Self {
         let mut kept = metadata.clone();
-        for name in OF_CONNECTION {
+        for name in HOP_BY_HOP_HEADERS {
             kept.remove(name);
         }
         Call {
             path,
             metadata: kept,
-            is_repeatable: false,
+            is_retryable: false,
         }
     }
 
-    /// A call without anything of a client.
+    /// A request by the proxy itself, without metadata.
     pub(crate) fn own(path: &'static str) -> Self {
         Self::new(path, &MetadataMap::new())
     }
 
-    /// The same for a request that does no harm if it is carried out twice.
-    pub(crate) fn repeatable(mut self) -> Self {
-        self.is_repeatable = true;
+    /// Marks the request as safe to retry.
+    pub(crate) fn retryable(mut self) -> Self {
+        self.is_retryable = true;
         self
     }
 
-    /// The same without a limit of time.
-    pub(crate) fn unlimited(mut self) -> Self {
+    /// Removes the client's deadline.
+    pub(crate) fn without_deadline(mut self) -> Self {
         self.metadata.remove("grpc-timeout");
         self
     }
@@ -88,41 +88,41 @@ impl Call {
     }
 }
 
-/// Who a client says that it is: answers and streams are only shared between clients that say the same.
+/// A client's credentials. Responses and streams are shared only between clients with identical credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Identity(Vec<(String, Vec<u8>)>);
 
 impl Identity {
     pub(crate) fn of(metadata: &MetadataMap) -> Self {
-        let told = metadata.iter().filter_map(|entry| match entry {
+        let credentials = metadata.iter().filter_map(|entry| match entry {
             KeyAndValueRef::Ascii(name, value) => {
-                let is_told = ["token", "authorization"].contains(&name.as_str());
-                is_told.then(|| (name.as_str().to_owned(), value.as_bytes().to_vec()))
+                let is_credential = ["token", "authorization"].contains(&name.as_str());
+                is_credential.then(|| (name.as_str().to_owned(), value.as_bytes().to_vec()))
             }
             KeyAndValueRef::Binary(..) => None,
         });
-        let mut told: Vec<_> = told.collect();
-        told.sort();
-        Identity(told)
+        let mut credentials: Vec<_> = credentials.collect();
+        credentials.sort();
+        Identity(credentials)
     }
 }
 
-/// Which member a stream goes to. Kept as long as the stream, whose place on a connection it holds.
+/// The member that serves a stream. It holds the stream's slot on the connection, so it must live as long as the stream.
 pub(crate) struct Member {
     at: usize,
-    _place: Place,
+    _slot: StreamSlot,
 }
 
-/// The members, and which of them is asked.
+/// The members, and the one that currently receives requests.
 pub(crate) struct Cluster {
     nodes: RwLock<Arc<Vec<Node>>>,
     current: AtomicUsize,
-    dialling: Arc<Dialling>,
+    dialling: Arc<DialOptions>,
 }
 
 impl Cluster {
-    /// Connects to a member when it is first needed.
-    pub(crate) fn new(endpoints: &[String], dialling: Dialling) -> Result<Self, String> {
+    /// Connections to members are established on first use.
+    pub(crate) fn new(endpoints: &[String], dialling: DialOptions) -> Result<Self, String> {
         let dialling = Arc::new(dialling);
         let nodes = endpoints.iter().filter(|text| !text.is_empty());
         let nodes = nodes.map(|text| Node::new(text, &dialling));
@@ -141,7 +141,7 @@ impl Cluster {
         Arc::clone(&self.nodes.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Goes on with these members, and keeps the connections to those that stay.
+    /// Replaces the endpoints, keeping the connections to those that remain.
     pub(crate) fn replace(&self, endpoints: &[String]) {
         let old = self.nodes();
         let new = endpoints.iter().map(|text| {
@@ -154,15 +154,15 @@ impl Cluster {
                 *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
             }
             Err(error) => {
-                log::warn!("members have endpoints that cannot be used", "error" => error)
+                log::warn!("ignoring a member list with invalid client URLs", "error" => error)
             }
         }
     }
 
-    /// Sends a request and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn unary(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         self.check_size(&message)?;
-        self.ask(call, |node| {
+        self.send_with_failover(call, |node| {
             let mut grpc = self.grpc(node.channel.clone());
             let request = call.request(message.clone().into());
             async move {
@@ -176,16 +176,15 @@ impl Cluster {
         .await
     }
 
-    /// Sends a request that is answered by a stream. It has a connection of its own, so that a client that reads slowly
-    /// holds up nobody else.
-    pub(crate) async fn answers(
+    /// Sends a server-streaming request on its own connection, so that a slow reader does not block other clients.
+    pub(crate) async fn server_stream(
         &self,
         call: &Call,
         message: Bytes,
     ) -> Result<Streaming<Message>, Status> {
         self.check_size(&message)?;
-        self.ask(call, |node| {
-            let mut grpc = self.grpc(node.another_channel(&self.dialling));
+        self.send_with_failover(call, |node| {
+            let mut grpc = self.grpc(node.new_channel(&self.dialling));
             let request = call.request(message.clone().into());
             async move {
                 ready(&mut grpc).await?;
@@ -197,7 +196,7 @@ impl Cluster {
         .await
     }
 
-    /// Opens a stream in both directions with the current member. If that fails, the next attempt goes to another one.
+    /// Opens a bidirectional stream to the current member. If that fails, the next attempt goes to another member.
     pub(crate) async fn stream(
         &self,
         call: &Call,
@@ -205,8 +204,8 @@ impl Cluster {
     ) -> Result<(Member, Streaming<Message>), Status> {
         let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
         let node = nodes.get(at % nodes.len()).ok_or_else(no_member)?;
-        let (channel, _place) = node.channel_for_stream(&self.dialling);
-        let member = Member { at, _place };
+        let (channel, _slot) = node.channel_for_stream(&self.dialling);
+        let member = Member { at, _slot };
         let (mut grpc, request) = (self.grpc(channel), call.request(requests));
         let path = PathAndQuery::from_static(call.path);
         let answer = match ready(&mut grpc).await {
@@ -215,36 +214,39 @@ impl Cluster {
         };
         match answer {
             Ok(answer) => {
-                node.note_answer();
+                node.record_success();
                 Ok((member, answer.into_inner()))
             }
             Err(status) => {
-                self.note_failure(&member, &status);
-                Err(plain(&status))
+                self.record_failure(&member, &status);
+                Err(client_status(&status))
             }
         }
     }
 
-    /// Others are asked from now on if the member has failed, and not only refused this client.
-    pub(crate) fn note_failure(&self, member: &Member, status: &Status) {
-        let of_members = [
+    /// Fails over if the error indicates a failure of the member rather than a rejected request.
+    pub(crate) fn record_failure(&self, member: &Member, status: &Status) {
+        let member_failures = [
             Code::Unavailable,
             Code::Cancelled,
             Code::Unknown,
             Code::Internal,
         ];
-        if of_members.contains(&status.code()) {
-            self.leave(member.at, is_lost(status).then(|| status.message()));
+        if member_failures.contains(&status.code()) {
+            self.fail_over(
+                member.at,
+                is_connection_error(status).then(|| status.message()),
+            );
         }
     }
 
-    /// Asks others from now on; `why` is for the log, if the member itself has failed and not only what it was asked for.
-    fn leave(&self, at: usize, why: Option<&str>) {
+    /// Switches to the next member. `why` is set, and logged, only if the member itself has failed.
+    fn fail_over(&self, at: usize, why: Option<&str>) {
         let nodes = self.nodes();
         if let (Some(why), Some(node)) = (why, nodes.get(at % nodes.len())) {
-            node.note_failure(why);
+            node.record_failure(why);
         }
-        // Somebody else may have left it already.
+        // A concurrent request may have failed over already.
         let _ = self.current.compare_exchange(
             at,
             at.wrapping_add(1),
@@ -253,52 +255,56 @@ impl Cluster {
         );
     }
 
-    /// Asks one member after the other, as long as the request was not carried out, or may be carried out twice.
-    async fn ask<T, F>(&self, call: &Call, ask: impl Fn(&Node) -> F) -> Result<T, Status>
+    /// Tries the members in turn, as long as the request is unsent or retryable.
+    async fn send_with_failover<T, F>(
+        &self,
+        call: &Call,
+        send: impl Fn(&Node) -> F,
+    ) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let end = Instant::now() + PATIENCE;
-        let mut asked = 0_usize;
+        let end = Instant::now() + RETRY_TIMEOUT;
+        let mut attempts = 0_usize;
         loop {
             let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
             let node = nodes.get(at % nodes.len()).ok_or_else(no_member)?;
-            let mut waits = Waits {
+            let mut in_flight = InFlight {
                 cluster: self,
                 at,
                 since: Instant::now(),
-                is_answered: false,
+                has_response: false,
             };
-            let answer = ask(node).await;
-            waits.is_answered = !answer.as_ref().is_err_and(is_late);
-            drop(waits);
+            let answer = send(node).await;
+            in_flight.has_response = !answer.as_ref().is_err_and(is_timeout);
+            drop(in_flight);
             let status = match answer {
                 Ok(answer) => {
-                    node.note_answer();
+                    node.record_success();
                     return Ok(answer);
                 }
                 Err(status) => status,
             };
             let is_unsent = is_caused_by::<tonic::ConnectError>(&status);
-            let is_absent = status.code() == Code::Unavailable || is_lost(&status);
-            if is_unsent || is_absent {
-                self.leave(at, is_lost(&status).then(|| status.message()));
+            let is_unavailable = status.code() == Code::Unavailable || is_connection_error(&status);
+            if is_unsent || is_unavailable {
+                self.fail_over(at, is_connection_error(&status).then(|| status.message()));
             }
-            let may_repeat = is_unsent || (call.is_repeatable && is_absent);
+            let may_repeat = is_unsent || (call.is_retryable && is_unavailable);
             if !may_repeat {
-                return Err(plain(&status));
+                return Err(client_status(&status));
             }
-            asked += 1;
+            attempts += 1;
             if Instant::now() >= end {
-                return Err(plain(&status));
+                return Err(client_status(&status));
             }
-            if asked.is_multiple_of(nodes.len()) {
-                sleep(PAUSE).await;
+            if attempts.is_multiple_of(nodes.len()) {
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    /// An HTTP answer of the current member to a GET.
+    /// Sends an HTTP GET request to the current member and returns the body.
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, String> {
         let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
         let node = nodes.get(at % nodes.len()).ok_or("no member is known")?;
@@ -307,12 +313,12 @@ impl Cluster {
 
     fn grpc(&self, channel: Channel) -> tonic::client::Grpc<Channel> {
         tonic::client::Grpc::new(channel)
-            .max_decoding_message_size(self.dialling.largest_answer)
+            .max_decoding_message_size(self.dialling.max_response_bytes)
             .max_encoding_message_size(usize::MAX)
     }
 
     fn check_size(&self, message: &Bytes) -> Result<(), Status> {
-        let (length, limit) = (message.len(), self.dialling.largest_request);
+        let (length, limit) = (message.len(), self.dialling.max_request_bytes);
         if length <= limit {
             return Ok(());
         }
@@ -322,23 +328,23 @@ impl Cluster {
     }
 }
 
-/// A request that a member has to answer. Dropped without an answer, when the client has given up, it tells against the member.
-struct Waits<'a> {
+/// A request in flight. If it is dropped without a response after [`STALL_TIMEOUT`], the proxy fails over.
+struct InFlight<'a> {
     cluster: &'a Cluster,
     at: usize,
     since: Instant,
-    is_answered: bool,
+    has_response: bool,
 }
 
-impl Drop for Waits<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.is_answered && self.since.elapsed() >= SILENCE {
-            self.cluster.leave(self.at, Some("it does not answer"));
+        if !self.has_response && self.since.elapsed() >= STALL_TIMEOUT {
+            self.cluster.fail_over(self.at, Some("request timed out"));
         }
     }
 }
 
-/// Waits for room on a connection.
+/// Waits until the connection can accept a request.
 async fn ready(grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), Status> {
     let ready = grpc.ready().await;
     ready.map_err(|error| Status::unavailable(error.to_string()))
@@ -348,26 +354,26 @@ fn no_member() -> Status {
     Status::unavailable("no member is known")
 }
 
-/// What of a failure is for the client: what the member said, or that none could be asked.
-pub(crate) fn plain(status: &Status) -> Status {
-    if is_late(status) {
+/// The status for the client: the member's own error, a timeout, or `Unavailable` after a connection failure.
+pub(crate) fn client_status(status: &Status) -> Status {
+    if is_timeout(status) {
         return Status::deadline_exceeded("context deadline exceeded");
     }
-    if is_lost(status) {
+    if is_connection_error(status) {
         return Status::unavailable(status.message());
     }
     let details = Bytes::copy_from_slice(status.details());
     Status::with_details(status.code(), status.message(), details)
 }
 
-/// The client's time is over.
-fn is_late(status: &Status) -> bool {
+/// Whether the client's deadline has expired.
+fn is_timeout(status: &Status) -> bool {
     is_caused_by::<tonic::TimeoutExpired>(status)
 }
 
-/// The connection has failed: what a member says has no source.
-fn is_lost(status: &Status) -> bool {
-    status.source().is_some() && !is_late(status)
+/// Whether the connection failed. A status sent by a member has no source error.
+fn is_connection_error(status: &Status) -> bool {
+    status.source().is_some() && !is_timeout(status)
 }
 
 #[cfg(test)]
@@ -380,11 +386,11 @@ mod tests {
         let addresses = listeners
             .iter()
             .map(|it| it.local_addr().unwrap().to_string());
-        Cluster::new(&addresses.collect::<Vec<_>>(), Dialling::as_usual()).unwrap()
+        Cluster::new(&addresses.collect::<Vec<_>>(), DialOptions::for_tests()).unwrap()
     }
 
     #[tokio::test]
-    async fn a_member_that_stands_still_is_left() {
+    async fn fails_over_from_a_hung_member() {
         let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
         let silent = [listen(), listen()];
         let cluster = cluster(&silent);
@@ -398,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_connection_is_none_of_the_clients_faults() {
+    async fn a_lost_connection_is_reported_as_unavailable() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let cluster = cluster(std::slice::from_ref(&listener));
         std::thread::spawn(move || {

@@ -1,6 +1,6 @@
-//! One member: its address and the connection to it.
+//! One member's address and the connections to it.
 
-use crate::tls::Dialled;
+use crate::tls::ClientTls;
 use bytes::Bytes;
 use http::{StatusCode, Uri};
 use hyper_util::rt::TokioIo;
@@ -21,68 +21,68 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// Time to reach a member, its greeting included.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for connecting to a member, including the TLS handshake.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Milliseconds after which a connection is lost on which nothing that was sent has arrived.
-const SILENCE: u32 = 20_000;
+/// `TCP_USER_TIMEOUT`: a connection fails when sent data remains unacknowledged for this long.
+const TCP_USER_TIMEOUT_MS: u32 = 20_000;
 
-/// Time for a page of a member.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for an HTTP request to a member.
+const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pages of a member are no larger.
-const LARGEST_PAGE: usize = 32 << 20;
+/// The maximum size of an HTTP response body.
+const MAX_HTTP_BODY_BYTES: usize = 32 << 20;
 
-/// What may be under way in one stream, and on one connection.
+/// The HTTP/2 receive windows per stream and per connection.
 const WINDOWS: (u32, u32) = (4 << 20, 64 << 20);
 
-/// Streams on one connection. Members have a limit, and beyond it a stream would wait for the end of another one.
-const STREAMS: usize = 512;
+/// The maximum streams per connection. Beyond a member's own limit, a new stream would wait for another to end.
+const MAX_STREAMS: usize = 512;
 
-/// A stream's place on a connection; free when it is dropped.
-pub(super) type Place = Arc<()>;
+/// A stream's slot on a connection, released on drop.
+pub(super) type StreamSlot = Arc<()>;
 
-/// How members are reached.
-pub(crate) struct Dialling {
-    /// For members that are reached by TLS.
-    pub(crate) tls: Dialled,
-    /// Whether members without a scheme in their address are.
+/// Settings for connections to members.
+pub(crate) struct DialOptions {
+    /// The configuration for members that use TLS.
+    pub(crate) tls: ClientTls,
+    /// Whether endpoints without a scheme use TLS.
     pub(crate) is_secure: bool,
     pub(crate) keepalive: Option<(Duration, Duration)>,
     pub(crate) keepalive_while_idle: bool,
-    pub(crate) largest_request: usize,
-    pub(crate) largest_answer: usize,
+    pub(crate) max_request_bytes: usize,
+    pub(crate) max_response_bytes: usize,
 }
 
 #[cfg(test)]
-impl Dialling {
-    /// Without any flags.
-    pub(super) fn as_usual() -> Self {
+impl DialOptions {
+    /// The settings without any flags.
+    pub(super) fn for_tests() -> Self {
         use crate::options::{Command, GrpcProxyCommand, read};
         let words = ["reeve", "grpc-proxy", "start"].map(str::to_owned);
         let Command::GrpcProxy(GrpcProxyCommand::Start(options)) = read(&words).unwrap().command
         else {
             panic!("another command");
         };
-        Dialling {
-            tls: Dialled::new(&options).unwrap(),
+        DialOptions {
+            tls: ClientTls::new(&options).unwrap(),
             is_secure: false,
             keepalive: None,
             keepalive_while_idle: false,
-            largest_request: 1 << 20,
-            largest_answer: 1 << 20,
+            max_request_bytes: 1 << 20,
+            max_response_bytes: 1 << 20,
         }
     }
 }
 
 #[derive(Clone)]
 pub(super) struct Node {
-    /// As it was given.
+    /// The endpoint as configured.
     pub(super) endpoint: String,
     pub(super) channel: Channel,
-    /// Connections for streams, each with what its places are copies of.
-    streams: Arc<Mutex<Vec<(Channel, Place)>>>,
-    /// Nobody has reached it since it failed. The log tells of changes only.
+    /// The connections for long-lived streams. The reference count of each slot tracks the streams in use.
+    streams: Arc<Mutex<Vec<(Channel, StreamSlot)>>>,
+    /// Whether the last attempt failed, so that only changes are logged.
     has_failed: Arc<AtomicBool>,
     address: Address,
 }
@@ -107,8 +107,8 @@ impl Address {
             .parse()
             .map_err(|error: http::uri::InvalidUri| refused(&error.to_string()))?;
         let host = uri.host().filter(|host| !host.is_empty());
-        let host = host.ok_or_else(|| refused("it names no host"))?;
-        let port = uri.port_u16().ok_or_else(|| refused("it names no port"))?;
+        let host = host.ok_or_else(|| refused("missing host"))?;
+        let port = uri.port_u16().ok_or_else(|| refused("missing port"))?;
         Ok(Address {
             host: host
                 .trim_start_matches('[')
@@ -123,8 +123,8 @@ impl Address {
         let dialled = async {
             let stream = TcpStream::connect((&*self.host, self.port)).await?;
             stream.set_nodelay(true)?;
-            // A machine that is off says nothing, and others could be asked.
-            set_tcp_user_timeout(&stream, SILENCE)?;
+            // Detect a powered-off host, so that the proxy can fail over.
+            set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
             if !self.is_secure {
                 return Ok(Stream::Plain(stream));
             }
@@ -134,7 +134,7 @@ impl Address {
             let stream = connector.connect(name, stream).await?;
             Ok::<_, io::Error>(Stream::Secure(Box::new(stream)))
         };
-        let dialled = timeout(PATIENCE, dialled).await;
+        let dialled = timeout(DIAL_TIMEOUT, dialled).await;
         let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         dialled.map_err(|error: io::Error| {
             let text = format!(
@@ -148,7 +148,7 @@ impl Address {
 }
 
 impl Node {
-    pub(super) fn new(endpoint: &str, dialling: &Arc<Dialling>) -> Result<Self, String> {
+    pub(super) fn new(endpoint: &str, dialling: &Arc<DialOptions>) -> Result<Self, String> {
         let address = Address::read(endpoint.trim(), dialling.is_secure)?;
         Ok(Node {
             endpoint: endpoint.to_owned(),
@@ -159,82 +159,84 @@ impl Node {
         })
     }
 
-    pub(super) fn note_failure(&self, why: &str) {
+    pub(super) fn record_failure(&self, why: &str) {
         if !self.has_failed.swap(true, Ordering::Relaxed) {
-            log::warn!("lost a member", "endpoint" => self.endpoint, "error" => why);
+            log::warn!("lost the connection to a member", "endpoint" => self.endpoint, "error" => why);
         }
     }
 
-    pub(super) fn note_answer(&self) {
+    pub(super) fn record_success(&self) {
         if self.has_failed.load(Ordering::Relaxed) && self.has_failed.swap(false, Ordering::Relaxed)
         {
-            log::info!("reached the member again", "endpoint" => self.endpoint);
+            log::info!("reconnected to the member", "endpoint" => self.endpoint);
         }
     }
 
-    /// A connection that nobody else uses.
-    pub(super) fn another_channel(&self, dialling: &Arc<Dialling>) -> Channel {
-        // The address was good for the first one.
+    /// Returns a new, unshared connection.
+    pub(super) fn new_channel(&self, dialling: &Arc<DialOptions>) -> Channel {
+        // This cannot fail, because the same address was accepted before.
         channel(&self.address, dialling).unwrap_or_else(|_| self.channel.clone())
     }
 
-    /// A connection with room for a stream that may stay for long.
-    pub(super) fn channel_for_stream(&self, dialling: &Arc<Dialling>) -> (Channel, Place) {
+    /// Returns a connection with a free slot for a long-lived stream.
+    pub(super) fn channel_for_stream(&self, dialling: &Arc<DialOptions>) -> (Channel, StreamSlot) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        // The first ones are filled first, so that the last ones end.
-        while streams.len() > 1 && streams.last().is_some_and(|(_, it)| taken(it) == 0) {
+        // Earlier connections are filled first, so that later ones drain and can be closed.
+        while streams.len() > 1 && streams.last().is_some_and(|(_, it)| slots_in_use(it) == 0) {
             streams.pop();
         }
-        let free = streams.iter().find(|(_, places)| taken(places) < STREAMS);
+        let free = streams
+            .iter()
+            .find(|(_, slots)| slots_in_use(slots) < MAX_STREAMS);
         free.cloned().unwrap_or_else(|| {
-            let added = (self.another_channel(dialling), Place::default());
+            let added = (self.new_channel(dialling), StreamSlot::default());
             streams.push(added.clone());
             added
         })
     }
 
-    /// Asks for a page by HTTP/1.1.
-    pub(super) async fn get(&self, path: &str, dialling: &Dialling) -> Result<Bytes, String> {
-        let asked = async {
+    /// Sends an HTTP/1.1 GET request and returns the body.
+    pub(super) async fn get(&self, path: &str, dialling: &DialOptions) -> Result<Bytes, String> {
+        let request = async {
             let stream = self
                 .address
                 .dial(&dialling.tls.pages)
                 .await
                 .map_err(|error| error.to_string())?;
             let host = authority(&self.address.host, self.address.port);
-            let response = reeve_client::http_get(stream, &host, path, LARGEST_PAGE).await?;
+            let response = reeve_client::http_get(stream, &host, path, MAX_HTTP_BODY_BYTES).await?;
             match response.status() {
                 StatusCode::OK => Ok(response.into_body()),
                 status => Err(format!("unexpected HTTP status {status}")),
             }
         };
-        let answer = timeout(PAGE_PATIENCE, asked).await;
-        answer.unwrap_or_else(|_| Err("the server does not answer".to_owned()))
+        let answer = timeout(HTTP_TIMEOUT, request).await;
+        answer.unwrap_or_else(|_| Err("the server is not responding".to_owned()))
     }
 }
 
-/// How many streams have a place.
-fn taken(places: &Place) -> usize {
-    Arc::strong_count(places) - 1
+/// The number of streams that hold a slot.
+fn slots_in_use(slots: &StreamSlot) -> usize {
+    Arc::strong_count(slots) - 1
 }
 
-fn channel(address: &Address, dialling: &Arc<Dialling>) -> Result<Channel, String> {
+fn channel(address: &Address, dialling: &Arc<DialOptions>) -> Result<Channel, String> {
     let authority = authority(&address.host, address.port);
     let refused = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
     let scheme = if address.is_secure { "https" } else { "http" };
     let origin = format!("{scheme}://{authority}").parse::<Uri>();
-    // The connector below speaks TLS itself, so the library is told of none.
+    // The connector does the TLS handshake, so tonic is configured for plaintext.
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| refused(&error))?
         .origin(origin.map_err(|error| refused(&error))?)
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
-        // Answers to what clients have given up may come late, as often as they like.
+        // Any number of late responses to cancelled requests may arrive.
         .http2_max_local_error_reset_streams(None);
-    if let Some((interval, patience)) = dialling.keepalive {
+    if let Some((interval, keepalive_timeout)) = dialling.keepalive {
         endpoint = endpoint
             .http2_keep_alive_interval(interval)
-            .keep_alive_timeout(patience)
+            .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(dialling.keepalive_while_idle);
     }
     let (address, dialling) = (address.clone(), Arc::clone(dialling));
@@ -246,7 +248,7 @@ fn channel(address: &Address, dialling: &Arc<Dialling>) -> Result<Channel, Strin
     )
 }
 
-/// A connection, by TLS or not.
+/// A plaintext or TLS connection.
 enum Stream {
     Plain(TcpStream),
     Secure(Box<TlsStream<TcpStream>>),
@@ -301,15 +303,15 @@ mod tests {
 
     #[tokio::test]
     async fn many_streams_are_spread_over_connections() {
-        let dialling = Arc::new(Dialling::as_usual());
+        let dialling = Arc::new(DialOptions::for_tests());
         let node = Node::new("127.0.0.1:1", &dialling).unwrap();
         let count = || node.streams.lock().unwrap().len();
         let open = || node.channel_for_stream(&dialling).1;
-        let mut places: Vec<Place> = (0..=2 * STREAMS).map(|_| open()).collect();
+        let mut slots: Vec<StreamSlot> = (0..=2 * MAX_STREAMS).map(|_| open()).collect();
         assert_eq!(count(), 3);
-        places.truncate(STREAMS);
-        drop(places.pop());
-        places.push(open());
+        slots.truncate(MAX_STREAMS);
+        drop(slots.pop());
+        slots.push(open());
         assert_eq!(count(), 1);
     }
 

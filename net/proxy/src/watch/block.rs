@@ -1,4 +1,4 @@
-//! Events in the form in which they are sent. It is made once for all who watch the same.
+//! Watch events, encoded once and shared by all watchers of the same range.
 
 use super::group::revision_of;
 use crate::upstream::Message;
@@ -8,43 +8,43 @@ use prost::encoding::message;
 use reeve_api::etcdserverpb::WatchResponse;
 use reeve_api::mvccpb::Event;
 
-/// From this size on events go into the next piece, for those who take pieces: as etcd splits with its usual limits.
-const PIECE: usize = 2 << 20;
+/// The fragment size for watchers that accept fragments, which matches etcd's with its default limits.
+const FRAGMENT_BYTES: usize = 2 << 20;
 
-/// The number of the field with the events in a response.
-const EVENTS: u32 = 11;
+/// The field number of `events` in `WatchResponse`.
+const EVENTS_FIELD: u32 = 11;
 
-/// Events of one response.
+/// The encoded events of one response.
 #[derive(Debug)]
-pub(super) struct Block {
-    /// Their lowest and highest revisions.
+pub(super) struct EncodedEvents {
+    /// The lowest revision of the events; `last` is the highest.
     pub(super) first: i64,
     pub(super) last: i64,
-    pieces: Vec<Bytes>,
+    fragments: Vec<Bytes>,
 }
 
-impl Block {
+impl EncodedEvents {
     pub(super) fn new<'a>(events: impl IntoIterator<Item = &'a Event>) -> Self {
         let (mut first, mut last) = (i64::MAX, 0);
-        let (mut pieces, mut piece) = (Vec::new(), BytesMut::new());
+        let (mut fragments, mut chunk) = (Vec::new(), BytesMut::new());
         for event in events {
             first = first.min(revision_of(event));
             last = last.max(revision_of(event));
-            if !piece.is_empty() && piece.len() + event.encoded_len() > PIECE {
-                pieces.push(piece.split().freeze());
+            if !chunk.is_empty() && chunk.len() + event.encoded_len() > FRAGMENT_BYTES {
+                fragments.push(chunk.split().freeze());
             }
-            message::encode(EVENTS, event, &mut piece);
+            message::encode(EVENTS_FIELD, event, &mut chunk);
         }
-        pieces.push(piece.freeze());
-        Block {
+        fragments.push(chunk.freeze());
+        EncodedEvents {
             first,
             last,
-            pieces,
+            fragments,
         }
     }
 
-    /// The messages that bring the events to a watcher, behind what `head` says.
-    pub(super) fn messages(&self, head: &WatchResponse, takes_pieces: bool) -> Vec<Message> {
+    /// Builds the messages for one watcher, taking all fields other than the events from `head`.
+    pub(super) fn messages(&self, head: &WatchResponse, accepts_fragments: bool) -> Vec<Message> {
         let encode = |fragment| -> Bytes {
             let head = WatchResponse {
                 fragment,
@@ -52,13 +52,13 @@ impl Block {
             };
             head.encode_to_vec().into()
         };
-        if !takes_pieces || self.pieces.len() == 1 {
-            let pieces = std::iter::once(encode(false)).chain(self.pieces.iter().cloned());
-            return vec![Message(pieces.collect())];
+        if !accepts_fragments || self.fragments.len() == 1 {
+            let fragments = std::iter::once(encode(false)).chain(self.fragments.iter().cloned());
+            return vec![Message(fragments.collect())];
         }
-        let last = self.pieces.len() - 1;
-        let pieces = self.pieces.iter().enumerate();
-        let messages = pieces.map(|(at, piece)| Message(vec![encode(at < last), piece.clone()]));
+        let last = self.fragments.len() - 1;
+        let fragments = self.fragments.iter().enumerate();
+        let messages = fragments.map(|(at, chunk)| Message(vec![encode(at < last), chunk.clone()]));
         messages.collect()
     }
 }
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn large_revisions_come_whole_or_in_pieces() {
+    fn large_responses_are_fragmented_only_on_request() {
         let events = [
             event(5, 1 << 20),
             event(5, 1 << 20),
             event(6, 3 << 20),
             event(7, 1),
         ];
-        let block = Block::new(&events);
+        let block = EncodedEvents::new(&events);
         assert_eq!((block.first, block.last), (5, 7));
         let head = WatchResponse {
             watch_id: 3,
@@ -107,10 +107,10 @@ mod tests {
             (1, 3, false)
         );
         assert_eq!(whole[0].events, events);
-        let pieces = read(block.messages(&head, true));
-        let more: Vec<bool> = pieces.iter().map(|it| it.fragment).collect();
+        let fragments = read(block.messages(&head, true));
+        let more: Vec<bool> = fragments.iter().map(|it| it.fragment).collect();
         assert_eq!(more, [true, true, true, false]);
-        let together: Vec<Event> = pieces.into_iter().flat_map(|it| it.events).collect();
+        let together: Vec<Event> = fragments.into_iter().flat_map(|it| it.events).collect();
         assert_eq!(together, events);
     }
 }

@@ -1,6 +1,6 @@
-//! One client's stream of watches: what waits to be sent, and which watchers the stream has.
+//! One client's watch stream: its response queue and its watchers.
 
-use super::group::{Group, Receiver};
+use super::group::{Group, Watcher};
 use crate::upstream::Message;
 use reeve_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,109 +10,110 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 use tonic::Status;
 
-/// Bytes that may wait for a client. Beyond them its watchers are left behind, and begin again where they were once it has
-/// read. One message is always taken, whatever its size.
-const MOST_BYTES: usize = 4 << 20;
+/// The maximum bytes queued for a client. Beyond this, its watchers become unsynced, and resume at their revision once the queue
+/// has drained. A single message is accepted whatever its size.
+const MAX_QUEUED_BYTES: usize = 4 << 20;
 
-/// Messages that may wait for a client.
-const MOST_MESSAGES: usize = 4096;
+/// The maximum messages queued for a client.
+const MAX_QUEUED_MESSAGES: usize = 4096;
 
-/// A client's stream.
+/// A client's watch stream.
 #[derive(Default)]
 pub(super) struct Client {
-    waiting: Mutex<Waiting>,
+    queue: Mutex<Queue>,
     state: Mutex<State>,
-    /// Everything has been sent, or the client has gone.
+    /// Notified when the queue has drained or the client has disconnected.
     pub(super) emptied: Notify,
 }
 
-/// What waits to be sent.
+/// Responses that wait to be sent.
 #[derive(Default)]
-struct Waiting {
+struct Queue {
     messages: VecDeque<Result<Message, Status>>,
     bytes: usize,
     waker: Option<Waker>,
-    has_gone: bool,
+    is_disconnected: bool,
 }
 
-impl Waiting {
+impl Queue {
     fn is_full(&self) -> bool {
-        self.bytes >= MOST_BYTES || self.messages.len() >= MOST_MESSAGES
+        self.bytes >= MAX_QUEUED_BYTES || self.messages.len() >= MAX_QUEUED_MESSAGES
     }
 }
 
-/// The watchers.
+/// The stream's watchers.
 #[derive(Default)]
 struct State {
     groups: BTreeMap<i64, Arc<Group>>,
     next: i64,
-    /// Those that were left behind.
-    behind: Vec<Receiver>,
+    /// Watchers that were detached from their feed because the queue was full.
+    unsynced: Vec<Watcher>,
     progress: Progress,
 }
 
-/// A client's question up to where it has seen everything.
+/// A pending progress request.
 #[derive(Default)]
 struct Progress {
-    /// Watchers that have not said it yet.
-    open: BTreeSet<i64>,
-    /// The least that the others said.
-    told: Option<ResponseHeader>,
+    /// Watchers that have not reported their progress yet.
+    pending: BTreeSet<i64>,
+    /// The lowest revision reported so far.
+    lowest: Option<ResponseHeader>,
 }
 
 impl Client {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends events, all of these messages or none: then too much waits already.
+    /// Queues all of the messages, or returns false if the queue is full.
     pub(super) fn offer(&self, messages: Vec<Message>) -> bool {
-        let mut waiting = self.waiting();
-        if waiting.is_full() {
+        let mut queue = self.queue();
+        if queue.is_full() {
             return false;
         }
         for message in messages {
-            waiting.bytes += message.len();
-            waiting.messages.push_back(Ok(message));
+            queue.bytes += message.len();
+            queue.messages.push_back(Ok(message));
         }
-        wake(waiting);
+        wake(queue);
         true
     }
 
-    /// Sends what answers a request.
-    pub(super) fn tell(&self, response: &WatchResponse) {
+    /// Queues a control response, even if the queue is full.
+    pub(super) fn send(&self, response: &WatchResponse) {
         let message = Message::encode(response);
-        let mut waiting = self.waiting();
-        waiting.bytes += message.len();
-        waiting.messages.push_back(Ok(message));
-        wake(waiting);
+        let mut queue = self.queue();
+        queue.bytes += message.len();
+        queue.messages.push_back(Ok(message));
+        wake(queue);
     }
 
-    /// Ends the stream.
+    /// Ends the stream with an error.
     pub(super) fn end(&self, status: Status) {
-        let mut waiting = self.waiting();
-        waiting.messages.push_back(Err(status));
-        wake(waiting);
+        let mut queue = self.queue();
+        queue.messages.push_back(Err(status));
+        wake(queue);
     }
 
-    /// Whether more requests have to wait until answers were read.
+    /// Whether the queue is full, in which case no further requests are read.
     pub(super) fn is_full(&self) -> bool {
-        self.waiting().is_full()
+        self.queue().is_full()
     }
 
-    pub(super) fn has_gone(&self) -> bool {
-        self.waiting().has_gone
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.queue().is_disconnected
     }
 
-    /// The number for a new watcher: the wished one, or the next that is free. `None` if the wished one is taken.
-    pub(super) fn number(&self, wished: i64) -> Option<i64> {
+    /// Returns the ID for a new watcher: the requested one, or the next free one if that is 0. Returns `None` if the requested ID
+    /// is in use.
+    pub(super) fn allocate_id(&self, requested: i64) -> Option<i64> {
         let mut state = self.state();
-        if wished != 0 {
-            return (!state.groups.contains_key(&wished)).then_some(wished);
+        if requested != 0 {
+            return (!state.groups.contains_key(&requested)).then_some(requested);
         }
         while state.groups.contains_key(&state.next) {
             state.next += 1;
@@ -129,7 +130,7 @@ impl Client {
         self.state().groups.get(&id).cloned()
     }
 
-    /// All watchers with their groups.
+    /// All watcher IDs with their groups.
     pub(super) fn groups(&self) -> Vec<(i64, Arc<Group>)> {
         let state = self.state();
         let all = state
@@ -143,64 +144,64 @@ impl Client {
         self.state().groups.insert(id, group);
     }
 
-    /// Forgets a watcher.
+    /// Removes a watcher.
     pub(super) fn remove(&self, id: i64) {
         let mut state = self.state();
         state.groups.remove(&id);
-        state.behind.retain(|receiver| receiver.id != id);
-        let is_last = state.progress.open.remove(&id) && state.progress.open.is_empty();
-        let told = if is_last {
-            state.progress.told.take()
+        state.unsynced.retain(|watcher| watcher.id != id);
+        let is_last = state.progress.pending.remove(&id) && state.progress.pending.is_empty();
+        let lowest = if is_last {
+            state.progress.lowest.take()
         } else {
             None
         };
         drop(state);
-        self.tell_progress(told);
+        self.send_progress(lowest);
     }
 
-    /// Leaves a watcher behind.
-    pub(super) fn leave_behind(&self, receiver: Receiver) {
-        self.state().behind.push(receiver);
-        // All may have been sent in between.
-        if self.waiting().messages.is_empty() {
+    /// Parks a watcher until the queue has drained.
+    pub(super) fn mark_unsynced(&self, watcher: Watcher) {
+        self.state().unsynced.push(watcher);
+        // The queue may have drained in the meantime.
+        if self.queue().messages.is_empty() {
             self.emptied.notify_one();
         }
     }
 
-    pub(super) fn take_behind(&self) -> Vec<Receiver> {
-        std::mem::take(&mut self.state().behind)
+    pub(super) fn take_unsynced(&self) -> Vec<Watcher> {
+        std::mem::take(&mut self.state().unsynced)
     }
 
-    /// The client asks up to where it has seen everything.
-    pub(super) fn ask_progress(&self) {
+    /// Starts collecting the progress of all watchers.
+    pub(super) fn request_progress(&self) {
         let mut state = self.state();
         state.progress = Progress {
-            open: state.groups.keys().copied().collect(),
-            told: None,
+            pending: state.groups.keys().copied().collect(),
+            lowest: None,
         };
     }
 
-    /// A watcher has seen everything up to the header's revision.
+    /// Records that a watcher has received all events up to the header's revision.
     pub(super) fn progressed(&self, id: i64, header: ResponseHeader) {
         let mut state = self.state();
         let progress = &mut state.progress;
-        if !progress.open.remove(&id) {
+        if !progress.pending.remove(&id) {
             return;
         }
-        let told = progress.told.get_or_insert(header);
-        told.revision = told.revision.min(header.revision);
-        let told = if progress.open.is_empty() {
-            progress.told.take()
+        let lowest = progress.lowest.get_or_insert(header);
+        lowest.revision = lowest.revision.min(header.revision);
+        let lowest = if progress.pending.is_empty() {
+            progress.lowest.take()
         } else {
             None
         };
         drop(state);
-        self.tell_progress(told);
+        self.send_progress(lowest);
     }
 
-    fn tell_progress(&self, header: Option<ResponseHeader>) {
+    fn send_progress(&self, header: Option<ResponseHeader>) {
         if header.is_some() {
-            self.tell(&WatchResponse {
+            self.send(&WatchResponse {
                 header,
                 watch_id: -1,
                 ..WatchResponse::default()
@@ -209,28 +210,28 @@ impl Client {
     }
 }
 
-fn wake(mut waiting: MutexGuard<'_, Waiting>) {
-    let waker = waiting.waker.take();
-    drop(waiting);
+fn wake(mut queue: MutexGuard<'_, Queue>) {
+    let waker = queue.waker.take();
+    drop(queue);
     if let Some(waker) = waker {
         waker.wake();
     }
 }
 
-/// What is sent to the client, until it goes.
+/// The response stream. Dropping it marks the client as disconnected.
 pub(crate) struct Responses(pub(super) Arc<Client>);
 
 impl tokio_stream::Stream for Responses {
     type Item = Result<Message, Status>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut waiting = self.0.waiting();
-        let Some(message) = waiting.messages.pop_front() else {
-            waiting.waker = Some(cx.waker().clone());
+        let mut queue = self.0.queue();
+        let Some(message) = queue.messages.pop_front() else {
+            queue.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        waiting.bytes -= message.as_ref().map_or(0, Message::len);
-        if waiting.messages.is_empty() {
+        queue.bytes -= message.as_ref().map_or(0, Message::len);
+        if queue.messages.is_empty() {
             self.0.emptied.notify_one();
         }
         Poll::Ready(Some(message))
@@ -239,11 +240,11 @@ impl tokio_stream::Stream for Responses {
 
 impl Drop for Responses {
     fn drop(&mut self) {
-        let mut waiting = self.0.waiting();
-        waiting.has_gone = true;
-        waiting.messages.clear();
-        waiting.bytes = 0;
-        drop(waiting);
+        let mut queue = self.0.queue();
+        queue.is_disconnected = true;
+        queue.messages.clear();
+        queue.bytes = 0;
+        drop(queue);
         self.0.emptied.notify_one();
     }
 }

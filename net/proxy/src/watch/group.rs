@@ -1,10 +1,10 @@
-//! Equal watchers, and the feeds that bring them their events.
+//! Groups of identical watchers, and the feeds (upstream watches) that supply their events.
 //!
-//! A watcher begins with a feed of its own: so the cluster judges each client, says from which revision on it sees changes, and
-//! sends it what is past. As soon as the feed has come as far as an older one, its watchers go over to that one. A watcher knows
-//! which revision it expects next, so that nothing comes twice.
+//! Every watcher starts with its own feed, so the cluster authorizes each client, determines its start revision and sends its past
+//! events. Once a feed has caught up with an older one, its watchers move to that feed. Each watcher tracks the next revision it
+//! expects, so no event is delivered twice.
 
-use super::block::Block;
+use super::block::EncodedEvents;
 use super::client::Client;
 use crate::upstream::{Call, Identity, Message};
 use bytes::Bytes;
@@ -18,79 +18,79 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tonic::Status;
 
-/// Requests that a member may have to read on one stream.
-const REQUESTS: usize = 16;
+/// The capacity of a feed's request queue.
+const REQUEST_QUEUE_LENGTH: usize = 16;
 
-/// After this time the events have come of which a member has said that it has sent them.
-const SETTLED: Duration = Duration::from_secs(30);
+/// How long after a progress response all events up to its revision are assumed to have arrived.
+const PROGRESS_SETTLE_TIME: Duration = Duration::from_secs(30);
 
-/// What equal watchers ask for, in the words of the cluster.
+/// The parameters that identical watchers share, with the namespace applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Topic {
     pub(super) key: Bytes,
     pub(super) range_end: Bytes,
     pub(super) prev_kv: bool,
     pub(super) filters: Vec<i32>,
-    /// The stream is to end when there is no leader.
+    /// Whether the stream must end when the cluster has no leader.
     pub(super) needs_leader: bool,
 }
 
 /// One watcher of a client.
-pub(super) struct Receiver {
+pub(super) struct Watcher {
     pub(super) client: Arc<Client>,
     pub(super) id: i64,
-    /// The revision that it expects next; 0 for the one after now.
+    /// The next revision it expects; 0 to start after the current one.
     pub(super) next: i64,
     pub(super) call: Arc<Call>,
-    /// It knows that it was created.
+    /// Whether the client has received the `created` response.
     pub(super) is_created: bool,
-    /// It wants to hear that nothing has happened.
-    pub(super) notes_progress: bool,
-    /// It takes large revisions in pieces.
-    pub(super) takes_pieces: bool,
-    /// It has asked how far it is.
-    pub(super) asks_progress: bool,
+    /// Whether it requested periodic progress notifications.
+    pub(super) progress_notify_enabled: bool,
+    /// Whether it accepts fragmented responses.
+    pub(super) accepts_fragments: bool,
+    /// Whether it has a pending progress request.
+    pub(super) awaits_progress: bool,
 }
 
-impl Receiver {
+impl Watcher {
     pub(super) fn is(&self, client: &Arc<Client>, id: i64) -> bool {
         self.id == id && Arc::ptr_eq(&self.client, client)
     }
 }
 
-/// A watch in the cluster, for some of the watchers.
+/// An upstream watch that serves some of a group's watchers.
 pub(super) struct Feed {
     pub(super) number: u64,
-    pub(super) receivers: Vec<Receiver>,
-    /// The revision that it brings next; 0 until it is known.
+    pub(super) watchers: Vec<Watcher>,
+    /// The next revision it delivers; 0 until that is known.
     pub(super) next: i64,
-    /// It has a stream on which events can come.
+    /// Whether the upstream watch has been created and not cancelled.
     pub(super) is_live: bool,
-    /// It has brought what is past.
-    pub(super) is_current: bool,
-    /// How far it is, as the cluster has said when it was asked.
-    pub(super) told: Option<(Instant, i64)>,
-    /// The latest header.
+    /// Whether it has delivered all past events.
+    pub(super) is_synced: bool,
+    /// The time and revision of the last recorded progress response.
+    pub(super) last_progress: Option<(Instant, i64)>,
+    /// The latest response header.
     pub(super) header: ResponseHeader,
-    /// To the cluster.
+    /// Sends requests upstream.
     pub(super) requests: mpsc::Sender<Message>,
     pub(super) task: AbortHandle,
 }
 
 impl Feed {
-    fn ask_progress(&self) {
-        // A feed without a stream has nothing to say, and one whose member does not read has been asked already.
-        let asked = request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        let _ = self.requests.try_send(asked);
+    fn request_progress(&self) {
+        // Errors are ignored: a feed without a stream has no progress, and a full queue already holds a progress request.
+        let progress = request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        let _ = self.requests.try_send(progress);
     }
 
-    /// Takes the answer to that. Answers the revision up to which everything has come: earlier releases of etcd answer before they
-    /// send the last events.
-    fn note_told(&mut self, revision: i64) -> i64 {
-        match self.told {
-            Some((since, _)) if since.elapsed() < SETTLED => 0,
+    /// Records a progress response, and returns the revision up to which all events are known to have arrived, or 0. Older etcd
+    /// releases send the response before the last events, so it is trusted only after [`PROGRESS_SETTLE_TIME`].
+    fn record_progress(&mut self, revision: i64) -> i64 {
+        match self.last_progress {
+            Some((since, _)) if since.elapsed() < PROGRESS_SETTLE_TIME => 0,
             settled => {
-                self.told = Some((Instant::now(), revision));
+                self.last_progress = Some((Instant::now(), revision));
                 settled.map_or(0, |(_, revision)| revision)
             }
         }
@@ -105,10 +105,10 @@ fn request(union: RequestUnion) -> Message {
 
 /// What a feed does after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
-    GoOn,
-    /// Ask again, for those who are left.
-    Again,
+pub(super) enum NextStep {
+    Continue,
+    /// Open a new upstream watch for the remaining watchers.
+    Reopen,
     End,
 }
 
@@ -131,16 +131,16 @@ impl Group {
         self.feeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prepares a stream for a feed: the call in the name of one of its watchers, and the requests, of which the first is there.
-    /// `None` if nobody needs the feed any more.
+    /// Prepares a new upstream stream for a feed. Returns the credentials of its first watcher, and the request queue with the
+    /// create request in it. Returns `None` if the feed is no longer needed.
     pub(super) fn begin(&self, number: u64) -> Option<(Arc<Call>, mpsc::Receiver<Message>)> {
         let mut feeds = self.feeds();
         let feed = feeds.iter_mut().find(|feed| feed.number == number)?;
-        let call = Arc::clone(&feed.receivers.first()?.call);
-        // Nobody needs what all have seen, and it may be compacted by now.
-        let expected = feed.receivers.iter().map(|it| it.next).min()?;
+        let call = Arc::clone(&feed.watchers.first()?.call);
+        // Skip revisions that all watchers have seen; they may be compacted by now.
+        let expected = feed.watchers.iter().map(|it| it.next).min()?;
         feed.next = feed.next.max(expected);
-        let (requests, receiver) = mpsc::channel(REQUESTS);
+        let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LENGTH);
         let create = WatchCreateRequest {
             key: self.topic.key.clone(),
             range_end: self.topic.range_end.clone(),
@@ -152,18 +152,18 @@ impl Group {
         };
         let _ = requests.try_send(request(RequestUnion::CreateRequest(create)));
         feed.requests = requests;
-        (feed.is_live, feed.is_current, feed.told) = (false, false, None);
+        (feed.is_live, feed.is_synced, feed.last_progress) = (false, false, None);
         Some((call, receiver))
     }
 
-    /// Passes a response on. Answers also how many watchers were spared a feed of their own.
-    pub(super) fn deliver(&self, number: u64, response: WatchResponse) -> (Then, usize) {
+    /// Delivers an upstream response. Also returns the number of additional watchers that shared it.
+    pub(super) fn deliver(&self, number: u64, response: WatchResponse) -> (NextStep, usize) {
         let mut feeds = self.feeds();
         let Some(at) = feeds.iter().position(|feed| feed.number == number) else {
-            return (Then::End, 0);
+            return (NextStep::End, 0);
         };
         let Some(feed) = feeds.get_mut(at) else {
-            return (Then::End, 0);
+            return (NextStep::End, 0);
         };
         if let Some(header) = response.header {
             feed.header = ResponseHeader {
@@ -171,89 +171,89 @@ impl Group {
                 ..header
             };
         }
-        let mut spared = 0;
+        let mut coalesced = 0;
         if response.created && response.canceled {
-            refuse(feed, &response);
+            on_rejected(feed, &response);
         } else if response.canceled {
-            cancel(feed, &response);
+            on_cancelled(feed, &response);
         } else if response.created {
-            announce(feed, &response);
+            on_created(feed, &response);
         } else if response.events.is_empty() {
-            note_progress(feed, &response);
+            on_progress(feed, &response);
         } else {
-            spared = feed.receivers.len().saturating_sub(1);
-            pass_on(feed, response);
+            coalesced = feed.watchers.len().saturating_sub(1);
+            on_events(feed, response);
         }
-        if feed.receivers.is_empty() {
+        if feed.watchers.is_empty() {
             feeds.remove(at);
-            return (Then::End, spared);
+            return (NextStep::End, coalesced);
         }
         if !feed.is_live {
-            return (Then::Again, spared);
+            return (NextStep::Reopen, coalesced);
         }
         match join_older(&mut feeds, at) {
-            true => (Then::End, spared),
-            false => (Then::GoOn, spared),
+            true => (NextStep::End, coalesced),
+            false => (NextStep::Continue, coalesced),
         }
     }
 
-    /// Ends the streams of all who have a watcher at this feed.
+    /// Ends the streams of all clients that have a watcher on this feed.
     pub(super) fn fail(&self, number: u64, status: &Status) {
         let mut feeds = self.feeds();
         if let Some(at) = feeds.iter().position(|feed| feed.number == number) {
-            for receiver in feeds.remove(at).receivers {
-                receiver.client.end(status.clone());
+            for watcher in feeds.remove(at).watchers {
+                watcher.client.end(status.clone());
             }
         }
     }
 
-    /// Takes a watcher away. Answers the latest header that it could know, and whether it knows that it was created.
+    /// Removes a watcher. Returns its feed's latest header, and whether the client has received the `created` response.
     pub(super) fn remove(&self, client: &Arc<Client>, id: i64) -> Option<(ResponseHeader, bool)> {
         let mut feeds = self.feeds();
-        let place = feeds.iter().enumerate().find_map(|(at, feed)| {
-            let place = feed.receivers.iter().position(|it| it.is(client, id));
-            place.map(|place| (at, place))
+        let position = feeds.iter().enumerate().find_map(|(at, feed)| {
+            let position = feed.watchers.iter().position(|it| it.is(client, id));
+            position.map(|position| (at, position))
         });
-        let (at, place) = place?;
+        let (at, position) = position?;
         let feed = feeds.get_mut(at)?;
-        let is_created = feed.receivers.swap_remove(place).is_created;
+        let is_created = feed.watchers.swap_remove(position).is_created;
         let header = feed.header;
-        if feed.receivers.is_empty() {
+        if feed.watchers.is_empty() {
             feeds.remove(at).task.abort();
         }
         Some((header, is_created))
     }
 
-    /// Asks how far a feed is.
-    pub(super) fn ask(&self, number: u64) {
+    /// Sends a progress request on a feed.
+    pub(super) fn probe(&self, number: u64) {
         let feeds = self.feeds();
         if let Some(feed) = feeds.iter().find(|feed| feed.number == number) {
-            feed.ask_progress();
+            feed.request_progress();
         }
     }
 
-    /// Asks for a client's watchers how far they are. The cluster does not answer while it sends what is past, so who asks again
-    /// is passed on again.
-    pub(super) fn ask_progress(&self, client: &Arc<Client>) {
+    /// Sends a progress request on each feed that serves this client. The cluster ignores such requests while it sends past events,
+    /// so repeated requests are forwarded too.
+    pub(super) fn request_progress(&self, client: &Arc<Client>) {
         for feed in self.feeds().iter_mut() {
-            let mut asks = false;
-            for receiver in &mut feed.receivers {
-                if Arc::ptr_eq(&receiver.client, client) {
-                    (receiver.asks_progress, asks) = (true, true);
+            let mut is_awaited = false;
+            for watcher in &mut feed.watchers {
+                if Arc::ptr_eq(&watcher.client, client) {
+                    (watcher.awaits_progress, is_awaited) = (true, true);
                 }
             }
-            if asks {
-                feed.ask_progress();
+            if is_awaited {
+                feed.request_progress();
             }
         }
     }
 }
 
-/// The cluster does not let the first watcher watch, nor those who come in the same name.
-fn refuse(feed: &mut Feed, response: &WatchResponse) {
+/// The cluster rejected the watch. Cancels the first watcher and all others with the same credentials.
+fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
-    let Some(name) = feed
-        .receivers
+    let Some(identity) = feed
+        .watchers
         .first()
         .map(|it| Identity::of(&it.call.metadata))
     else {
@@ -263,21 +263,22 @@ fn refuse(feed: &mut Feed, response: &WatchResponse) {
     let is_outdated = outdated
         .iter()
         .any(|text| response.cancel_reason.contains(text));
-    feed.receivers.retain(|receiver| {
-        if Identity::of(&receiver.call.metadata) != name {
+    feed.watchers.retain(|watcher| {
+        if Identity::of(&watcher.call.metadata) != identity {
             return true;
         }
-        receiver.client.remove(receiver.id);
-        if !receiver.is_created {
-            receiver.client.tell(response);
+        watcher.client.remove(watcher.id);
+        if !watcher.is_created {
+            watcher.client.send(response);
         } else if is_outdated {
-            // It was let in before the connection was lost. With a stream that breaks clients log in again and lose nothing.
+            // The watcher was authorized before the connection was lost. Breaking its stream makes the client log in again and
+            // resume without losing events.
             let status = Status::unavailable(response.cancel_reason.clone());
-            receiver.client.end(status);
+            watcher.client.end(status);
         } else {
-            receiver.client.tell(&WatchResponse {
+            watcher.client.send(&WatchResponse {
                 created: false,
-                watch_id: receiver.id,
+                watch_id: watcher.id,
                 ..response.clone()
             });
         }
@@ -285,108 +286,109 @@ fn refuse(feed: &mut Feed, response: &WatchResponse) {
     });
 }
 
-/// The cluster has ended the watch. After a compaction those go on who have seen what is gone.
-fn cancel(feed: &mut Feed, response: &WatchResponse) {
+/// The cluster cancelled the watch. After a compaction, watchers that already have the compacted revisions continue.
+fn on_cancelled(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
     let compacted = response.compact_revision;
     let is_behind = feed.next < compacted;
-    feed.receivers.retain(|receiver| {
-        if is_behind && receiver.next >= compacted {
+    feed.watchers.retain(|watcher| {
+        if is_behind && watcher.next >= compacted {
             return true;
         }
-        receiver.client.remove(receiver.id);
-        receiver.client.tell(&WatchResponse {
-            watch_id: receiver.id,
+        watcher.client.remove(watcher.id);
+        watcher.client.send(&WatchResponse {
+            watch_id: watcher.id,
             ..response.clone()
         });
         false
     });
 }
 
-fn announce(feed: &mut Feed, response: &WatchResponse) {
+fn on_created(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = true;
     let after = feed.header.revision + 1;
     if feed.next == 0 {
         feed.next = after;
     }
-    feed.is_current = feed.next >= after;
-    // What was asked on an earlier stream has no answer.
-    if feed.receivers.iter().any(|it| it.asks_progress) {
-        feed.ask_progress();
+    feed.is_synced = feed.next >= after;
+    // A progress request sent on an earlier stream was lost.
+    if feed.watchers.iter().any(|it| it.awaits_progress) {
+        feed.request_progress();
     }
-    for receiver in &mut feed.receivers {
-        if receiver.next == 0 {
-            receiver.next = after;
+    for watcher in &mut feed.watchers {
+        if watcher.next == 0 {
+            watcher.next = after;
         }
-        if !std::mem::replace(&mut receiver.is_created, true) {
-            receiver.client.tell(&WatchResponse {
-                watch_id: receiver.id,
+        if !std::mem::replace(&mut watcher.is_created, true) {
+            watcher.client.send(&WatchResponse {
+                watch_id: watcher.id,
                 ..response.clone()
             });
         }
     }
 }
 
-fn note_progress(feed: &mut Feed, response: &WatchResponse) {
+fn on_progress(feed: &mut Feed, response: &WatchResponse) {
     let Some(header) = response.header else {
         return;
     };
-    let was_asked = response.watch_id == -1;
-    let seen = match was_asked {
-        true => feed.note_told(header.revision),
+    let is_requested = response.watch_id == -1;
+    let seen = match is_requested {
+        true => feed.record_progress(header.revision),
         false => header.revision,
     };
     feed.next = feed.next.max(seen + 1);
-    feed.is_current = true;
-    for receiver in &mut feed.receivers {
-        let expects = receiver.next;
-        receiver.next = expects.max(seen + 1);
-        if was_asked && std::mem::take(&mut receiver.asks_progress) {
-            receiver.client.progressed(receiver.id, header);
-        } else if !was_asked && receiver.notes_progress && expects <= header.revision + 1 {
-            // Who has not read the last ones needs no other.
-            let told = WatchResponse {
-                watch_id: receiver.id,
+    feed.is_synced = true;
+    for watcher in &mut feed.watchers {
+        let expects = watcher.next;
+        watcher.next = expects.max(seen + 1);
+        if is_requested && std::mem::take(&mut watcher.awaits_progress) {
+            watcher.client.progressed(watcher.id, header);
+        } else if !is_requested && watcher.progress_notify_enabled && expects <= header.revision + 1
+        {
+            // The notification is dropped if the client's queue is full.
+            let reply = WatchResponse {
+                watch_id: watcher.id,
                 ..response.clone()
             };
-            receiver.client.offer(vec![Message::encode(&told)]);
+            watcher.client.offer(vec![Message::encode(&reply)]);
         }
     }
 }
 
-fn pass_on(feed: &mut Feed, mut response: WatchResponse) {
+fn on_events(feed: &mut Feed, mut response: WatchResponse) {
     let events = std::mem::take(&mut response.events);
-    let block = Block::new(&events);
+    let block = EncodedEvents::new(&events);
     let last = block.last;
     feed.next = feed.next.max(last + 1);
-    // What is past comes with the revision of today.
-    feed.is_current |= response
+    // Responses with past events carry the current revision, so a match means that the feed has caught up.
+    feed.is_synced |= response
         .header
         .is_some_and(|header| header.revision == last);
-    let mut behind = Vec::new();
-    for (at, receiver) in feed.receivers.iter_mut().enumerate() {
-        if receiver.next > last {
+    let mut unsynced = Vec::new();
+    for (at, watcher) in feed.watchers.iter_mut().enumerate() {
+        if watcher.next > last {
             continue;
         }
-        let own = match receiver.next > block.first {
-            true => &Block::new(
+        let own = match watcher.next > block.first {
+            true => &EncodedEvents::new(
                 events
                     .iter()
-                    .filter(|event| revision_of(event) >= receiver.next),
+                    .filter(|event| revision_of(event) >= watcher.next),
             ),
             false => &block,
         };
-        response.watch_id = receiver.id;
-        let messages = own.messages(&response, receiver.takes_pieces);
-        match receiver.client.offer(messages) {
-            true => receiver.next = last + 1,
-            false => behind.push(at),
+        response.watch_id = watcher.id;
+        let messages = own.messages(&response, watcher.accepts_fragments);
+        match watcher.client.offer(messages) {
+            true => watcher.next = last + 1,
+            false => unsynced.push(at),
         }
     }
-    for at in behind.into_iter().rev() {
-        let receiver = feed.receivers.swap_remove(at);
-        let client = Arc::clone(&receiver.client);
-        client.leave_behind(receiver);
+    for at in unsynced.into_iter().rev() {
+        let watcher = feed.watchers.swap_remove(at);
+        let client = Arc::clone(&watcher.client);
+        client.mark_unsynced(watcher);
     }
 }
 
@@ -394,25 +396,25 @@ pub(super) fn revision_of(event: &reeve_api::mvccpb::Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// Moves the watchers of a feed to an older one that brings all that they expect.
+/// Moves a feed's watchers to an older feed that will deliver every revision they expect.
 fn join_older(feeds: &mut Vec<Feed>, at: usize) -> bool {
     let Some(next) = feeds.get(at).map(|feed| feed.next) else {
         return false;
     };
-    // The oldest stands first.
+    // Feeds are ordered oldest first.
     let older = feeds
         .iter()
         .take(at)
-        .position(|it| it.is_live && it.is_current && it.next <= next);
+        .position(|it| it.is_live && it.is_synced && it.next <= next);
     let Some(older) = older else {
         return false;
     };
-    let joining = feeds.remove(at).receivers;
+    let joining = feeds.remove(at).watchers;
     if let Some(feed) = feeds.get_mut(older) {
-        let asks = joining.iter().any(|receiver| receiver.asks_progress);
-        feed.receivers.extend(joining);
-        if asks {
-            feed.ask_progress();
+        let is_awaited = joining.iter().any(|watcher| watcher.awaits_progress);
+        feed.watchers.extend(joining);
+        if is_awaited {
+            feed.request_progress();
         }
     }
     true
@@ -426,27 +428,27 @@ mod tests {
     use reeve_api::mvccpb::{Event, KeyValue};
     use tokio_stream::StreamExt as _;
 
-    /// A feed with a watcher of an own client for each of the revisions that they expect.
+    /// A group with one feed, which has one client and watcher for each expected revision.
     fn group(expected: &[i64]) -> (Group, Vec<Responses>) {
         let group = Group::default();
         let clients: Vec<Arc<Client>> = expected.iter().map(|_| Arc::default()).collect();
-        let receivers = clients.iter().zip(expected).map(|(client, next)| Receiver {
+        let watchers = clients.iter().zip(expected).map(|(client, next)| Watcher {
             client: Arc::clone(client),
             id: 7,
             next: *next,
             call: Arc::new(Call::own("")),
             is_created: true,
-            notes_progress: false,
-            takes_pieces: false,
-            asks_progress: false,
+            progress_notify_enabled: false,
+            accepts_fragments: false,
+            awaits_progress: false,
         });
         group.feeds().push(Feed {
             number: 0,
-            receivers: receivers.collect(),
+            watchers: watchers.collect(),
             next: expected.iter().copied().min().unwrap_or_default(),
             is_live: true,
-            is_current: true,
-            told: None,
+            is_synced: true,
+            last_progress: None,
             header: ResponseHeader::default(),
             requests: mpsc::channel(1).0,
             task: tokio::spawn(async {}).abort_handle(),
@@ -485,48 +487,48 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_compaction_ends_only_the_watchers_that_miss_something() {
+    async fn compaction_cancels_only_watchers_that_would_miss_events() {
         let (group, mut clients) = group(&[5, 20]);
         let compacted = WatchResponse {
             canceled: true,
             compact_revision: 10,
             ..response(30)
         };
-        assert_eq!(group.deliver(0, compacted.clone()), (Then::Again, 0));
-        let told = next(&mut clients[0]).await;
+        assert_eq!(group.deliver(0, compacted.clone()), (NextStep::Reopen, 0));
+        let reply = next(&mut clients[0]).await;
         assert_eq!(
-            (told.canceled, told.watch_id, told.compact_revision),
+            (reply.canceled, reply.watch_id, reply.compact_revision),
             (true, 7, 10)
         );
-        // The other one goes on where it was.
+        // The other watcher resumes at its revision.
         assert!(group.begin(0).is_some());
         assert_eq!(group.feeds()[0].next, 20);
         let created = WatchResponse {
             created: true,
             ..response(30)
         };
-        assert_eq!(group.deliver(0, created), (Then::GoOn, 0));
-        assert_eq!(group.deliver(0, events(25)), (Then::GoOn, 0));
+        assert_eq!(group.deliver(0, created), (NextStep::Continue, 0));
+        assert_eq!(group.deliver(0, events(25)), (NextStep::Continue, 0));
         assert_eq!(next(&mut clients[1]).await.events, events(25).events);
-        // What is not explained by that ends all.
-        assert_eq!(group.deliver(0, compacted), (Then::End, 0));
+        // A cancellation that the compaction does not explain ends all watchers.
+        assert_eq!(group.deliver(0, compacted), (NextStep::End, 0));
         assert!(next(&mut clients[1]).await.canceled);
     }
 
     #[tokio::test]
-    async fn events_that_come_after_an_answer_about_them_are_not_lost() {
+    async fn events_that_follow_an_early_progress_response_are_not_lost() {
         let (group, mut clients) = group(&[5]);
-        let told = WatchResponse {
+        let reply = WatchResponse {
             watch_id: -1,
             ..response(9)
         };
-        assert_eq!(group.deliver(0, told), (Then::GoOn, 0));
-        assert_eq!(group.deliver(0, events(8)), (Then::GoOn, 0));
+        assert_eq!(group.deliver(0, reply), (NextStep::Continue, 0));
+        assert_eq!(group.deliver(0, events(8)), (NextStep::Continue, 0));
         assert_eq!(next(&mut clients[0]).await.events, events(8).events);
     }
 
     #[tokio::test]
-    async fn a_watcher_whose_login_has_ended_is_told_by_the_end_of_its_stream() {
+    async fn an_expired_token_breaks_the_watch_stream() {
         let (group, mut clients) = group(&[5]);
         let refused = |reason: &str| WatchResponse {
             created: true,
@@ -536,7 +538,7 @@ mod tests {
         };
         let outdated =
             refused("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
-        assert_eq!(group.deliver(0, outdated), (Then::End, 0));
+        assert_eq!(group.deliver(0, outdated), (NextStep::End, 0));
         let status = clients[0].next().await.unwrap().unwrap_err();
         assert_eq!(status.code(), tonic::Code::Unavailable);
     }

@@ -1,4 +1,4 @@
-//! Watches of many clients. Those that are equal cost the cluster one watch.
+//! Watch coalescing: identical watches of many clients share one upstream watch.
 
 mod block;
 mod client;
@@ -9,7 +9,7 @@ pub(crate) use client::Responses;
 use crate::namespace::Namespace;
 use crate::upstream::{Call, Cluster, Message};
 use client::Client;
-use group::{Feed, Group, Receiver, Then, Topic};
+use group::{Feed, Group, NextStep, Topic, Watcher};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
@@ -26,27 +26,27 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
-/// Watchers that one stream may have.
-const MOST_WATCHERS: usize = 16_384;
+/// The maximum watchers per client stream.
+const MAX_WATCHERS: usize = 16_384;
 
-/// Between two attempts to reach the cluster, at first and in the end.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The initial and maximum delay between attempts to reach the cluster.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
-/// After this time without events the cluster is asked how far it is. An interrupted watch goes on from there, and not from its last
-/// event, which may be compacted by then. If that has no answer either, another member is asked.
-const SILENCE: Duration = Duration::from_secs(60);
+/// After this long without a response, a feed sends a progress request. An interrupted watch can then resume from that revision
+/// instead of its last event, which may be compacted by then. If there is still no response, the proxy fails over.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Refusals in a row, after which a feed believes the cluster.
-const BELIEVED: u32 = 3;
+/// After this many consecutive non-retryable errors, a feed passes the error to its clients.
+const MAX_REJECTIONS: u32 = 3;
 
-/// All watches.
+/// All watches of the proxy.
 pub(crate) struct Watches {
     cluster: Arc<Cluster>,
     namespace: Namespace,
     groups: Mutex<HashMap<Topic, Arc<Group>>>,
     feeds: AtomicU64,
-    /// Responses that served more than one watcher, for each of the others.
-    spared: AtomicU64,
+    /// The number of upstream responses that coalescing has saved.
+    coalesced: AtomicU64,
 }
 
 impl Watches {
@@ -56,7 +56,7 @@ impl Watches {
             namespace,
             groups: Mutex::default(),
             feeds: AtomicU64::new(0),
-            spared: AtomicU64::new(0),
+            coalesced: AtomicU64::new(0),
         }
     }
 
@@ -64,64 +64,64 @@ impl Watches {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many watchers share a watch of the cluster with an earlier one, and how many responses that has saved.
-    pub(crate) fn spared(&self) -> (u64, u64) {
+    /// The numbers of watchers that share another's upstream watch, and of upstream responses that this has saved.
+    pub(crate) fn coalesced(&self) -> (u64, u64) {
         let groups = self.groups();
         let watchers = groups.values().flat_map(|group| {
             let feeds = group.feeds();
-            let spared = feeds
+            let coalesced = feeds
                 .iter()
-                .map(|feed| feed.receivers.len().saturating_sub(1));
-            spared.collect::<Vec<_>>()
+                .map(|feed| feed.watchers.len().saturating_sub(1));
+            coalesced.collect::<Vec<_>>()
         });
         (
             watchers.sum::<usize>() as u64,
-            self.spared.load(Ordering::Relaxed),
+            self.coalesced.load(Ordering::Relaxed),
         )
     }
 
-    /// Serves a client's stream.
+    /// Serves a client's watch stream.
     pub(crate) fn serve(
         self: Arc<Self>,
         metadata: &MetadataMap,
         requests: Streaming<Message>,
     ) -> Responses {
         let client = Arc::new(Client::default());
-        let call = Arc::new(Call::new(watch_methods::WATCH, metadata).unlimited());
-        tokio::spawn(self.follow(Arc::clone(&client), call, requests));
+        let call = Arc::new(Call::new(watch_methods::WATCH, metadata).without_deadline());
+        tokio::spawn(self.handle_requests(Arc::clone(&client), call, requests));
         Responses(client)
     }
 
-    /// Does what a client asks for, until it goes.
-    async fn follow(
+    /// Handles a client's requests until it disconnects.
+    async fn handle_requests(
         self: Arc<Self>,
         client: Arc<Client>,
         call: Arc<Call>,
         mut requests: Streaming<Message>,
     ) {
-        let mut asks = true;
-        while !client.has_gone() {
+        let mut is_sending = true;
+        while !client.is_disconnected() {
             tokio::select! {
-                request = requests.message(), if asks && !client.is_full() => match request {
+                request = requests.message(), if is_sending && !client.is_full() => match request {
                     Ok(Some(message)) => match WatchRequest::decode(message.into_bytes()) {
-                        Ok(request) => self.answer(&client, &call, request),
+                        Ok(request) => self.handle_request(&client, &call, request),
                         Err(error) => {
                             client.end(Status::internal(format!("grpc: error unmarshalling request: {error}")));
-                            asks = false;
+                            is_sending = false;
                         }
                     },
-                    // Who asks no more may still listen.
-                    Ok(None) => asks = false,
-                    // It has mostly gone. If not, it is told what was wrong with its request.
+                    // The client has closed its sending side but may still receive events.
+                    Ok(None) => is_sending = false,
+                    // Usually the client has disconnected. Otherwise it receives the error.
                     Err(status) => {
                         client.end(status);
                         break;
                     }
                 },
                 () = client.emptied.notified() => {
-                    for receiver in client.take_behind() {
-                        if let Some(group) = client.group(receiver.id) {
-                            self.open(&group.topic, receiver);
+                    for watcher in client.take_unsynced() {
+                        if let Some(group) = client.group(watcher.id) {
+                            self.open(&group.topic, watcher);
                         }
                     }
                 }
@@ -130,11 +130,16 @@ impl Watches {
         for (id, group) in client.groups() {
             group.remove(&client, id);
             client.remove(id);
-            self.sweep(&group.topic);
+            self.remove_if_empty(&group.topic);
         }
     }
 
-    fn answer(self: &Arc<Self>, client: &Arc<Client>, call: &Arc<Call>, request: WatchRequest) {
+    fn handle_request(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        call: &Arc<Call>,
+        request: WatchRequest,
+    ) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(client, call, request),
             Some(RequestUnion::CancelRequest(request)) => {
@@ -142,32 +147,32 @@ impl Watches {
                 let Some(group) = client.group(id) else {
                     return;
                 };
-                // One that was left behind is in no feed.
+                // An unsynced watcher belongs to no feed.
                 let (header, is_created) = group
                     .remove(client, id)
                     .unwrap_or((ResponseHeader::default(), true));
                 client.remove(id);
-                let mut told = WatchResponse {
+                let mut reply = WatchResponse {
                     header: Some(header),
                     watch_id: id,
                     created: !is_created,
                     ..WatchResponse::default()
                 };
                 if !is_created {
-                    client.tell(&told);
+                    client.send(&reply);
                 }
-                (told.created, told.canceled) = (false, true);
-                client.tell(&told);
-                self.sweep(&group.topic);
+                (reply.created, reply.canceled) = (false, true);
+                client.send(&reply);
+                self.remove_if_empty(&group.topic);
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                client.ask_progress();
+                client.request_progress();
                 let mut groups = client.groups();
-                // Each group is asked once.
+                // Send one request per group.
                 groups.sort_by_key(|(_, group)| Arc::as_ptr(group));
                 groups.dedup_by(|a, b| Arc::ptr_eq(&a.1, &b.1));
                 for (_, group) in groups {
-                    group.ask_progress(client);
+                    group.request_progress(client);
                 }
             }
             None => {}
@@ -181,7 +186,7 @@ impl Watches {
         mut request: WatchCreateRequest,
     ) {
         let refuse = |reason: String| {
-            client.tell(&WatchResponse {
+            client.send(&WatchResponse {
                 header: Some(ResponseHeader::default()),
                 watch_id: -1,
                 created: true,
@@ -190,12 +195,12 @@ impl Watches {
                 ..WatchResponse::default()
             });
         };
-        if client.watchers() >= MOST_WATCHERS {
+        if client.watchers() >= MAX_WATCHERS {
             return refuse(format!(
-                "too many watchers: a stream may have {MOST_WATCHERS} of them"
+                "too many watchers: the limit is {MAX_WATCHERS} per stream"
             ));
         }
-        // Asked in the cluster, these would use up a number, which clients may count on.
+        // Validate before allocating an ID: etcd does not use one up for these errors, and clients may depend on that.
         if request.start_revision < 0 {
             let reason = "etcdserver: mvcc: required revision has been compacted";
             return refuse(reason.to_owned());
@@ -204,11 +209,11 @@ impl Watches {
         if !end.is_empty() && end != b"\0" && key >= end {
             return refuse("mvcc: watcher range is empty".to_owned());
         }
-        let Some(id) = client.number(request.watch_id) else {
+        let Some(id) = client.allocate_id(request.watch_id) else {
             return refuse("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         };
         self.namespace
-            .enter(&mut request.key, &mut request.range_end);
+            .add_to_range(&mut request.key, &mut request.range_end);
         request.filters.sort_unstable();
         request.filters.dedup();
         let topic = Topic {
@@ -221,44 +226,44 @@ impl Watches {
                 .get("hasleader")
                 .is_some_and(|it| it == "true"),
         };
-        let receiver = Receiver {
+        let watcher = Watcher {
             client: Arc::clone(client),
             id,
             next: request.start_revision,
             call: Arc::clone(call),
             is_created: false,
-            notes_progress: request.progress_notify,
-            takes_pieces: request.fragment,
-            asks_progress: false,
+            progress_notify_enabled: request.progress_notify,
+            accepts_fragments: request.fragment,
+            awaits_progress: false,
         };
-        self.open(&topic, receiver);
+        self.open(&topic, watcher);
     }
 
-    /// Begins a feed for a watcher.
-    fn open(self: &Arc<Self>, topic: &Topic, receiver: Receiver) {
+    /// Starts a new feed for a watcher.
+    fn open(self: &Arc<Self>, topic: &Topic, watcher: Watcher) {
         let mut groups = self.groups();
         let group = groups.entry(topic.clone());
         let group = Arc::clone(group.or_insert_with(|| Arc::new(Group::new(topic.clone()))));
-        receiver.client.add(receiver.id, Arc::clone(&group));
+        watcher.client.add(watcher.id, Arc::clone(&group));
         let number = self.feeds.fetch_add(1, Ordering::Relaxed);
-        // The feed is there before its task looks for it.
+        // Hold the lock so that the feed is inserted before its task looks for it.
         let mut feeds = group.feeds();
         let task = tokio::spawn(Arc::clone(self).feed(Arc::clone(&group), number));
         feeds.push(Feed {
             number,
-            next: receiver.next,
-            receivers: vec![receiver],
+            next: watcher.next,
+            watchers: vec![watcher],
             is_live: false,
-            is_current: false,
-            told: None,
+            is_synced: false,
+            last_progress: None,
             header: ResponseHeader::default(),
             requests: mpsc::channel(1).0,
             task: task.abort_handle(),
         });
     }
 
-    /// Forgets a group without watchers.
-    fn sweep(&self, topic: &Topic) {
+    /// Removes the group if it has no watchers.
+    fn remove_if_empty(&self, topic: &Topic) {
         let mut groups = self.groups();
         if groups
             .get(topic)
@@ -268,68 +273,68 @@ impl Watches {
         }
     }
 
-    /// Keeps a watch in the cluster as long as somebody needs it, from one member to the next.
+    /// Maintains an upstream watch as long as it has watchers, failing over between members.
     async fn feed(self: Arc<Self>, group: Arc<Group>, number: u64) {
-        let (mut refusals, mut pause) = (0, PAUSES.0);
+        let (mut rejections, mut pause) = (0, BACKOFF.0);
         while let Some((call, requests)) = group.begin(number) {
             let stream = self.cluster.stream(&call, ReceiverStream::new(requests));
             let status = match stream.await {
                 Ok((member, stream)) => {
-                    let (status, has_served) = match self.pass_on(&group, number, stream).await {
+                    let (status, has_served) = match self.forward(&group, number, stream).await {
                         Ended::Unneeded => break,
-                        Ended::Anew => continue,
+                        Ended::Reopen => continue,
                         Ended::Failed(status, has_served) => (status, has_served),
                     };
-                    self.cluster.note_failure(&member, &status);
+                    self.cluster.record_failure(&member, &status);
                     if has_served {
-                        (refusals, pause) = (0, PAUSES.0);
+                        (rejections, pause) = (0, BACKOFF.0);
                     }
                     status
                 }
                 Err(status) => status,
             };
             log::debug!("watch interrupted", "code" => status.code() as i32, "error" => status.message());
-            let passes = [
+            let retryable = [
                 Code::Unavailable,
                 Code::Cancelled,
                 Code::Unknown,
                 Code::Internal,
             ];
-            refusals += u32::from(!passes.contains(&status.code()));
+            rejections += u32::from(!retryable.contains(&status.code()));
             let lost_leader =
                 group.topic.needs_leader && status.message() == "etcdserver: no leader";
-            if lost_leader || refusals >= BELIEVED {
+            if lost_leader || rejections >= MAX_REJECTIONS {
                 group.fail(number, &Status::new(status.code(), status.message()));
                 break;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            pause = (pause * 2).min(BACKOFF.1);
         }
-        self.sweep(&group.topic);
+        self.remove_if_empty(&group.topic);
     }
 
-    /// Passes a stream's responses on.
-    async fn pass_on(&self, group: &Group, number: u64, mut stream: Streaming<Message>) -> Ended {
-        let (mut has_served, mut was_asked) = (false, false);
+    /// Delivers the responses of one upstream stream.
+    async fn forward(&self, group: &Group, number: u64, mut stream: Streaming<Message>) -> Ended {
+        let (mut has_served, mut was_probed) = (false, false);
         loop {
-            let message = match timeout(SILENCE, stream.message()).await {
+            let message = match timeout(IDLE_TIMEOUT, stream.message()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => {
                     let status = Status::unavailable("the server ended the stream");
                     return Ended::Failed(status, has_served);
                 }
                 Ok(Err(status)) => return Ended::Failed(status, has_served),
-                Err(_) if was_asked => {
-                    let status = Status::unavailable("the server does not answer");
+                Err(_) if was_probed => {
+                    let status = Status::unavailable("the server is not responding");
                     return Ended::Failed(status, has_served);
                 }
                 Err(_) => {
-                    group.ask(number);
-                    was_asked = true;
+                    group.probe(number);
+                    was_probed = true;
                     continue;
                 }
             };
-            was_asked = false;
+            was_probed = false;
             let mut response = match WatchResponse::decode(message.into_bytes()) {
                 Ok(response) => response,
                 Err(error) => {
@@ -339,27 +344,28 @@ impl Watches {
             has_served = true;
             if !self.namespace.is_empty() {
                 for event in &mut response.events {
-                    self.namespace.leave_all(&mut event.kv);
-                    self.namespace.leave_all(&mut event.prev_kv);
+                    self.namespace.strip_from_kvs(&mut event.kv);
+                    self.namespace.strip_from_kvs(&mut event.prev_kv);
                 }
             }
-            let (then, spared) = group.deliver(number, response);
-            self.spared.fetch_add(spared as u64, Ordering::Relaxed);
+            let (then, coalesced) = group.deliver(number, response);
+            self.coalesced
+                .fetch_add(coalesced as u64, Ordering::Relaxed);
             match then {
-                Then::GoOn => {}
-                Then::Again => return Ended::Anew,
-                Then::End => return Ended::Unneeded,
+                NextStep::Continue => {}
+                NextStep::Reopen => return Ended::Reopen,
+                NextStep::End => return Ended::Unneeded,
             }
         }
     }
 }
 
-/// Why a stream is over.
+/// Why an upstream stream ended.
 enum Ended {
-    /// Its watchers have gone, or another feed serves them.
+    /// Its watchers are gone or have moved to another feed.
     Unneeded,
-    /// Those who are left need another one: in somebody else's name, or from a later revision on.
-    Anew,
-    /// With what was said, and whether it had served.
+    /// The remaining watchers need a new stream, with other credentials or a later start revision.
+    Reopen,
+    /// The error, and whether the stream had delivered any response.
     Failed(Status, bool),
 }

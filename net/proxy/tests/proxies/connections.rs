@@ -1,4 +1,4 @@
-//! `reeve gateway`, in front of small servers of the test.
+//! Tests of `reeve gateway` against small TCP servers.
 
 use super::support::{Process, port, proxy};
 use std::io::{Read as _, Write as _};
@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use std::thread;
 use std::time::Duration;
 
-/// Answers each client, once it has said everything, with how much that was.
+/// Starts a server that reads until EOF and replies with the number of bytes.
 fn counting_server() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -15,17 +15,17 @@ fn counting_server() -> u16 {
         for stream in listener.incoming() {
             thread::spawn(move || {
                 let mut stream = stream.unwrap();
-                let mut said = Vec::new();
-                // Those who look whether somebody is there say nothing, and go.
-                let _ = stream.read_to_end(&mut said);
-                let _ = stream.write_all(said.len().to_string().as_bytes());
+                let mut received = Vec::new();
+                // Health probes disconnect without sending anything.
+                let _ = stream.read_to_end(&mut received);
+                let _ = stream.write_all(received.len().to_string().as_bytes());
             });
         }
     });
     port
 }
 
-fn ask(address: &str, length: usize) -> String {
+fn round_trip(address: &str, length: usize) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(60)))
@@ -38,7 +38,7 @@ fn ask(address: &str, length: usize) -> String {
 }
 
 #[test]
-fn a_member_that_is_not_there_costs_no_client_anything() {
+fn a_dead_member_fails_no_client() {
     let folder = tempfile::tempdir().unwrap();
     let (address, dead) = (format!("127.0.0.1:{}", port()), port());
     let endpoints = format!(
@@ -60,16 +60,16 @@ fn a_member_that_is_not_there_costs_no_client_anything() {
     let mut told = [0; 16];
     let length = manager.recv(&mut told).unwrap();
     assert_eq!(&told[..length], b"READY=1");
-    // The half of a connection goes on when the other has ended.
+    // One direction continues after the other has closed.
     for length in [0, 1, 100_000, 3_000_000] {
-        assert_eq!(ask(&address, length), length.to_string());
+        assert_eq!(round_trip(&address, length), length.to_string());
     }
-    gateway.says("deactivated endpoint");
-    gateway.says("failed to activate endpoint");
+    gateway.wait_for_log("deactivated endpoint");
+    gateway.wait_for_log("failed to activate endpoint");
     let listener = TcpListener::bind(("127.0.0.1", dead)).unwrap();
-    gateway.says("\"activated\"");
+    gateway.wait_for_log("\"activated\"");
     drop(listener);
-    // Who is silent holds nothing up, and who is not may finish.
+    // An idle connection does not delay shutdown, and an active one may finish.
     let _silent = TcpStream::connect(&address).unwrap();
     let busy = thread::spawn({
         let mut stream = TcpStream::connect(&address).unwrap();
@@ -92,7 +92,7 @@ fn a_member_that_is_not_there_costs_no_client_anything() {
 }
 
 #[test]
-fn members_are_found_by_records() {
+fn discovers_members_through_srv_records() {
     let folder = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", port());
     let listens = format!("--listen-addr={address}");
@@ -106,12 +106,12 @@ fn members_are_found_by_records() {
     let mut command = proxy(&words);
     command.env("RECORDED_PORT", counting_server().to_string());
     let mut gateway = Process::start(command, folder.path());
-    gateway.says("ready to proxy client requests");
-    assert_eq!(ask(&address, 5), "5");
+    gateway.wait_for_log("ready to proxy client requests");
+    assert_eq!(round_trip(&address, 5), "5");
 }
 
 #[test]
-fn a_gateway_that_cannot_work_says_why() {
+fn startup_errors_name_the_cause() {
     let address = format!("127.0.0.1:{}", port());
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("--listen-addr={}", taken.local_addr().unwrap());
@@ -143,10 +143,10 @@ fn a_gateway_that_cannot_work_says_why() {
         let output = proxy(&[&["gateway", "start"][..], flags].concat())
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let received = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
-            output.status.code() == Some(1) && said.contains(text),
-            "{flags:?}: {said}"
+            output.status.code() == Some(1) && received.contains(text),
+            "{flags:?}: {received}"
         );
     }
 }

@@ -1,9 +1,9 @@
-//! The proxies as processes: in front of small servers of the tests, and in front of etcd, beside etcd's own proxy.
+//! Runs the proxies as processes against test servers and etcd, and compares them with etcd's proxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stderr)]
-// A test program has no users whom `pub` could reach.
+// A test binary exports nothing.
 #![allow(unreachable_pub)]
 
-mod beside_etcd;
+mod compare_etcd;
 mod connections;
 mod operation;
 mod support;
@@ -11,7 +11,7 @@ mod watches;
 
 use reeve_names::{Lookup, Service};
 
-/// The records of `example.org`: a server without TLS on the port that the environment names.
+/// The SRV records of `example.org`: one plaintext server, on a port taken from the environment.
 const RECORDS: Lookup = |name| {
     let port = std::env::var("RECORDED_PORT").unwrap_or_default();
     match (name, port.parse()) {
@@ -25,14 +25,14 @@ const RECORDS: Lookup = |name| {
     }
 };
 
-/// No test: the program, as which the tests run themselves.
+/// Not a test: the entry point through which the test binary runs itself as the proxy.
 #[test]
 fn program() {
     let Ok(words) = std::env::var("PROXY_WORDS") else {
         return;
     };
     let words: Vec<String> = words.lines().map(str::to_owned).collect();
-    assert!(reeve_proxy::is_meant(&words));
+    assert!(reeve_proxy::is_proxy_command(&words));
     let code = reeve_proxy::run(&words, RECORDS);
     std::process::exit(i32::from(code != std::process::ExitCode::SUCCESS));
 }

@@ -1,4 +1,4 @@
-//! `reeve grpc-proxy` in operation: users, TLS, registration, leases, pages, members that come and go.
+//! Tests of `reeve grpc-proxy`: authentication, TLS, registration, leases, HTTP endpoints and failover.
 
 use super::support::{Client, Etcd, etcd, grpc_proxy, page, port, proxy, run, wait_for};
 use reeve_api::etcdserverpb::{
@@ -35,15 +35,15 @@ fn etcdctl(address: &str, words: &[&str]) -> Output {
         .unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn stdout(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What one user has read is not told to another who may not read it.
+/// A response cached for one user is not served to a user without permission.
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
-fn answers_are_kept_for_those_who_may_read_them() {
+#[allow(clippy::too_many_lines, reason = "one scenario")]
+fn the_cache_respects_permissions() {
     let folder = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(folder.path(), &[]) else {
         return;
@@ -127,7 +127,7 @@ fn answers_are_kept_for_those_who_may_read_them() {
 }
 
 #[test]
-fn proxies_register_and_are_forgotten_when_they_end() {
+fn proxies_register_and_deregister_on_shutdown() {
     let folder = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(folder.path(), &[]) else {
         return;
@@ -161,8 +161,8 @@ fn proxies_register_and_are_forgotten_when_they_end() {
     let mut both = vec![address.clone(), other];
     both.sort();
     wait_for("two proxies", || (members() == both).then_some(()));
-    // Where etcd's proxies look for them.
-    let keys = said(&etcdctl(
+    // The keys are where etcd's proxies expect them.
+    let keys = stdout(&etcdctl(
         &etcd.address,
         &["get", "ns/proxies/", "--prefix", "--keys-only"],
     ));
@@ -184,9 +184,9 @@ fn etcds_client_works_through_the_proxy() {
         return;
     };
     let (proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
-    assert_eq!(said(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
+    assert_eq!(stdout(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
     assert_eq!(
-        said(&etcdctl(&address, &["get", "a", "--print-value-only"])),
+        stdout(&etcdctl(&address, &["get", "a", "--print-value-only"])),
         "1\n"
     );
     run(async {
@@ -196,20 +196,20 @@ fn etcds_client_works_through_the_proxy() {
             .await
             .unwrap();
     });
-    let kept = said(&etcdctl(&address, &["lease", "keep-alive", "--once", "1f"]));
+    let kept = stdout(&etcdctl(&address, &["lease", "keep-alive", "--once", "1f"]));
     assert!(kept.contains("keepalived with TTL(100)"), "{kept}");
     let gone = etcdctl(&address, &["lease", "keep-alive", "--once", "20"]);
     assert!(
         String::from_utf8_lossy(&gone.stderr).contains("requested lease not found"),
         "{gone:?}"
     );
-    // In a lock a command runs while the lease is renewed.
+    // `etcdctl lock` runs a command while it renews the lease.
     assert_eq!(
-        said(&etcdctl(&address, &["lock", "l", "echo", "held"])),
+        stdout(&etcdctl(&address, &["lock", "l", "echo", "held"])),
         "held\n"
     );
     let file = folder.path().join("snapshot");
-    said(&etcdctl(
+    stdout(&etcdctl(
         &address,
         &["snapshot", "save", file.to_str().unwrap()],
     ));
@@ -238,7 +238,7 @@ fn etcds_client_works_through_the_proxy() {
     drop(proxy);
 }
 
-/// Certificates: an authority, and what it vouches for.
+/// Generates a CA and certificates signed by it.
 fn certificates(folder: &Path) -> impl Fn(&str) -> String {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
@@ -264,7 +264,7 @@ fn certificates(folder: &Path) -> impl Fn(&str) -> String {
 }
 
 #[test]
-fn both_sides_may_speak_tls_with_certificates() {
+fn mutual_tls_works_on_both_sides() {
     let folder = tempfile::tempdir().unwrap();
     let path = certificates(folder.path());
     let flag = |name: &str, file: &str| format!("--{name}={}", path(file));
@@ -295,12 +295,12 @@ fn both_sides_may_speak_tls_with_certificates() {
     let (_proxy, address) = grpc_proxy(folder.path(), &flags);
     let url = format!("https://{address}");
     assert_eq!(
-        said(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),
+        stdout(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),
         "OK\n"
     );
     let without = etcdctl(&url, &[&ca, "--command-timeout=1s", "get", "a"]);
     assert!(!without.status.success(), "{without:?}");
-    // A server that goes by names would take every client for this one.
+    // A server that authenticates by common name would treat every client as this user.
     let named = [
         flag("cert", "somebodycert.pem"),
         flag("key", "somebodykey.pem"),

@@ -1,4 +1,4 @@
-//! Processes of the tests, and a client that sees each answer as it came.
+//! Test helpers: child processes, and a gRPC client that returns responses unmodified.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
@@ -14,7 +14,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-/// Waits until something holds.
+/// Polls until `look` returns a value.
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + Duration::from_secs(60);
     loop {
@@ -26,7 +26,7 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A port that nobody uses, and that no other test is given.
+/// Returns a free port that no other test receives.
 pub fn port() -> u16 {
     static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
     let mut given = GIVEN.lock().unwrap();
@@ -40,7 +40,7 @@ pub fn port() -> u16 {
     }
 }
 
-/// etcd's program, or `None` if it was not built: then a test is skipped, unless `REEVE_REQUIRE_ORACLE` is set.
+/// The path of an etcd binary, or `None` if it was not built. The test is then skipped, unless `REEVE_REQUIRE_ORACLE` is set.
 pub fn etcd(name: &str) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../target/oracle")
@@ -54,14 +54,14 @@ pub fn etcd(name: &str) -> Option<PathBuf> {
     None
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 pub struct Process {
     pub child: Child,
     log: PathBuf,
 }
 
 impl Process {
-    /// Starts a program whose errors go to a file in the folder.
+    /// Starts a program with stderr redirected to a file in the given directory.
     pub fn start(mut command: Command, folder: &Path) -> Self {
         let log = folder.join(format!("log-{}", port()));
         let child = command
@@ -77,8 +77,8 @@ impl Process {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits until its log says something.
-    pub fn says(&mut self, text: &str) {
+    /// Waits until the log contains `text`.
+    pub fn wait_for_log(&mut self, text: &str) {
         let end = Instant::now() + Duration::from_secs(60);
         while !self.log().contains(text) {
             let has_ended = self.child.try_wait().unwrap();
@@ -101,7 +101,7 @@ impl Drop for Process {
     }
 }
 
-/// The proxy's program with these words.
+/// A command that runs the proxy with these arguments.
 pub fn proxy(words: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "program", "--nocapture"]);
@@ -109,18 +109,18 @@ pub fn proxy(words: &[&str]) -> Command {
     command
 }
 
-/// Starts `reeve grpc-proxy start` and waits until it serves. Answers it with its address.
+/// Starts `reeve grpc-proxy start` and waits until it is ready. Returns the process and its address.
 pub fn grpc_proxy(folder: &Path, flags: &[&str]) -> (Process, String) {
     let address = format!("127.0.0.1:{}", port());
     let listens = format!("--listen-addr={address}");
     let advertises = format!("--advertise-client-url={address}");
     let words = [&["grpc-proxy", "start", &listens, &advertises][..], flags].concat();
     let mut process = Process::start(proxy(&words), folder);
-    process.says("started gRPC proxy");
+    process.wait_for_log("started gRPC proxy");
     (process, address)
 }
 
-/// An etcd of one member.
+/// A single-member etcd cluster.
 pub struct Etcd {
     pub process: Process,
     pub address: String,
@@ -155,7 +155,7 @@ impl Etcd {
             command
         };
         let mut process = Process::start(command(), folder);
-        process.says("serving client traffic");
+        process.wait_for_log("serving client traffic");
         Some(Etcd {
             process,
             address,
@@ -164,16 +164,16 @@ impl Etcd {
         })
     }
 
-    /// Kills it and starts it again on the same files.
+    /// Kills etcd and restarts it on the same data directory.
     pub fn restart(&mut self) {
         self.process.child.kill().unwrap();
         self.process.child.wait().unwrap();
         self.process = Process::start((self.command)(), &self.folder);
-        self.process.says("serving client traffic");
+        self.process.wait_for_log("serving client traffic");
     }
 }
 
-/// Messages as they are.
+/// A codec that passes messages through as bytes.
 #[derive(Clone, Copy)]
 struct Plain;
 
@@ -211,7 +211,7 @@ impl Decoder for Plain {
     }
 }
 
-/// A client of one address.
+/// A client of one endpoint.
 #[derive(Clone)]
 pub struct Client(Channel, Option<String>);
 
@@ -225,7 +225,7 @@ impl Client {
         )
     }
 
-    /// The same client, who says that it is somebody.
+    /// Returns a client that sends this auth token.
     pub fn with_token(&self, token: &str) -> Self {
         Client(self.0.clone(), Some(token.to_owned()))
     }
@@ -276,7 +276,7 @@ impl Client {
     }
 }
 
-/// Runs clients.
+/// Runs a future to completion.
 pub fn run<T>(clients: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -284,7 +284,7 @@ pub fn run<T>(clients: impl Future<Output = T>) -> T {
     runtime.unwrap().block_on(clients)
 }
 
-/// The body of a page, and its status line.
+/// Sends an HTTP GET request and returns the body and the status line.
 pub fn page(address: &str, path: &str) -> (String, String) {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).unwrap();

@@ -1,4 +1,4 @@
-//! Watches through `reeve grpc-proxy`: none that is equal to another costs the cluster anything, and nothing is lost.
+//! Watches through `reeve grpc-proxy`: identical watches are coalesced, and no event is lost.
 
 use super::support::{Client, Etcd, grpc_proxy, page, run};
 use bytes::Bytes;
@@ -14,14 +14,14 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
-/// A stream of watches.
-struct Watching {
+/// A watch stream.
+struct WatchStream {
     requests: mpsc::UnboundedSender<Bytes>,
     responses: Streaming<Bytes>,
 }
 
-impl Watching {
-    /// Opens a stream with a first watcher, and waits until that is created.
+impl WatchStream {
+    /// Opens a stream and waits until its first watcher is created.
     async fn begin(client: &Client, create: WatchCreateRequest) -> (Self, WatchResponse) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let first = WatchRequest {
@@ -30,7 +30,7 @@ impl Watching {
         requests.send(first.encode_to_vec().into()).unwrap();
         let responses = client.stream(watch_methods::WATCH, UnboundedReceiverStream::new(receiver));
         let responses = responses.await.unwrap();
-        let mut watching = Watching {
+        let mut watching = WatchStream {
             requests,
             responses,
         };
@@ -39,7 +39,7 @@ impl Watching {
         (watching, created)
     }
 
-    fn ask(&self, union: RequestUnion) {
+    fn send(&self, union: RequestUnion) {
         let request = WatchRequest {
             request_union: Some(union),
         };
@@ -51,11 +51,11 @@ impl Watching {
         let message = message
             .expect("a response")
             .unwrap()
-            .expect("the stream goes on");
+            .expect("the stream is open");
         WatchResponse::decode(message).unwrap()
     }
 
-    /// Revisions of the next events, as many as these.
+    /// The revisions of the next `count` events.
     async fn revisions(&mut self, count: usize) -> Vec<i64> {
         let mut revisions = Vec::new();
         while revisions.len() < count {
@@ -90,7 +90,7 @@ async fn put(client: &Client, key: &str, length: usize) -> i64 {
     answer.header.unwrap().revision
 }
 
-/// Waits until something holds, while connections go on.
+/// Waits for a condition without blocking the runtime.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
     while !holds() {
@@ -99,7 +99,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// A number of a metric.
+/// Reads the value of a metric.
 fn metric(address: &str, page_of: &str, name: &str) -> u64 {
     let (_, body) = page(address, page_of);
     let line = body
@@ -120,7 +120,7 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
     };
     let (proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
     run(async {
-        // Past the proxy, whose connection is lost later.
+        // Bypass the proxy, whose upstream connection breaks later.
         let direct = Client::new(&etcd.address);
         let client = Client::new(&address);
         let mut last = 0;
@@ -129,19 +129,19 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
         }
         let mut watchers = Vec::new();
         for _ in 0..50 {
-            let (watching, created) = Watching::begin(&client, all()).await;
+            let (watching, created) = WatchStream::begin(&client, all()).await;
             assert_eq!(
                 (created.header.unwrap().revision, created.watch_id),
                 (last, 0)
             );
             watchers.push((watching, last + 1));
         }
-        // One who wants the past is brought to the others in the end.
+        // A watcher that starts at a past revision joins the others once it has caught up.
         let past = WatchCreateRequest {
             start_revision: 5,
             ..all()
         };
-        watchers.push((Watching::begin(&client, past).await.0, 5));
+        watchers.push((WatchStream::begin(&client, past).await.0, 5));
         for _ in 0..30 {
             last = put(&direct, "k2", 1).await;
         }
@@ -164,7 +164,7 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
                 "etcd_grpc_proxy_events_coalescing_total"
             ) > 0
         );
-        // The proxy's page shows those of the cluster: one watch is left there.
+        // The proxy's `/metrics` are the cluster's, where only one watcher remains.
         let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
         until("a single watch in the cluster", || upstream() == 1).await;
 
@@ -180,17 +180,17 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
         drop(watchers);
         until("no watch in the cluster", || upstream() == 0).await;
 
-        // The end of the proxy ends the stream, so that the client goes on elsewhere.
-        let (mut watching, _) = Watching::begin(&client, all()).await;
+        // Shutting down the proxy ends the stream, so that the client can reconnect elsewhere.
+        let (mut watching, _) = WatchStream::begin(&client, all()).await;
         proxy.terminate();
         let ended = watching.responses.message().await.unwrap_err();
-        assert_eq!(ended.message(), "the proxy ends");
+        assert_eq!(ended.message(), "the proxy is shutting down");
     });
 }
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
-fn watchers_are_refused_cancelled_and_told_as_by_the_server() {
+fn rejections_cancellations_and_progress_match_the_server() {
     let folder = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(folder.path(), &[]) else {
         return;
@@ -216,19 +216,19 @@ fn watchers_are_refused_cancelled_and_told_as_by_the_server() {
                 watch_id: 9,
                 ..all()
             };
-            let (mut compacted, created) = Watching::begin(client, past).await;
+            let (mut compacted, created) = WatchStream::begin(client, past).await;
             told.push(created);
             told.push(compacted.next().await);
-            // A stream of its own: on that one etcd tells no progress any more.
+            // Use a new stream, because etcd no longer reports progress on the first one.
             let quiet = WatchCreateRequest {
                 watch_id: 5,
                 prev_kv: true,
                 filters: vec![1],
                 ..all()
             };
-            let (mut watching, created) = Watching::begin(client, quiet).await;
+            let (mut watching, created) = WatchStream::begin(client, quiet).await;
             told.push(created);
-            let create = |request| watching.ask(RequestUnion::CreateRequest(request));
+            let create = |request| watching.send(RequestUnion::CreateRequest(request));
             create(WatchCreateRequest {
                 watch_id: 5,
                 ..all()
@@ -242,17 +242,17 @@ fn watchers_are_refused_cancelled_and_told_as_by_the_server() {
                 ..all()
             });
             create(all());
-            // Each has a watch of its own, so that they are created in any order.
+            // Each watcher has its own upstream watch, so they may be created in any order.
             let mut created = Vec::new();
             for _ in 0..4 {
                 created.push(watching.next().await);
             }
             created.sort_by_key(|it| (it.watch_id, it.cancel_reason.clone()));
             told.append(&mut created);
-            watching.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+            watching.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
             told.push(watching.next().await);
             for id in [5, 77, 0] {
-                watching.ask(RequestUnion::CancelRequest(WatchCancelRequest {
+                watching.send(RequestUnion::CancelRequest(WatchCancelRequest {
                     watch_id: id,
                 }));
             }
@@ -261,7 +261,7 @@ fn watchers_are_refused_cancelled_and_told_as_by_the_server() {
         }
         let theirs = told.split_off(told.len() / 2);
         for (ours, theirs) in told.iter().zip(&theirs) {
-            // The header of a refusal says nothing.
+            // The header of a rejection is unspecified.
             let is_refusal = theirs.created && theirs.canceled;
             let header = if is_refusal {
                 ours.header
@@ -284,7 +284,7 @@ fn watchers_are_refused_cancelled_and_told_as_by_the_server() {
 }
 
 #[test]
-fn a_slow_client_loses_nothing_and_holds_nobody_up() {
+fn a_slow_client_loses_no_events_and_blocks_no_other_client() {
     let folder = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(folder.path(), &[]) else {
         return;
@@ -292,10 +292,10 @@ fn a_slow_client_loses_nothing_and_holds_nobody_up() {
     let (_proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
     run(async {
         let (direct, client) = (Client::new(&etcd.address), Client::new(&address));
-        // Connections of their own: who does not read fills one.
+        // Use separate connections, because a client that does not read fills its connection's window.
         let slow = Client::new(&address);
-        let (mut slow, _) = Watching::begin(&slow, all()).await;
-        let (mut quick, _) = Watching::begin(&client, all()).await;
+        let (mut slow, _) = WatchStream::begin(&slow, all()).await;
+        let (mut quick, _) = WatchStream::begin(&client, all()).await;
         let count = 24;
         let mut revisions = Vec::new();
         for _ in 0..count {

@@ -113,7 +113,7 @@ impl Bucket {
     }
 
     /// Uploads a file and checks the size of the object.
-    pub(crate) async fn take(&self, path: &Path, name: &Name) -> Result<(), BackupError> {
+    pub(crate) async fn store_backup(&self, path: &Path, name: &Name) -> Result<(), BackupError> {
         let key = self.key(name);
         let length = match self.upload(&self.store, path, &key).await {
             Ok(length) => length,

@@ -49,7 +49,7 @@ fn contents(size: usize) -> Vec<u8> {
 async fn upload(bucket: &Bucket, size: usize) -> Result<(), BackupError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, contents(size)).unwrap();
-    bucket.take(file.path(), &name(size)).await
+    bucket.store_backup(file.path(), &name(size)).await
 }
 
 async fn assert_uploads(mock: &Mock, bucket: &Bucket) {
@@ -129,7 +129,7 @@ async fn every_request_is_retried_after_a_transient_error() {
         mock.inject(move |request| {
             // Only the completion of an upload reports errors with status 200.
             let is_completion = request.method == "POST" && request.query.contains_key("uploadId");
-            // RequestTimeout is told from other 400s by the body, which a response to HEAD does not have.
+            // Only the body distinguishes RequestTimeout from other 400s, and a response to HEAD has no body.
             let can_fail = match status {
                 200 => is_completion,
                 400 => request.method != "HEAD",

@@ -1,12 +1,12 @@
-//! Who a user of the tools says to be.
+//! User credentials from flags or a password prompt.
 
 use std::io::{BufRead, IsTerminal as _, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
-/// Name and password, by the flags `--user` and `--password`; `ask` gives one that is missing.
+/// Returns the user name and password from `--user` and `--password`. Calls `ask` if the password is missing.
 ///
 /// # Errors
-/// Those of `ask`.
+/// The error of `ask`.
 pub fn login(
     user: Option<&str>,
     password: Option<&str>,
@@ -24,17 +24,17 @@ pub fn login(
     Ok(Some((user.to_owned(), ask()?)))
 }
 
-/// Asks for a secret, which is not shown while it is typed. At the end of the input it is empty.
+/// Prompts for a password without echoing it. Returns an empty string at EOF.
 ///
 /// # Errors
-/// Nothing can be read; the text says why.
+/// Reading from stdin fails.
 pub fn ask_password(prompt: &str) -> Result<String, String> {
     let _ = write!(std::io::stdout(), "{prompt}");
     let _ = std::io::stdout().flush();
-    let terminal = std::io::stdin().is_terminal().then(Quiet::new).flatten();
+    let terminal = std::io::stdin().is_terminal().then(RawMode::new).flatten();
     let mut input = std::io::stdin().lock();
     let read = match &terminal {
-        Some(_) => typed(&mut input),
+        Some(_) => read_raw_line(&mut input),
         None => {
             let mut line = Vec::new();
             input.read_until(b'\n', &mut line).map(|_| Some(line))
@@ -47,15 +47,14 @@ pub fn ask_password(prompt: &str) -> Result<String, String> {
             let line = String::from_utf8_lossy(&line);
             Ok(line.trim_end_matches(['\n', '\r']).to_owned())
         }
-        // As if the terminal had sent the signal.
+        // Ctrl-C: exit with the code for SIGINT.
         Ok(None) => std::process::exit(130),
         Err(error) => Err(format!("failed to ask password: {error}")),
     }
 }
 
-/// A line from a terminal that leaves everything to the reader; nothing after Ctrl-C. So nobody is left with a terminal that does
-/// not show what is typed.
-fn typed(input: &mut impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
+/// Reads a line from a terminal in raw mode; returns `None` on Ctrl-C. Handling Ctrl-C here ensures that echo is restored.
+fn read_raw_line(input: &mut impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
     const CTRL_C: u8 = 3;
     const CTRL_D: u8 = 4;
     const CTRL_U: u8 = 0x15;
@@ -65,7 +64,7 @@ fn typed(input: &mut impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
             CTRL_C => return Ok(None),
             b'\n' | b'\r' | CTRL_D => break,
             CTRL_U => line.clear(),
-            // A letter may have several bytes, of which the first tells.
+            // Backspace removes one whole UTF-8 character.
             8 | 0x7f => while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
             byte => line.push(byte),
         }
@@ -73,21 +72,21 @@ fn typed(input: &mut impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
     Ok(Some(line))
 }
 
-/// A terminal that shows nothing and gives out each byte, as long as this lives.
-struct Quiet {
-    /// As stty(1) knows them.
+/// Disables echo, line buffering and signal keys on the terminal until dropped.
+struct RawMode {
+    /// The previous settings, as printed by `stty -g`.
     settings: String,
 }
 
-impl Quiet {
+impl RawMode {
     fn new() -> Option<Self> {
         let settings = stty(&["-g"])?.trim().to_owned();
         stty(&["-echo", "-icanon", "-isig", "min", "1", "time", "0"])?;
-        Some(Quiet { settings })
+        Some(RawMode { settings })
     }
 }
 
-impl Drop for Quiet {
+impl Drop for RawMode {
     fn drop(&mut self) {
         stty(&[&self.settings]);
     }
@@ -95,9 +94,9 @@ impl Drop for Quiet {
 
 fn stty(words: &[&str]) -> Option<String> {
     let mut stty = Command::new("stty");
-    let told = stty.args(words).stdin(Stdio::inherit()).output().ok()?;
-    let text = String::from_utf8(told.stdout).ok();
-    text.filter(|_| told.status.success())
+    let output = stty.args(words).stdin(Stdio::inherit()).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok();
+    text.filter(|_| output.status.success())
 }
 
 #[cfg(test)]
@@ -105,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_typed_can_be_mended() {
-        let read = |mut text: &[u8]| typed(&mut text).unwrap();
+    fn line_editing_keys_work() {
+        let read = |mut text: &[u8]| read_raw_line(&mut text).unwrap();
         assert_eq!(
             read(b"x\x15secre\xc3\xa4\x7ft\rmore"),
             Some(b"secret".to_vec())

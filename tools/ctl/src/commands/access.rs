@@ -1,4 +1,4 @@
-//! `auth`, `user` and `role`.
+//! The `auth`, `user` and `role` commands.
 
 use super::{Context, interval, none, only};
 use crate::failure::Failure;
@@ -35,13 +35,13 @@ pub(super) async fn auth(context: &Context, command: AuthCommand) -> Result<(), 
             let (client, display) = context.connect().await?;
             let request = pb::AuthStatusRequest::default();
             let answer = client.call(auth_methods::AUTH_STATUS, &request).await?;
-            display.show_plainly::<pb::AuthStatusResponse>(&answer)?;
+            display.show_without_fields::<pb::AuthStatusResponse>(&answer)?;
         }
     }
     Ok(())
 }
 
-/// Gives the user `root` its role, if that is what is missing.
+/// Enables authentication, first granting the root role to the `root` user if necessary.
 async fn enable(context: &Context) -> Result<(), Failure> {
     let (client, _) = context.connect().await?;
     loop {
@@ -80,7 +80,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             };
             let answer = client.call(auth_methods::USER_DELETE, &request).await?;
             let done = format!("User {name} deleted");
-            display.show_done::<pb::AuthUserDeleteResponse>(&answer, &done)
+            display.show_message::<pb::AuthUserDeleteResponse>(&answer, &done)
         }
         UserCommand::Get { detail, words } => get_user(context, detail, &words).await,
         UserCommand::List { words } => {
@@ -88,7 +88,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let (client, display) = context.connect().await?;
             let request = pb::AuthUserListRequest {};
             let answer = client.call(auth_methods::USER_LIST, &request).await?;
-            display.show_plainly::<pb::AuthUserListResponse>(&answer)
+            display.show_without_fields::<pb::AuthUserListResponse>(&answer)
         }
         UserCommand::Passwd { interactive, words } => {
             let name = only(
@@ -104,7 +104,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let answer = client
                 .call(auth_methods::USER_CHANGE_PASSWORD, &request)
                 .await?;
-            display.show_done::<pb::AuthUserChangePasswordResponse>(&answer, "Password updated")
+            display.show_message::<pb::AuthUserChangePasswordResponse>(&answer, "Password updated")
         }
         UserCommand::GrantRole { words } => {
             let text = "user grant command requires user name and role name as its argument";
@@ -113,7 +113,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let done = format!("Role {role} is granted to user {user}");
             let request = pb::AuthUserGrantRoleRequest { user, role };
             let answer = client.call(auth_methods::USER_GRANT_ROLE, &request).await?;
-            display.show_done::<pb::AuthUserGrantRoleResponse>(&answer, &done)
+            display.show_message::<pb::AuthUserGrantRoleResponse>(&answer, &done)
         }
         UserCommand::RevokeRole { words } => {
             let text = "user revoke-role requires user name and role name as its argument";
@@ -124,19 +124,19 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let answer = client
                 .call(auth_methods::USER_REVOKE_ROLE, &request)
                 .await?;
-            display.show_done::<pb::AuthUserRevokeRoleResponse>(&answer, &done)
+            display.show_message::<pb::AuthUserRevokeRoleResponse>(&answer, &done)
         }
     }
 }
 
-fn two(words: &[String], otherwise: &str) -> Result<[String; 2], Failure> {
+fn two(words: &[String], message: &str) -> Result<[String; 2], Failure> {
     let words = <[String; 2]>::try_from(words.to_vec());
-    words.map_err(|_| Failure::arguments(otherwise))
+    words.map_err(|_| Failure::arguments(message))
 }
 
 fn read_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if !interactive {
-        return ask_quietly();
+        return read_password_from_stdin();
     }
     let first = ask_password(&format!("Password of {name}: "))?;
     if first.is_empty() {
@@ -149,8 +149,8 @@ fn read_password(name: &str, interactive: bool) -> Result<String, Failure> {
     }
 }
 
-/// The first word on the standard input.
-fn ask_quietly() -> Result<String, Failure> {
+/// Reads a password as the first word of a line on stdin.
+fn read_password_from_stdin() -> Result<String, Failure> {
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);
     read.map_err(|error| Failure::arguments(error.to_string()))?;
@@ -184,7 +184,7 @@ async fn add_user(
     };
     let (client, display) = context.connect().await?;
     let answer = client.call(auth_methods::USER_ADD, &request).await?;
-    display.show_done::<pb::AuthUserAddResponse>(&answer, &format!("User {name} created"))
+    display.show_message::<pb::AuthUserAddResponse>(&answer, &format!("User {name} created"))
 }
 
 async fn get_user(context: &Context, detail: bool, words: &[String]) -> Result<(), Failure> {
@@ -198,7 +198,7 @@ async fn get_user(context: &Context, detail: bool, words: &[String]) -> Result<(
     if !detail {
         let roles: Vec<String> = roles.iter().map(|role| format!(" {role}")).collect();
         let done = format!("User: {name}\nRoles:{}", roles.concat());
-        return display.show_done_plainly(&answer, &done);
+        return display.show_message_without_fields(&answer, &done);
     }
     print(format!("User: {name}"));
     for role in roles {
@@ -222,7 +222,7 @@ async fn show_role(
         text.print();
         return Ok(());
     }
-    display.show_done::<pb::AuthRoleGetResponse>(&answer, "")
+    display.show_message::<pb::AuthRoleGetResponse>(&answer, "")
 }
 
 pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
@@ -237,7 +237,8 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
                 name: name.to_owned(),
             };
             let answer = client.call(auth_methods::ROLE_ADD, &request).await?;
-            display.show_done::<pb::AuthRoleAddResponse>(&answer, &format!("Role {name} created"))
+            display
+                .show_message::<pb::AuthRoleAddResponse>(&answer, &format!("Role {name} created"))
         }
         RoleCommand::Delete { words } => {
             let role = only(
@@ -250,7 +251,7 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             };
             let answer = client.call(auth_methods::ROLE_DELETE, &request).await?;
             let done = format!("Role {role} deleted");
-            display.show_done::<pb::AuthRoleDeleteResponse>(&answer, &done)
+            display.show_message::<pb::AuthRoleDeleteResponse>(&answer, &done)
         }
         RoleCommand::Get { words } => {
             let name = only(
@@ -287,15 +288,15 @@ async fn grant(
     from_key: bool,
 ) -> Result<(), Failure> {
     let [name, kind, range @ ..] = words else {
-        return Err(Failure::arguments(GRANT_NEEDS));
+        return Err(Failure::arguments(GRANT_USAGE));
     };
     if range.is_empty() {
-        return Err(Failure::arguments(GRANT_NEEDS));
+        return Err(Failure::arguments(GRANT_USAGE));
     }
     let permission = Type::from_str_name(&kind.to_uppercase());
     let permission =
         permission.ok_or_else(|| Failure::arguments(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = permitted(range, prefix, from_key)?;
+    let (key, range_end) = permission_range(range, prefix, from_key)?;
     let request = pb::AuthRoleGrantPermissionRequest {
         name: name.clone(),
         perm: Some(Permission {
@@ -309,10 +310,10 @@ async fn grant(
         .call(auth_methods::ROLE_GRANT_PERMISSION, &request)
         .await?;
     let done = format!("Role {name} updated");
-    display.show_done::<pb::AuthRoleGrantPermissionResponse>(&answer, &done)
+    display.show_message::<pb::AuthRoleGrantPermissionResponse>(&answer, &done)
 }
 
-const GRANT_NEEDS: &str =
+const GRANT_USAGE: &str =
     "role grant command requires role name, permission type, and key [endkey] as its argument";
 
 async fn revoke(
@@ -326,7 +327,7 @@ async fn revoke(
         return Err(Failure::arguments(text));
     };
     let shown = range.first().ok_or_else(|| Failure::arguments(text))?;
-    let (key, range_end) = permitted(range, prefix, from_key)?;
+    let (key, range_end) = permission_range(range, prefix, from_key)?;
     let end = String::from_utf8_lossy(&range_end).into_owned();
     let request = pb::AuthRoleRevokePermissionRequest {
         role: role.clone(),
@@ -342,11 +343,15 @@ async fn revoke(
         "\0" => format!("Permission of range [{shown}, <open ended> is revoked from role {role}"),
         end => format!("Permission of range [{shown}, {end}) is revoked from role {role}"),
     };
-    display.show_done::<pb::AuthRoleRevokePermissionResponse>(&answer, &done)
+    display.show_message::<pb::AuthRoleRevokePermissionResponse>(&answer, &done)
 }
 
-/// The keys that a permission is about.
-fn permitted(words: &[String], prefix: bool, from_key: bool) -> Result<(Bytes, Bytes), Failure> {
+/// The key range of a permission.
+fn permission_range(
+    words: &[String],
+    prefix: bool,
+    from_key: bool,
+) -> Result<(Bytes, Bytes), Failure> {
     if prefix && from_key {
         let text = "--from-key and --prefix flags are mutually exclusive";
         return Err(Failure::arguments(text));

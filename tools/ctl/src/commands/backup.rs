@@ -1,4 +1,4 @@
-//! `backup`: snapshots on a schedule. The schedule, the checks and the places are `reeve-backup`'s.
+//! `backup`: scheduled snapshots. Scheduling, verification and storage are implemented in `reeve-backup`.
 
 use super::Context;
 use crate::failure::Failure;
@@ -7,14 +7,14 @@ use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failure> {
-    // Nobody is there to be asked later.
+    // Prompt for the password now, because later backups run unattended.
     context.globals.login()?;
     let fetch = async |path: &Path| {
-        // A login ends long before the next backup is due.
+        // Log in for each backup, because tokens expire in between.
         let connected = context.connect().await;
         let (client, _) = connected.map_err(|failure| failure.text)?;
         let client = client.without_timeout();
-        save_snapshot(client.plain(), path, |_, _| {})
+        save_snapshot(client.inner(), path, |_, _| {})
             .await
             .map(drop)
     };

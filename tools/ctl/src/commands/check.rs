@@ -1,4 +1,4 @@
-//! `check`: whether a cluster bears a load, and what more data costs a server.
+//! `check perf` measures write performance; `check datascale` measures a server's memory use per amount of data.
 
 use super::{Context, interval};
 use crate::client::Client;
@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The name of a load, how many clients write at once, and how much.
+/// A workload: its names, the number of concurrent clients, and a write rate or count.
 type Load = (&'static [&'static str], usize, u32);
 
-/// With writes a second.
+/// The workloads of `check perf`, in writes per second.
 const RATES: [Load; 4] = [
     (&["s", "small"], 50, 150),
     (&["m", "medium"], 200, 1_000),
@@ -26,7 +26,7 @@ const RATES: [Load; 4] = [
     (&["xl", "xLarge"], 1_000, 15_000),
 ];
 
-/// With writes in all.
+/// The workloads of `check datascale`, in total writes.
 const AMOUNTS: [Load; 4] = [
     (&["s", "small"], 50, 10_000),
     (&["m", "medium"], 200, 100_000),
@@ -34,42 +34,44 @@ const AMOUNTS: [Load; 4] = [
     (&["xl", "xLarge"], 1_000, 3_000_000),
 ];
 
-/// How long a rate has to be kept up.
+/// The duration of `check perf`.
 const DURATION: Duration = Duration::from_secs(60);
 
-/// The slowest write that is good enough, and how far times may spread.
-const SLOWEST: f64 = 0.5;
-const SPREAD: f64 = 0.1;
+/// The pass thresholds for the maximum latency and its standard deviation, in seconds.
+const MAX_LATENCY: f64 = 0.5;
+const MAX_STDDEV: f64 = 0.1;
 
 pub(super) async fn run(context: &Context, command: CheckCommand) -> Result<(), Failure> {
     match command {
         CheckCommand::Perf(check) => {
             let (clients, rate) = load(&RATES, &check.load)?;
             let check = with_prefix(check, "/etcdctl-check-perf/");
-            let client = emptied(context, &check, "'etcdctl del --prefix ", "'").await?;
-            let outcome = speed(&client, &check, clients, rate, DURATION).await;
+            let client =
+                connect_if_prefix_unused(context, &check, "'etcdctl del --prefix ", "'").await?;
+            let outcome = measure_throughput(&client, &check, clients, rate, DURATION).await;
             clean(context, &client, &check).await?;
-            let (lines, is_well) = judged(&outcome?, rate);
+            let (lines, passed) = evaluate(&outcome?, rate);
             lines.iter().for_each(print);
-            match is_well {
+            match passed {
                 true => Ok(()),
-                false => Err(Failure::said(1)),
+                false => Err(Failure::silent(1)),
             }
         }
         CheckCommand::Datascale(check) => {
             let (clients, amount) = load(&AMOUNTS, &check.load)?;
             let check = with_prefix(check, "/etcdctl-check-datascale/");
-            let client = emptied(context, &check, "etcdctl del --prefix ", "").await?;
+            let client =
+                connect_if_prefix_unused(context, &check, "etcdctl del --prefix ", "").await?;
             let endpoints = &context.globals.endpoints;
             let endpoint = endpoints.first().map_or("", String::as_str);
             let http = Http::new(&context.globals, endpoint).map_err(Failure::error)?;
-            let outcome = memory(&client, &check, clients, amount, &http).await;
+            let outcome = measure_memory(&client, &check, clients, amount, &http).await;
             clean(context, &client, &check).await?;
             let (outcome, bytes) = outcome?;
             let lines = errors(&outcome);
             lines.iter().for_each(print);
             if !lines.is_empty() {
-                return Err(Failure::said(1));
+                return Err(Failure::silent(1));
             }
             let used = bytes / f64::from(1 << 20);
             print(format!(
@@ -86,19 +88,19 @@ fn load(all: &[Load], name: &str) -> Result<(usize, u32), Failure> {
     found.ok_or_else(|| Failure::feature(format!("unknown load option {name}")))
 }
 
-fn with_prefix(mut check: Check, usual: &str) -> Check {
+fn with_prefix(mut check: Check, default: &str) -> Check {
     if check.prefix.is_empty() {
-        usual.clone_into(&mut check.prefix);
+        default.clone_into(&mut check.prefix);
     }
     check
 }
 
-/// A client, if nothing is there that would be deleted in the end.
-async fn emptied(
+/// Connects, and fails if the prefix has keys, because cleanup would delete them.
+async fn connect_if_prefix_unused(
     context: &Context,
     check: &Check,
     before: &str,
-    behind: &str,
+    after: &str,
 ) -> Result<Client, Failure> {
     let (client, _) = context.connect().await?;
     let (key, range_end) = interval(&check.prefix, true, false);
@@ -114,24 +116,24 @@ async fn emptied(
     }
     let prefix = &check.prefix;
     Err(Failure::input(format!(
-        "prefix {prefix:?} has keys. Delete with {before}{prefix}{behind} first"
+        "prefix {prefix:?} has keys. Delete with {before}{prefix}{after} first"
     )))
 }
 
-/// What has become of the writes.
+/// The results of the writes.
 #[derive(Debug, Default)]
 struct Outcome {
-    /// Of those that were well, in seconds.
+    /// The latencies of successful writes, in seconds.
     times: Vec<f64>,
     errors: BTreeMap<String, u64>,
     took: Duration,
 }
 
-/// When the next write is due; nothing if there is none.
+/// Returns when the next write is due, or `None` at the end.
 type Next<'a> = &'a dyn Fn() -> Option<Instant>;
 
-/// Has many clients write, each on a connection of its own, until nothing is due any more or somebody interrupts.
-async fn written(
+/// Writes from concurrent clients, each on its own connection, until the schedule ends or a signal arrives.
+async fn run_writers(
     client: &Client,
     check: &Check,
     clients: usize,
@@ -160,10 +162,10 @@ async fn written(
         }
     };
     let begun = Instant::now();
-    let mut stopped = super::session::stopped()?;
+    let mut stop_signal = super::session::stop_signal()?;
     tokio::select! {
         _ = join_all((0..clients).map(|_| write())) => {}
-        _ = &mut stopped => {}
+        _ = &mut stop_signal => {}
     }
     let took = begun.elapsed();
     Ok(Outcome {
@@ -172,16 +174,16 @@ async fn written(
     })
 }
 
-/// A key with so many bytes behind the prefix, that lies anywhere among the others.
+/// A pseudo-random key with `size` bytes after the prefix.
 fn key(prefix: &str, number: u64, size: usize) -> Bytes {
-    let place = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
-    let mut key = [prefix.as_bytes(), &place].concat();
+    let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+    let mut key = [prefix.as_bytes(), &hash].concat();
     key.resize(prefix.len() + size, 0);
     key.into()
 }
 
-/// Writes so many pairs a second.
-async fn speed(
+/// Writes `rate` keys per second.
+async fn measure_throughput(
     client: &Client,
     check: &Check,
     clients: usize,
@@ -197,41 +199,41 @@ async fn speed(
         progress.set(begun.elapsed().as_secs());
         (next < begun + duration).then_some(next)
     };
-    written(client, check, clients, (256, 1024), &next).await
+    run_writers(client, check, clients, (256, 1024), &next).await
 }
 
-/// What is to be said of the speed, and whether it is enough.
-fn judged(outcome: &Outcome, rate: u32) -> (Vec<String>, bool) {
+/// Returns the report lines and whether the check passed.
+fn evaluate(outcome: &Outcome, rate: u32) -> (Vec<String>, bool) {
     let mut lines = errors(outcome);
-    let mut is_well = lines.is_empty();
-    let mut say = |is_enough: bool, good: String, bad: String| {
-        is_well &= is_enough;
+    let mut passed = lines.is_empty();
+    let mut record = |is_enough: bool, good: String, bad: String| {
+        passed &= is_enough;
         lines.push(if is_enough { good } else { bad });
     };
     let count = outcome.times.len() as f64;
-    let a_second = count / outcome.took.as_secs_f64().max(f64::MIN_POSITIVE);
-    let shown = a_second as u64 + 1;
-    say(
-        a_second > 0.9 * f64::from(rate),
+    let per_second = count / outcome.took.as_secs_f64().max(f64::MIN_POSITIVE);
+    let shown = per_second as u64 + 1;
+    record(
+        per_second > 0.9 * f64::from(rate),
         format!("PASS: Throughput is {shown} writes/s"),
         format!("FAIL: Throughput too low: {shown} writes/s"),
     );
     let slowest = outcome.times.iter().copied().fold(0.0, f64::max);
-    say(
-        slowest <= SLOWEST,
+    record(
+        slowest <= MAX_LATENCY,
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
     let mean = outcome.times.iter().sum::<f64>() / count.max(1.0);
     let squares = outcome.times.iter().map(|time| (time - mean).powi(2));
-    let spread = (squares.sum::<f64>() / count.max(1.0)).sqrt();
-    say(
-        spread <= SPREAD,
-        format!("PASS: Stddev is {spread:.6}s"),
-        format!("Stddev too high: {spread:.6}s"),
+    let stddev = (squares.sum::<f64>() / count.max(1.0)).sqrt();
+    record(
+        stddev <= MAX_STDDEV,
+        format!("PASS: Stddev is {stddev:.6}s"),
+        format!("Stddev too high: {stddev:.6}s"),
     );
-    lines.push(if is_well { "PASS" } else { "FAIL" }.to_owned());
-    (lines, is_well)
+    lines.push(if passed { "PASS" } else { "FAIL" }.to_owned());
+    (lines, passed)
 }
 
 fn errors(outcome: &Outcome) -> Vec<String> {
@@ -241,8 +243,8 @@ fn errors(outcome: &Outcome) -> Vec<String> {
     first.into_iter().chain(each).collect()
 }
 
-/// Writes so many pairs, and tells how much more memory the server has then.
-async fn memory(
+/// Writes `amount` keys and returns the growth of the server's resident memory.
+async fn measure_memory(
     client: &Client,
     check: &Check,
     clients: usize,
@@ -273,14 +275,14 @@ async fn memory(
         progress.add(1);
         Some(Instant::now())
     };
-    let outcome = written(client, check, clients, (512, 512), &next).await;
+    let outcome = run_writers(client, check, clients, (512, 512), &next).await;
     drop(progress);
     Ok((outcome?, resident("after").await? - before))
 }
 
-/// Deletes what was written, and gives its space back if that is wanted.
+/// Deletes the test keys, then compacts and defragments if requested.
 async fn clean(context: &Context, client: &Client, check: &Check) -> Result<(), Failure> {
-    // Much was written.
+    // Deleting many keys may exceed the request timeout.
     let client = client.with_new_connections().without_timeout();
     let (key, range_end) = interval(&check.prefix, true, false);
     let request = pb::DeleteRangeRequest {
@@ -319,14 +321,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_passes_if_it_is_quick_and_steady() {
+    fn passes_only_within_throughput_and_latency_limits() {
         let outcome = |times: Vec<f64>| Outcome {
             times,
             took: Duration::from_secs(1),
             ..Outcome::default()
         };
-        let (lines, is_well) = judged(&outcome(vec![0.001; 150]), 150);
-        assert!(is_well, "{lines:?}");
+        let (lines, passed) = evaluate(&outcome(vec![0.001; 150]), 150);
+        assert!(passed, "{lines:?}");
         let expected = [
             "PASS: Throughput is 151 writes/s",
             "PASS: Slowest request took 0.001000s",
@@ -334,16 +336,16 @@ mod tests {
             "PASS",
         ];
         assert_eq!(lines, expected);
-        let (lines, is_well) = judged(&outcome(vec![0.001; 135]), 150);
-        assert!(!is_well && lines[0].starts_with("FAIL: Throughput too low"));
+        let (lines, passed) = evaluate(&outcome(vec![0.001; 135]), 150);
+        assert!(!passed && lines[0].starts_with("FAIL: Throughput too low"));
         let mut times = vec![0.001; 150];
         times[7] = 0.6;
-        let (lines, is_well) = judged(&outcome(times), 150);
-        assert!(!is_well && lines[1].contains("too long") && lines[3] == "FAIL");
+        let (lines, passed) = evaluate(&outcome(times), 150);
+        assert!(!passed && lines[1].contains("too long") && lines[3] == "FAIL");
         let mut failed = outcome(vec![0.001; 150]);
         failed.errors.insert("no".to_owned(), 2);
-        let (lines, is_well) = judged(&failed, 150);
-        assert!(!is_well && lines[1] == "FAIL: ERROR(no) -> 2");
+        let (lines, passed) = evaluate(&failed, 150);
+        assert!(!passed && lines[1] == "FAIL: ERROR(no) -> 2");
     }
 
     #[test]

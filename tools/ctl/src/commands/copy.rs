@@ -1,6 +1,7 @@
-//! `cp` and `mv`: keys get other names, and no write that happens meanwhile is lost.
+//! `cp` and `mv`: copy or rename keys without losing concurrent writes.
 //!
-//! Each transaction compares the revisions of what was read, at both ends. If somebody was faster, it is read again.
+//! Each transaction compares the mod revisions of both the source and the destination keys. If either has changed, they are read
+//! again.
 
 use super::Context;
 use super::pages::{Pages, count, size};
@@ -8,7 +9,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::options::Copy;
-use crate::output::{Text, print, say};
+use crate::output::{Text, print, print_stderr};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -17,20 +18,20 @@ use reeve_api::mvccpb::KeyValue;
 use reeve_cli::join_all;
 use std::cell::RefCell;
 
-/// Pairs of a transaction: each takes two comparisons or requests, of which etcd allows 128.
+/// Keys per transaction. Each needs two comparisons and up to two operations, and etcd allows 128 of either.
 const BATCH_KEYS: usize = 64;
 
-/// Their bytes, unless one alone has more.
+/// Bytes per transaction, unless a single key-value is larger.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Transactions under way at once, so that not each waits for a flush of its own.
-const AT_ONCE: usize = 16;
+/// Concurrent transactions, so that they can share fsyncs.
+const CONCURRENT_TXNS: usize = 16;
 
-/// Attempts for keys that others go on changing.
-const ATTEMPTS: usize = 100;
+/// The maximum attempts for a batch whose keys keep changing.
+const MAX_ATTEMPTS: usize = 100;
 
-/// Rounds for keys that come while others are moved.
-const ROUNDS: usize = 10;
+/// The maximum passes to pick up keys that are created during a move.
+const MAX_PASSES: usize = 10;
 
 pub(super) async fn copy(context: &Context, copy: Copy) -> Result<(), Failure> {
     run(context, copy, false).await
@@ -40,31 +41,31 @@ pub(super) async fn rename(context: &Context, copy: Copy) -> Result<(), Failure>
     run(context, copy, true).await
 }
 
-async fn run(context: &Context, copy: Copy, removes: bool) -> Result<(), Failure> {
+async fn run(context: &Context, copy: Copy, is_move: bool) -> Result<(), Failure> {
     check(&copy)?;
     let (client, _) = context.connect().await?;
     let range = super::interval(&copy.from, copy.prefix, false);
     let total = count(&client, range.clone()).await?;
     if total == 0 {
         let what = if copy.prefix {
-            "no key begins like"
+            "no key has the prefix"
         } else {
             "there is no key"
         };
         let from = readable(copy.from.as_bytes());
         return Err(Failure::error(format!("{what} {from}")));
     }
-    let renaming = Renaming {
+    let transfer = Transfer {
         client: &client,
         copy: &copy,
-        removes,
+        is_move,
         counts: RefCell::default(),
     };
-    for round in 1..=ROUNDS {
-        let before = renaming.counts.borrow().done;
-        renaming.counts.borrow_mut().kept = 0;
+    for round in 1..=MAX_PASSES {
+        let before = transfer.counts.borrow().done;
+        transfer.counts.borrow_mut().conflicts = 0;
         let progress = (!copy.dry_run).then(|| {
-            let what = if removes { "Moving" } else { "Copying" };
+            let what = if is_move { "Moving" } else { "Copying" };
             Progress::new(what, Unit::Keys, Some(total))
         });
         let mut pages = Pages::new(&client, range.clone(), 0);
@@ -75,49 +76,49 @@ async fn run(context: &Context, copy: Copy, removes: bool) -> Result<(), Failure
             }
             let mut batches = batches(&page).peekable();
             while batches.peek().is_some() {
-                // What is shown stands in the order of the keys.
-                let some = batches
+                // A dry run handles one batch at a time, to print keys in order.
+                let group = batches
                     .by_ref()
-                    .take(if copy.dry_run { 1 } else { AT_ONCE });
-                let some: Vec<&[KeyValue]> = some.collect();
-                let done = join_all(some.iter().map(|batch| renaming.batch(batch))).await;
+                    .take(if copy.dry_run { 1 } else { CONCURRENT_TXNS });
+                let group: Vec<&[KeyValue]> = group.collect();
+                let done = join_all(group.iter().map(|batch| transfer.batch(batch))).await;
                 done.into_iter().collect::<Result<(), Failure>>()?;
                 if let Some(progress) = &progress {
-                    progress.add(some.iter().map(|batch| batch.len() as u64).sum());
+                    progress.add(group.iter().map(|batch| batch.len() as u64).sum());
                 }
             }
         }
-        // What was written behind this one's back is moved, too.
-        if !removes || copy.dry_run || renaming.counts.borrow().done == before {
+        // Repeat to move the keys that were written during this pass.
+        if !is_move || copy.dry_run || transfer.counts.borrow().done == before {
             break;
         }
-        if round == ROUNDS {
-            say(
-                "Others go on writing to the old names: give the command again when they have stopped.",
+        if round == MAX_PASSES {
+            print_stderr(
+                "Other clients are still writing to the source keys; run the command again when they have stopped.",
             );
         }
     }
-    renaming.tell()
+    transfer.print_summary()
 }
 
 fn check(copy: &Copy) -> Result<(), Failure> {
     let Copy { from, to, .. } = copy;
     if !copy.prefix && (from.is_empty() || to.is_empty()) {
         return Err(Failure::arguments(
-            "a key has a name; `--prefix` takes all keys",
+            "keys must not be empty; use `--prefix` to select all keys",
         ));
     }
     if from == to {
-        return Err(Failure::arguments("both names are the same"));
+        return Err(Failure::arguments("source and destination are the same"));
     }
     if copy.prefix && (from.starts_with(to.as_str()) || to.starts_with(from.as_str())) {
-        let text = "one prefix contains the other: go by way of a third one";
+        let text = "one prefix contains the other: use an intermediate prefix";
         return Err(Failure::arguments(text));
     }
     Ok(())
 }
 
-/// Pairs that fit into a transaction.
+/// Splits a page into batches that fit into a transaction.
 fn batches(mut page: &[KeyValue]) -> impl Iterator<Item = &[KeyValue]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
@@ -135,85 +136,85 @@ fn batches(mut page: &[KeyValue]) -> impl Iterator<Item = &[KeyValue]> {
 #[derive(Default)]
 struct Counts {
     done: u64,
-    /// Keys that have been copied before.
+    /// Keys whose destination already has the same value.
     same: u64,
-    /// Keys whose new names are taken by other values.
-    kept: u64,
-    first_kept: Option<Bytes>,
+    /// Keys that were skipped because their destination has a different value.
+    conflicts: u64,
+    first_conflict: Option<Bytes>,
 }
 
-struct Renaming<'a> {
+struct Transfer<'a> {
     client: &'a Client,
     copy: &'a Copy,
-    /// Whether the old names go.
-    removes: bool,
+    /// Whether the source keys are deleted.
+    is_move: bool,
     counts: RefCell<Counts>,
 }
 
-/// What is to be done with a key.
+/// The action for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Put,
-    /// It is there already, as after an interruption.
+    /// The destination is up to date, as after an interrupted move; only delete the source.
     OnlyRemove,
     Nothing,
-    /// The new name has another value.
-    Keep,
+    /// The destination has a different value; skip the key.
+    Conflict,
 }
 
-/// A key at its old name, and what its new name has.
-struct Found {
+/// A source key and the current state of its destination.
+struct KeyState {
     old: KeyValue,
     new: Option<KeyValue>,
 }
 
-impl Renaming<'_> {
+impl Transfer<'_> {
     fn renamed(&self, key: &[u8]) -> Bytes {
         let rest = key.get(self.copy.from.len()..).unwrap_or_default();
         [self.copy.to.as_bytes(), rest].concat().into()
     }
 
-    fn step(&self, found: &Found) -> Step {
+    fn step(&self, found: &KeyState) -> Step {
         match &found.new {
             None => Step::Put,
             Some(new) if new.value == found.old.value && new.lease == found.old.lease => {
-                if self.removes {
+                if self.is_move {
                     Step::OnlyRemove
                 } else {
                     Step::Nothing
                 }
             }
             Some(_) if self.copy.overwrite => Step::Put,
-            Some(_) => Step::Keep,
+            Some(_) => Step::Conflict,
         }
     }
 
     async fn batch(&self, pairs: &[KeyValue]) -> Result<(), Failure> {
         let keys: Vec<Bytes> = pairs.iter().map(|pair| pair.key.clone()).collect();
         if self.copy.dry_run {
-            let found = self.look(&keys).await?;
+            let found = self.read_keys(&keys).await?;
             self.show(&found);
             return Ok(());
         }
-        // Most new names are free.
-        let free = |pair: &KeyValue| Found {
+        // Assume at first that the destination keys do not exist.
+        let free = |pair: &KeyValue| KeyState {
             old: pair.clone(),
             new: None,
         };
-        let mut found: Vec<Found> = pairs.iter().map(free).collect();
-        for _ in 0..ATTEMPTS {
-            if self.carry_out(&found).await? {
+        let mut found: Vec<KeyState> = pairs.iter().map(free).collect();
+        for _ in 0..MAX_ATTEMPTS {
+            if self.try_commit(&found).await? {
                 return Ok(());
             }
-            found = self.look(&keys).await?;
+            found = self.read_keys(&keys).await?;
         }
         let key = readable(&keys[0]);
-        let text = format!("{key} and the keys behind it are changed all the time");
+        let text = format!("{key} or a key after it keeps changing; giving up");
         Err(Failure::error(text))
     }
 
-    /// Reads both names of these keys at one revision, without those that have gone.
-    async fn look(&self, keys: &[Bytes]) -> Result<Vec<Found>, Failure> {
+    /// Reads sources and destinations at one revision, omitting sources that have been deleted.
+    async fn read_keys(&self, keys: &[Bytes]) -> Result<Vec<KeyState>, Failure> {
         let get = |key: Bytes| pb::RequestOp {
             request: Some(Request::RequestRange(pb::RangeRequest {
                 key,
@@ -235,7 +236,7 @@ impl Renaming<'_> {
         });
         let pairs: Vec<Option<KeyValue>> = pairs.collect();
         let found = pairs.chunks(2).filter_map(|both| {
-            Some(Found {
+            Some(KeyState {
                 old: both.first()?.clone()?,
                 new: both.get(1).cloned().flatten(),
             })
@@ -243,10 +244,10 @@ impl Renaming<'_> {
         Ok(found.collect())
     }
 
-    /// Gives the keys their new names, unless one of them is not as it was.
-    async fn carry_out(&self, found: &[Found]) -> Result<bool, Failure> {
+    /// Runs the transaction. Returns false if any key has changed since it was read.
+    async fn try_commit(&self, found: &[KeyState]) -> Result<bool, Failure> {
         let (mut compare, mut success) = (Vec::new(), Vec::new());
-        let (mut kept, mut same) = (Vec::new(), 0);
+        let (mut conflicts, mut same) = (Vec::new(), 0);
         for pair in found {
             let new = self.renamed(&pair.old.key);
             let step = self.step(pair);
@@ -255,8 +256,8 @@ impl Renaming<'_> {
                     same += 1;
                     continue;
                 }
-                Step::Keep => {
-                    kept.push(pair.old.key.clone());
+                Step::Conflict => {
+                    conflicts.push(pair.old.key.clone());
                     continue;
                 }
                 Step::Put | Step::OnlyRemove => {}
@@ -272,7 +273,7 @@ impl Renaming<'_> {
                     ..pb::PutRequest::default()
                 }));
             }
-            if self.removes {
+            if self.is_move {
                 success.push(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                     key: pair.old.key.clone(),
                     ..pb::DeleteRangeRequest::default()
@@ -299,13 +300,13 @@ impl Renaming<'_> {
         let mut counts = self.counts.borrow_mut();
         counts.done += done as u64;
         counts.same += same;
-        counts.kept += kept.len() as u64;
-        let first = counts.first_kept.take().into_iter().chain(kept);
-        counts.first_kept = first.min();
+        counts.conflicts += conflicts.len() as u64;
+        let first = counts.first_conflict.take().into_iter().chain(conflicts);
+        counts.first_conflict = first.min();
         Ok(true)
     }
 
-    fn show(&self, found: &[Found]) {
+    fn show(&self, found: &[KeyState]) {
         let mut text = Text::default();
         let mut counts = self.counts.borrow_mut();
         for pair in found {
@@ -314,14 +315,14 @@ impl Renaming<'_> {
             match self.step(pair) {
                 Step::Put if pair.new.is_some() => text.line(format!("{old} -> {new} (replaced)")),
                 Step::Put => text.line(format!("{old} -> {new}")),
-                Step::OnlyRemove => text.line(format!("{old} -> {new} (there already)")),
+                Step::OnlyRemove => text.line(format!("{old} -> {new} (already copied)")),
                 Step::Nothing => {
                     counts.same += 1;
                     continue;
                 }
-                Step::Keep => {
-                    text.line(format!("{old} stays: {new} has another value"));
-                    counts.kept += 1;
+                Step::Conflict => {
+                    text.line(format!("{old} skipped: {new} has a different value"));
+                    counts.conflicts += 1;
                     continue;
                 }
             }
@@ -330,11 +331,11 @@ impl Renaming<'_> {
         text.print();
     }
 
-    fn tell(&self) -> Result<(), Failure> {
+    fn print_summary(&self) -> Result<(), Failure> {
         let counts = self.counts.borrow();
         let done = counts.done;
         let keys = if done == 1 { "key" } else { "keys" };
-        let what = match (self.removes, self.copy.dry_run) {
+        let what = match (self.is_move, self.copy.dry_run) {
             (true, false) => "moved",
             (false, false) => "copied",
             (true, true) => "would be moved",
@@ -342,26 +343,28 @@ impl Renaming<'_> {
         };
         let same = match counts.same {
             0 => String::new(),
-            same => format!(", {same} are there already"),
+            same => format!(", {same} already copied"),
         };
         print(format!("{done} {keys} {what}{same}"));
-        let kept = counts.kept;
-        if kept == 0 {
+        let conflicts = counts.conflicts;
+        if conflicts == 0 {
             return Ok(());
         }
-        if let Some(first) = &counts.first_kept {
+        if let Some(first) = &counts.first_conflict {
             let new = readable(&self.renamed(first));
-            say(&format!(
-                "{} stays: {new} has another value",
+            print_stderr(&format!(
+                "{} skipped: {new} has a different value",
                 readable(first)
             ));
         }
-        let text = format!("{kept} names are taken by other values; `--overwrite` replaces them");
+        let text = format!(
+            "{conflicts} destination keys have different values; use `--overwrite` to replace them"
+        );
         Err(Failure::error(text))
     }
 }
 
-/// That a key was last changed at this revision; zero if it is not there.
+/// Compares a key's mod revision, where 0 means that the key does not exist.
 fn unchanged(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal as i32,

@@ -1,12 +1,12 @@
-//! `endpoint` and `defrag`: each endpoint is asked by itself.
+//! The `endpoint` and `defrag` commands, which address each endpoint separately.
 
 use super::Context;
-use crate::client::{Answer, Client};
+use crate::client::{Client, RawResponse};
 use crate::failure::{Failure, describe_status};
-use crate::go_json::{self, Ordered};
+use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::options::{EndpointCommand, Format};
-use crate::output::{Text, header, print, say, table};
+use crate::output::{Text, header, print, print_stderr, table};
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_api::schema::method;
 use reeve_cli::{human_bytes, join_all};
@@ -43,7 +43,7 @@ pub(super) async fn run(
     }
 }
 
-/// The endpoints of the flags, or those of all members.
+/// The endpoints from the flags, or those of all members with `--cluster`.
 async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
     if !cluster {
         return Ok(context.globals.endpoints.clone());
@@ -60,13 +60,13 @@ async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Fail
     Ok(members.flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// A client of one endpoint, which may well be down.
+/// A client of one endpoint, with a short connection timeout because it may be down.
 async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
     let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
     Ok(client.with_connect_timeout(context.globals.dial_timeout.0))
 }
 
-/// How an endpoint is.
+/// The result of one endpoint's health check.
 struct Health {
     endpoint: String,
     took: String,
@@ -76,8 +76,8 @@ struct Health {
 async fn health(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let endpoints = endpoints(context, cluster).await?;
-    let all = join_all(endpoints.into_iter().map(|it| asked(context, it))).await;
-    display.written(|text| {
+    let all = join_all(endpoints.into_iter().map(|it| check_health(context, it))).await;
+    display.render(|text| {
         write_health(display.format, &all, text).map_err(|()| display.unsupported())
     })?;
     match all.iter().any(|it| !it.error.is_empty()) {
@@ -86,7 +86,7 @@ async fn health(context: &Context, cluster: bool) -> Result<(), Failure> {
     }
 }
 
-async fn asked(context: &Context, endpoint: String) -> Health {
+async fn check_health(context: &Context, endpoint: String) -> Health {
     let begun = Instant::now();
     let outcome = async {
         let client = client(context, &endpoint).await.map_err(|it| it.text)?;
@@ -94,7 +94,7 @@ async fn asked(context: &Context, endpoint: String) -> Health {
             key: "health".into(),
             ..pb::RangeRequest::default()
         };
-        // Who may not read it has got an answer all the same.
+        // A permission error still proves that the endpoint responds.
         let answer = client.try_call(kv_methods::RANGE, &request).await;
         let took = reeve_duration::format_duration(begun.elapsed());
         match answer {
@@ -131,17 +131,17 @@ async fn asked(context: &Context, endpoint: String) -> Health {
 }
 
 fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), ()> {
-    let is_well = |it: &Health| it.error.is_empty();
+    let is_healthy = |it: &Health| it.error.is_empty();
     match format {
         Format::Simple => {
             for it in all {
                 let endpoint = &it.endpoint;
-                match is_well(it) {
+                match is_healthy(it) {
                     true => text.line(format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {}",
                         it.took
                     )),
-                    false => say(&format!(
+                    false => print_stderr(&format!(
                         "{endpoint} is unhealthy: failed to commit proposal: {}",
                         it.error
                     )),
@@ -151,7 +151,7 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
         Format::Fields => {
             for it in all {
                 text.line(format!("\"Endpoint\" : {}", quoted(it.endpoint.as_bytes())));
-                text.line(format!("\"Health\" : {}", is_well(it)));
+                text.line(format!("\"Health\" : {}", is_healthy(it)));
                 text.line(format!("\"Took\" : {}", it.took));
                 text.line(format!("\"Error\" : {}", it.error));
                 text.line("");
@@ -159,11 +159,11 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
         }
         Format::Json => {
             let json = |it: &Health| {
-                let object = Ordered::default()
+                let object = OrderedObject::default()
                     .with("endpoint", go_json::escaped(&it.endpoint.as_str().into()))
-                    .with("health", is_well(it))
+                    .with("health", is_healthy(it))
                     .with("took", go_json::escaped(&it.took.as_str().into()));
-                match is_well(it) {
+                match is_healthy(it) {
                     true => object.to_string(),
                     false => {
                         let error = go_json::escaped(&it.error.as_str().into());
@@ -176,7 +176,7 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
         }
         Format::Table => {
             let row = |it: &Health| {
-                let parts = [it.endpoint.clone(), is_well(it).to_string()];
+                let parts = [it.endpoint.clone(), is_healthy(it).to_string()];
                 [&parts[..], &[it.took.clone(), it.error.clone()]].concat()
             };
             let rows: Vec<Vec<String>> = all.iter().map(row).collect();
@@ -188,37 +188,37 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
     Ok(())
 }
 
-/// What an endpoint answers. That the flags make no sense is another kind of failure.
-async fn ask(
+/// Sends a request to one endpoint. The outer error is a client setup failure; the inner one is the request's.
+async fn call_endpoint(
     context: &Context,
     endpoint: &str,
     path: &'static str,
     request: &impl prost::Message,
-) -> Result<Result<Answer, Failure>, Failure> {
+) -> Result<Result<RawResponse, Failure>, Failure> {
     let client = client(context, endpoint).await?;
     Ok(client.call(path, request).await)
 }
 
-/// Asks each endpoint, and says which has failed; gives the answers and the last failure.
-async fn each(
+/// Sends a request to each endpoint and reports failures on stderr. Returns the responses and the last failure.
+async fn call_each(
     context: &Context,
     cluster: bool,
     path: &'static str,
     request: &impl prost::Message,
     what: &str,
-) -> Result<(Vec<(String, Answer)>, Option<Failure>), Failure> {
+) -> Result<(Vec<(String, RawResponse)>, Option<Failure>), Failure> {
     let (mut answers, mut failed) = (Vec::new(), None);
     let endpoints = endpoints(context, cluster).await?;
-    let questions = endpoints
+    let calls = endpoints
         .iter()
-        .map(|endpoint| ask(context, endpoint, path, request));
-    let told = join_all(questions).await;
-    for (endpoint, answer) in endpoints.into_iter().zip(told) {
+        .map(|endpoint| call_endpoint(context, endpoint, path, request));
+    let results = join_all(calls).await;
+    for (endpoint, answer) in endpoints.into_iter().zip(results) {
         match answer? {
             Ok(answer) => answers.push((endpoint, answer)),
             Err(failure) => {
                 let text = &failure.text;
-                say(&format!(
+                print_stderr(&format!(
                     "Failed to get the {what} of endpoint {endpoint} ({text})"
                 ));
                 failed = Some(failure);
@@ -228,20 +228,20 @@ async fn each(
     Ok((answers, failed))
 }
 
-/// The answers as a list of objects.
-fn json(answers: &[(String, Answer)], name: &str) -> Result<String, Failure> {
+/// Formats the responses as a JSON array.
+fn json(answers: &[(String, RawResponse)], name: &str) -> Result<String, Failure> {
     let mut objects = Vec::new();
     for (endpoint, answer) in answers {
-        let object = go_json::answer(answer.path, &answer.bytes)?;
+        let object = go_json::decode_response(answer.path, &answer.bytes)?;
         let Some(method) = method(answer.path) else {
             continue;
         };
-        let object = Ordered::default()
+        let object = OrderedObject::default()
             .with("Endpoint", go_json::escaped(&endpoint.as_str().into()))
             .with(name, go_json::text(&object, method.response));
         objects.push(object.to_string());
     }
-    // Go writes a list that was never made like this.
+    // Go encodes a nil slice as `null`.
     Ok(match objects.is_empty() {
         true => "null".to_owned(),
         false => format!("[{}]", objects.join(",")),
@@ -252,7 +252,7 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let path = maintenance_methods::STATUS;
     let request = pb::StatusRequest::default();
-    let (answers, failed) = each(context, cluster, path, &request, "status").await?;
+    let (answers, failed) = call_each(context, cluster, path, &request, "status").await?;
     let mut rows = Vec::new();
     for (endpoint, answer) in &answers {
         rows.push((endpoint, answer.read::<pb::StatusResponse>()?));
@@ -261,7 +261,7 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
         rows.iter()
             .map(|(endpoint, status)| status_row(endpoint, status))
     };
-    display.written(|text| {
+    display.render(|text| {
         match display.format {
             Format::Simple => cells().for_each(|row| text.line(row.join(", "))),
             Format::Table => {
@@ -282,7 +282,7 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    failed.map_or(Ok(()), |_| Err(Failure::said(1)))
+    failed.map_or(Ok(()), |_| Err(Failure::silent(1)))
 }
 
 fn status_row(endpoint: &str, status: &pb::StatusResponse) -> Vec<String> {
@@ -339,7 +339,7 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
     let display = context.display()?;
     let path = maintenance_methods::HASH_KV;
     let request = pb::HashKvRequest { revision };
-    let (answers, failed) = each(context, cluster, path, &request, "hash").await?;
+    let (answers, failed) = call_each(context, cluster, path, &request, "hash").await?;
     let mut hashes = Vec::new();
     for (endpoint, answer) in &answers {
         hashes.push((endpoint, answer.read::<pb::HashKvResponse>()?));
@@ -348,7 +348,7 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
         let numbers = [hash.hash.to_string(), hash.hash_revision.to_string()];
         [&[endpoint.to_string()][..], &numbers].concat()
     };
-    display.written(|text| {
+    display.render(|text| {
         match display.format {
             Format::Simple => hashes.iter().for_each(|it| text.line(row(it).join(", "))),
             Format::Table => {
@@ -387,7 +387,7 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
             )),
             Err(failure) => {
                 let text = failure.text;
-                say(&format!(
+                print_stderr(&format!(
                     "Failed to defragment etcd member[{endpoint}]. took {took}. ({text})"
                 ));
                 failures += 1;
@@ -396,36 +396,36 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
     }
     match failures {
         0 => Ok(()),
-        _ => Err(Failure::said(1)),
+        _ => Err(Failure::silent(1)),
     }
 }
 
-/// Which of the endpoints leads, with its client.
+/// Finds the leader among the configured endpoints. Returns a client for it and its member ID.
 pub(super) async fn leader(context: &Context) -> Result<Option<(Client, u64)>, Failure> {
     for endpoint in &context.globals.endpoints {
         let client = client(context, endpoint).await?;
-        if let Some(member) = led_by(&client).await? {
+        if let Some(member) = id_if_leader(&client).await? {
             return Ok(Some((client, member)));
         }
     }
     Ok(None)
 }
 
-/// The same for other endpoints, of which some may not answer.
+/// Like [`leader`], for the given endpoints, skipping those that are unreachable.
 pub(super) async fn leader_of(context: &Context, endpoints: &[String]) -> Option<(Client, u64)> {
     for endpoint in endpoints {
         let Ok(client) = client(context, endpoint).await else {
             continue;
         };
-        if let Ok(Some(member)) = led_by(&client).await {
+        if let Ok(Some(member)) = id_if_leader(&client).await {
             return Some((client, member));
         }
     }
     None
 }
 
-/// The id of the member that answers, if it leads.
-async fn led_by(client: &Client) -> Result<Option<u64>, Failure> {
+/// The member's ID, if it is the leader.
+async fn id_if_leader(client: &Client) -> Result<Option<u64>, Failure> {
     let request = pb::StatusRequest::default();
     let answer = client.call(maintenance_methods::STATUS, &request).await?;
     let status: pb::StatusResponse = answer.read()?;

@@ -1,4 +1,4 @@
-//! `export`: keys and values as lines of JSON.
+//! `export`: writes keys and values as JSON Lines.
 
 use super::lines::Line;
 use super::pages::{Pages, size};
@@ -6,7 +6,7 @@ use super::{Context, interval};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::{Export, Format};
-use crate::output::{print, say};
+use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_api::mvccpb::KeyValue;
@@ -14,8 +14,8 @@ use reeve_cli::AtomicFile;
 use std::collections::HashMap;
 use std::io::{BufWriter, ErrorKind, IsTerminal as _, Write};
 
-/// Leases whose time to live is remembered.
-const KNOWN_LEASES: usize = 100_000;
+/// The maximum number of cached lease TTLs.
+const MAX_CACHED_LEASES: usize = 100_000;
 
 pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
@@ -35,10 +35,10 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
         ..=0 => found.header.map_or(0, |header| header.revision),
         revision => revision,
     };
-    let is_shown = export.output.is_none() && std::io::stdout().is_terminal();
+    let prints_to_terminal = export.output.is_none() && std::io::stdout().is_terminal();
     let total = Some(found.count.unsigned_abs());
-    let progress = (!is_shown).then(|| Progress::new("Exporting", Unit::Keys, total));
-    let writing = Writing {
+    let progress = (!prints_to_terminal).then(|| Progress::new("Exporting", Unit::Keys, total));
+    let exporter = Exporter {
         pages: Pages::new(&client, range, revision),
         leases: Leases {
             client: &client,
@@ -48,15 +48,15 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
     };
     let Some(path) = &export.output else {
         let mut out = BufWriter::new(std::io::stdout().lock());
-        let outcome = writing.run(&mut out).await;
+        let outcome = exporter.run(&mut out).await;
         return match outcome
             .and_then(|counts| out.flush().map(|()| counts).map_err(ExportError::Output))
         {
             Ok(counts) => {
-                counts.tell_of_ended();
+                counts.report_expired();
                 Ok(())
             }
-            // Whoever reads has seen enough.
+            // The reader has closed the pipe, as `head` does.
             Err(ExportError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
             Err(ExportError::Output(error)) => {
                 Err(Failure::file(format!("could not write: {error}")))
@@ -65,12 +65,12 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
         };
     };
     let mut file = AtomicFile::create(path).map_err(Failure::file)?;
-    let counts = writing.run(&mut file).await.map_err(|stop| match stop {
+    let counts = exporter.run(&mut file).await.map_err(|stop| match stop {
         ExportError::Output(error) => Failure::file(file.named(&error)),
         ExportError::Failure(failure) => failure,
     })?;
     file.finish().map_err(Failure::file)?;
-    counts.tell_of_ended();
+    counts.report_expired();
     let path = path.display();
     print(format!(
         "{} keys of revision {revision} exported to {path}",
@@ -79,7 +79,7 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
     Ok(())
 }
 
-/// Why an export ends early.
+/// Why an export failed.
 enum ExportError {
     Output(std::io::Error),
     Failure(Failure),
@@ -94,38 +94,38 @@ impl From<Failure> for ExportError {
 #[derive(Default)]
 struct Counts {
     written: u64,
-    /// Keys that have ended with their leases since the revision that is read.
-    ended: u64,
+    /// Keys skipped because their leases have expired since the exported revision.
+    expired: u64,
 }
 
 impl Counts {
-    fn tell_of_ended(&self) {
-        if self.ended > 0 {
-            let ended = self.ended;
-            say(&format!(
-                "{ended} keys are left out: their leases have ended meanwhile"
+    fn report_expired(&self) {
+        if self.expired > 0 {
+            let expired = self.expired;
+            print_stderr(&format!(
+                "{expired} keys were skipped because their leases expired during the export"
             ));
         }
     }
 }
 
-struct Writing<'a> {
+struct Exporter<'a> {
     pages: Pages<'a>,
     leases: Leases<'a>,
     progress: Option<Progress>,
 }
 
-impl Writing<'_> {
+impl Exporter<'_> {
     async fn run(mut self, out: &mut impl Write) -> Result<Counts, ExportError> {
         let mut counts = Counts::default();
         loop {
-            let pairs = self.pages.next().await.map_err(advised)?;
+            let pairs = self.pages.next().await.map_err(add_compaction_advice)?;
             if pairs.is_empty() {
                 return Ok(counts);
             }
             for pair in &pairs {
                 let Some(line) = self.line(pair).await? else {
-                    counts.ended += 1;
+                    counts.expired += 1;
                     continue;
                 };
                 let mut text = Vec::with_capacity(size(pair) + 64);
@@ -141,7 +141,7 @@ impl Writing<'_> {
         }
     }
 
-    /// The line of a pair, unless its lease has ended.
+    /// The line for a key, or `None` if its lease has expired.
     async fn line<'a>(&mut self, pair: &'a KeyValue) -> Result<Option<Line<'a>>, Failure> {
         let mut line = Line::new(&pair.key, &pair.value);
         if pair.lease != 0 {
@@ -156,11 +156,11 @@ impl Writing<'_> {
     }
 }
 
-/// Says what to do when the history that is read has gone.
-fn advised(failure: Failure) -> Failure {
+/// Adds advice to a compaction error.
+fn add_compaction_advice(failure: Failure) -> Failure {
     match failure.text.contains("has been compacted") {
-        true => failure.within(
-            "the revision was compacted before all was read: export parts, or stop compacting meanwhile",
+        true => failure.with_context(
+            "the revision was compacted during the export: export smaller prefixes, or pause compaction",
         ),
         false => failure,
     }
@@ -172,7 +172,7 @@ struct Leases<'a> {
 }
 
 impl Leases<'_> {
-    /// The time that a lease was granted for; zero or less if it has ended.
+    /// The granted TTL of a lease; zero or less if it has expired.
     async fn time_to_live(&mut self, id: i64) -> Result<i64, Failure> {
         if let Some(ttl) = self.known.get(&id) {
             return Ok(*ttl);
@@ -189,7 +189,7 @@ impl Leases<'_> {
         } else {
             answer.granted_ttl
         };
-        if self.known.len() >= KNOWN_LEASES {
+        if self.known.len() >= MAX_CACHED_LEASES {
             self.known.clear();
         }
         self.known.insert(id, ttl);

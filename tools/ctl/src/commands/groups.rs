@@ -1,12 +1,12 @@
-//! Keys under the prefixes that they share, as files are in folders.
+//! Groups keys by common prefix, like files in directories.
 
 use crate::go_text::readable;
 use crate::options::Grouping;
 use bytes::Bytes;
 
-/// How keys are put together.
+/// The rule for grouping keys.
 pub(super) struct Groups {
-    /// What all keys begin with.
+    /// The length of the prefix that all keys share.
     prefix: usize,
     separator: Vec<u8>,
     depth: usize,
@@ -21,11 +21,12 @@ impl Groups {
         }
     }
 
-    /// The length of the prefix that a key is counted under. A key with fewer parts than asked for is counted where it is.
+    /// The length of the prefix that a key is grouped under. A key with fewer segments than the depth is grouped under its last
+    /// separator.
     pub(super) fn length(&self, key: &[u8]) -> usize {
         let mut end = self.prefix.min(key.len());
         if key[end..].starts_with(&self.separator) {
-            // Names such as /a/b begin with one.
+            // Skip a leading separator, as in `/a/b`.
             end += self.separator.len();
         }
         for _ in 0..self.depth {
@@ -40,8 +41,8 @@ impl Groups {
     }
 }
 
-/// A prefix as it is shown.
-pub(super) fn shown(prefix: &Bytes) -> String {
+/// Formats a prefix for display.
+pub(super) fn prefix_label(prefix: &Bytes) -> String {
     match prefix.is_empty() {
         true => "(no prefix)".to_owned(),
         false => readable(prefix),
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_counted_under_the_parts_of_their_names() {
+    fn keys_are_grouped_by_segment() {
         let prefix = |prefix: &str, depth, key: &str| {
             let groups = Groups::new(&Grouping {
                 depth,

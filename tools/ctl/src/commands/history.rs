@@ -1,11 +1,11 @@
-//! `history`: all versions of a key that are still there, and what has changed between them.
+//! `history`: prints the uncompacted versions of a key and the differences between them.
 
-use super::watch::Watching;
+use super::watch::WatchStream;
 use super::{Context, only};
 use crate::client::Client;
 use crate::colour::{Colour, Paint};
 use crate::failure::Failure;
-use crate::go_json::{Ordered, escaped};
+use crate::go_json::{OrderedObject, escaped};
 use crate::go_text::{is_printable, readable};
 use crate::options::Format;
 use crate::output::{Text, print};
@@ -17,13 +17,13 @@ use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest text that is compared line by line.
-const LONGEST_TEXT: usize = 1 << 20;
+/// Larger values are not diffed.
+const MAX_DIFF_BYTES: usize = 1 << 20;
 
-/// Between two questions whether all was told.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The interval between progress requests.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Lines that stay the same, around those that differ.
+/// Unchanged lines shown around each change.
 const CONTEXT_LINES: usize = 3;
 
 pub(super) async fn history(context: &Context, words: &[String]) -> Result<(), Failure> {
@@ -33,36 +33,36 @@ pub(super) async fn history(context: &Context, words: &[String]) -> Result<(), F
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
-    let (newest, _) = at(&client, &key, 0).await?;
-    let mut telling = Telling {
+    let (newest, _) = get_at(&client, &key, 0).await?;
+    let mut printer = Printer {
         format: display.format,
         paint: Paint::new(),
         before: None,
         count: 0,
     };
     let mut from = 1;
-    while let Some(compacted) = follow(&client, &key, from, newest, &mut telling).await? {
-        // What it was then is still known, but not how it came to be so.
-        let (_, pair) = match at(&client, &key, compacted).await {
+    while let Some(compacted) = print_changes(&client, &key, from, newest, &mut printer).await? {
+        // The value at the compaction revision is still readable, but earlier events are not.
+        let (_, pair) = match get_at(&client, &key, compacted).await {
             Err(failure) if failure.text.contains("has been compacted") => continue,
             found => found?,
         };
         if let Some(pair) = pair {
-            telling.put(pair);
+            printer.put(pair);
         }
         from = compacted + 1;
     }
-    match telling.count {
+    match printer.count {
         0 => Err(Failure::error(format!(
-            "nothing is known of {}",
+            "no history found for {}",
             readable(&key)
         ))),
         _ => Ok(()),
     }
 }
 
-/// The newest revision of all, and what the key has at this one; zero is the newest.
-async fn at(
+/// Returns the store's current revision and the key as of `revision` (0 for the latest).
+async fn get_at(
     client: &Client,
     key: &Bytes,
     revision: i64,
@@ -78,13 +78,13 @@ async fn at(
     Ok((newest, found.kvs.into_iter().next()))
 }
 
-/// Tells all changes up to the newest revision; or else gives the revision up to which they are compacted.
-async fn follow(
+/// Prints all changes up to `newest`. Returns the compaction revision instead if `from` has been compacted.
+async fn print_changes(
     client: &Client,
     key: &Bytes,
     from: i64,
     newest: i64,
-    telling: &mut Telling,
+    printer: &mut Printer,
 ) -> Result<Option<i64>, Failure> {
     if from > newest {
         return Ok(None);
@@ -94,42 +94,42 @@ async fn follow(
         start_revision: from,
         ..pb::WatchCreateRequest::default()
     };
-    let mut watching = Watching::open(client, super::watch::create(request)).await?;
+    let mut watch_stream = WatchStream::open(client, super::watch::create(request)).await?;
     loop {
-        // Servers pass the question over while there is more to tell.
-        watching.ask_for_progress();
-        while let Ok(news) = timeout(PAUSE, watching.next()).await {
-            let news = news?;
-            if news.compact_revision != 0 {
-                return Ok(Some(news.compact_revision));
+        // The server ignores progress requests while it still has past events to send.
+        watch_stream.request_progress();
+        while let Ok(update) = timeout(PROGRESS_INTERVAL, watch_stream.next()).await {
+            let update = update?;
+            if update.compact_revision != 0 {
+                return Ok(Some(update.compact_revision));
             }
-            if news.canceled {
-                return Err(Failure::interrupted(super::watch::reason(&news)));
+            if update.canceled {
+                return Err(Failure::interrupted(super::watch::reason(&update)));
             }
-            let is_progress = news.events.is_empty() && !news.created;
-            let revision = news.header.map_or(0, |header| header.revision);
+            let is_progress = update.events.is_empty() && !update.created;
+            let revision = update.header.map_or(0, |header| header.revision);
             if is_progress && revision >= newest {
                 return Ok(None);
             }
-            for event in news.events {
+            for event in update.events {
                 if event.kv.as_ref().is_some_and(|it| it.mod_revision > newest) {
                     return Ok(None);
                 }
-                telling.event(event);
+                printer.event(event);
             }
         }
     }
 }
 
-struct Telling {
+struct Printer {
     format: Format,
     paint: Paint,
-    /// The value that the next one is compared with.
+    /// The previous value, which the next one is diffed against.
     before: Option<Bytes>,
     count: u64,
 }
 
-impl Telling {
+impl Printer {
     fn event(&mut self, event: Event) {
         let is_put = event.r#type() == EventType::Put;
         let pair = event.kv.unwrap_or_default();
@@ -170,19 +170,19 @@ impl Telling {
         text.print();
     }
 
-    /// What is said of a value beside its size, and the lines that differ.
+    /// Returns a remark to print after the value's size, and the diff.
     fn changes(&self, before: Option<&[u8]>, value: &[u8]) -> (&'static str, Text) {
         let mut text = Text::default();
         if before == Some(value) {
             return (", the same value", text);
         }
         let Some(new) = as_text(value) else {
-            return (", no text", text);
+            return (", binary", text);
         };
-        if value.len().max(before.map_or(0, <[u8]>::len)) > LONGEST_TEXT {
+        if value.len().max(before.map_or(0, <[u8]>::len)) > MAX_DIFF_BYTES {
             return (", too long to show", text);
         }
-        // Bytes are no lines to compare with.
+        // A binary previous value is treated as empty.
         let old = before.and_then(as_text).unwrap_or_default();
         let mut diff = TextDiff::configure();
         let diff = diff.timeout(Duration::from_secs(1)).diff_lines(old, new);
@@ -203,7 +203,7 @@ impl Telling {
     }
 }
 
-/// A value that can be shown as it is.
+/// The value as text, if it is safe to print.
 fn as_text(value: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(value).ok()?;
     let mut pieces = text.split(['\n', '\r', '\t']);
@@ -211,7 +211,7 @@ fn as_text(value: &[u8]) -> Option<&str> {
 }
 
 fn json(pair: &KeyValue) -> String {
-    let object = Ordered::default()
+    let object = OrderedObject::default()
         .with("revision", pair.mod_revision)
         .with("type", "\"PUT\"")
         .with("version", pair.version)
@@ -231,15 +231,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_differ_are_shown_with_those_around_them() {
-        let telling = Telling {
+    fn diff_shows_changed_lines_with_context() {
+        let printer = Printer {
             format: Format::Simple,
             paint: Paint::new(),
             before: None,
             count: 0,
         };
         let changes = |before: Option<&[u8]>, value: &[u8]| {
-            let (what, text) = telling.changes(before, value);
+            let (what, text) = printer.changes(before, value);
             (what, String::from_utf8(text.0).unwrap())
         };
         let lines: String = (0..20).map(|number| format!("{number}\n")).collect();
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(changes(None, b"a"), ("", "+a\n".to_owned()));
         assert_eq!(changes(Some(b"a"), b"a").0, ", the same value");
         for value in [&b"\xff"[..], b"\x1b[2J"] {
-            assert_eq!(changes(Some(b"a"), value), (", no text", String::new()));
+            assert_eq!(changes(Some(b"a"), value), (", binary", String::new()));
         }
     }
 }

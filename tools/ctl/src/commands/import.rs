@@ -1,11 +1,11 @@
-//! `import`: JSON records as keys, in transactions of bounded size.
+//! `import`: writes JSON records as keys, in transactions of bounded size.
 
 use super::Context;
 use super::records::{Lease, Records};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Import;
-use crate::output::{print, say};
+use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op::Request};
@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::Status;
 
-/// A transaction's keys and values, unless one pair alone has more.
+/// Bytes per transaction, unless a single key-value is larger.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Transactions under way at once, so that not each waits for a flush of its own.
-const AT_ONCE: usize = 16;
+/// Concurrent transactions, so that they can share fsyncs.
+const CONCURRENT_TXNS: usize = 16;
 
-/// Leases whose existence is remembered.
-const KNOWN_LEASES: usize = 100_000;
+/// The maximum number of leases whose existence is cached.
+const MAX_CACHED_LEASES: usize = 100_000;
 
 pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Failure> {
     let (input, length) = open(import.file.as_deref())?;
@@ -34,13 +34,13 @@ pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Fai
     let done = Arc::new(AtomicU64::new(import.skip));
     let records = Records::new(input).map_err(|error| Failure::input(error.to_string()))?;
     let unit = records.unit();
-    end_on_signals(Arc::clone(&done), unit)?;
-    let mut importing = Importing {
+    exit_on_signal(Arc::clone(&done), unit)?;
+    let mut importer = Importer {
         client: &client,
         records,
-        most: usize::try_from(import.max_txn_ops).unwrap_or(usize::MAX),
+        max_txn_ops: usize::try_from(import.max_txn_ops).unwrap_or(usize::MAX),
         batch: Batch::default(),
-        whole: Vec::new(),
+        ready: Vec::new(),
         keys: HashSet::new(),
         leases: HashMap::new(),
         without_lease: 0,
@@ -48,12 +48,12 @@ pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Fai
         progress: Progress::new("Importing", Unit::Bytes, length),
         done: &done,
     };
-    let outcome = importing.run(import.skip).await;
-    let written = importing.written;
-    let without_lease = importing.without_lease;
-    drop(importing);
+    let outcome = importer.run(import.skip).await;
+    let written = importer.written;
+    let without_lease = importer.without_lease;
+    drop(importer);
     if without_lease > 0 {
-        say(&format!(
+        print_stderr(&format!(
             "Warning: the leases of {without_lease} keys do not exist in this cluster; these keys will not expire."
         ));
     }
@@ -63,62 +63,62 @@ pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Fai
             Ok(())
         }
         Err(failure) => {
-            say(&how_to_go_on(done.load(Ordering::Relaxed), unit));
+            print_stderr(&resume_hint(done.load(Ordering::Relaxed), unit));
             Err(failure)
         }
     }
 }
 
-fn how_to_go_on(done: u64, unit: &str) -> String {
+fn resume_hint(done: u64, unit: &str) -> String {
     match done {
         0 => "Nothing was imported.".to_owned(),
-        done => format!("{done} {unit}s are in the store; `--skip {done}` goes on behind them."),
+        done => format!("{done} {unit}s were imported; resume with `--skip {done}`."),
     }
 }
 
-/// Says how to go on when somebody ends the command.
-fn end_on_signals(done: Arc<AtomicU64>, unit: &'static str) -> Result<(), Failure> {
+/// On SIGINT or SIGTERM, prints how to resume and exits.
+fn exit_on_signal(done: Arc<AtomicU64>, unit: &'static str) -> Result<(), Failure> {
     let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]);
     let mut signals = signals.map_err(|error| Failure::error(error.to_string()))?;
     std::thread::spawn(move || {
         signals.forever().next();
         let failure = Failure::interrupted("interrupted");
-        say(&how_to_go_on(done.load(Ordering::Relaxed), unit));
-        say(&format!("Error: {}", failure.text));
+        print_stderr(&resume_hint(done.load(Ordering::Relaxed), unit));
+        print_stderr(&format!("Error: {}", failure.text));
         std::process::exit(i32::from(failure.code));
     });
     Ok(())
 }
 
-/// The file with its length, or the standard input.
+/// Opens the input file or stdin. Also returns the length of a regular file.
 fn open(path: Option<&Path>) -> Result<(Box<dyn BufRead>, Option<u64>), Failure> {
     let Some(path) = path.filter(|path| *path != Path::new("-")) else {
         return Ok((Box::new(std::io::stdin().lock()), None));
     };
     let failed = |error| Failure::file(format!("open {}: {error}", path.display()));
     let file = File::open(path).map_err(failed)?;
-    let about = file.metadata().map_err(failed)?;
-    let length = about.is_file().then_some(about.len());
+    let metadata = file.metadata().map_err(failed)?;
+    let length = metadata.is_file().then_some(metadata.len());
     Ok((Box::new(BufReader::with_capacity(1 << 20, file)), length))
 }
 
-/// Puts that go together.
+/// The puts of one transaction.
 #[derive(Default)]
 struct Batch {
     puts: Vec<pb::PutRequest>,
     bytes: usize,
-    /// The line up to which all is in it or in those before.
+    /// The number of the last record in this or an earlier batch.
     last: u64,
 }
 
-struct Importing<'a> {
+struct Importer<'a> {
     client: &'a Client,
     records: Records,
-    most: usize,
+    max_txn_ops: usize,
     batch: Batch,
-    /// Those that are sent next, together.
-    whole: Vec<Batch>,
-    /// Of all of them: the second value of a key has to wait for the first.
+    /// Complete batches, which are sent concurrently.
+    ready: Vec<Batch>,
+    /// The keys in all unsent batches. A second put of a key must wait for the first.
     keys: HashSet<Bytes>,
     /// Whether a lease exists, by its ID.
     leases: HashMap<i64, bool>,
@@ -126,14 +126,14 @@ struct Importing<'a> {
     without_lease: u64,
     written: u64,
     progress: Progress,
-    /// Lines that need not be read again.
+    /// The number of records that have been written.
     done: &'a AtomicU64,
 }
 
-impl Importing<'_> {
+impl Importer<'_> {
     async fn run(&mut self, skip: u64) -> Result<(), Failure> {
         let read = self.read_all(skip).await;
-        // What was whole before a line that makes no sense is written all the same.
+        // Batches completed before an invalid record are still written.
         self.send().await.and(read)
     }
 
@@ -152,13 +152,13 @@ impl Importing<'_> {
                 return Ok(());
             };
             let size = put.key.len() + put.value.len();
-            let is_known = self.keys.contains(&put.key);
+            let is_duplicate = self.keys.contains(&put.key);
             let is_full =
-                self.batch.puts.len() >= self.most || self.batch.bytes + size > BATCH_BYTES;
-            if is_known || is_full && !self.batch.puts.is_empty() {
+                self.batch.puts.len() >= self.max_txn_ops || self.batch.bytes + size > BATCH_BYTES;
+            if is_duplicate || is_full && !self.batch.puts.is_empty() {
                 self.close();
             }
-            if is_known || self.whole.len() >= AT_ONCE {
+            if is_duplicate || self.ready.len() >= CONCURRENT_TXNS {
                 self.send().await?;
             }
             self.keys.insert(put.key.clone());
@@ -178,7 +178,7 @@ impl Importing<'_> {
             return Ok(None);
         };
         let lease = match record.lease {
-            Lease::Granted { id, ttl } => self.granted(id, ttl).await?,
+            Lease::Granted { id, ttl } => self.ensure_lease(id, ttl).await?,
             Lease::IfExisting(id) if id != 0 && !self.lease_exists(id).await? => {
                 self.without_lease += 1;
                 0
@@ -193,8 +193,8 @@ impl Importing<'_> {
         }))
     }
 
-    /// Makes sure that there is a lease; a new one if its id is zero.
-    async fn granted(&mut self, id: i64, ttl: i64) -> Result<i64, Failure> {
+    /// Ensures that the lease exists. An ID of 0 grants a new one.
+    async fn ensure_lease(&mut self, id: i64, ttl: i64) -> Result<i64, Failure> {
         if self.leases.get(&id) == Some(&true) {
             return Ok(id);
         }
@@ -227,7 +227,7 @@ impl Importing<'_> {
     }
 
     fn remember_lease(&mut self, id: i64, exists: bool) {
-        if self.leases.len() >= KNOWN_LEASES {
+        if self.leases.len() >= MAX_CACHED_LEASES {
             self.leases.clear();
         }
         self.leases.insert(id, exists);
@@ -245,22 +245,22 @@ impl Importing<'_> {
         ))
     }
 
-    /// The batch has all that stands before the current line.
+    /// Completes the current batch, which ends before the current record.
     fn close(&mut self) {
         self.batch.last = self.records.number - 1;
-        self.whole.push(std::mem::take(&mut self.batch));
+        self.ready.push(std::mem::take(&mut self.batch));
     }
 
-    /// Writes all that is whole. What stands behind a batch that fails counts as not written.
+    /// Writes all complete batches. Batches after a failed one count as not written.
     async fn send(&mut self) -> Result<(), Failure> {
         self.keys.clear();
-        let batches = std::mem::take(&mut self.whole);
+        let batches = std::mem::take(&mut self.ready);
         let ends: Vec<(u64, u64)> = batches
             .iter()
             .map(|batch| (batch.last, batch.puts.len() as u64))
             .collect();
         let client = self.client;
-        let answers = join_all(batches.into_iter().map(|batch| written(client, batch))).await;
+        let answers = join_all(batches.into_iter().map(|batch| write_batch(client, batch))).await;
         for ((last, count), answer) in ends.into_iter().zip(answers) {
             answer.map_err(|status| {
                 let why = crate::failure::describe_status(&status);
@@ -274,7 +274,7 @@ impl Importing<'_> {
     }
 }
 
-async fn written(client: &Client, batch: Batch) -> Result<(), Status> {
+async fn write_batch(client: &Client, batch: Batch) -> Result<(), Status> {
     if batch.puts.is_empty() {
         return Ok(());
     }

@@ -1,10 +1,10 @@
-//! `get`, `put`, `del` and `compaction`.
+//! The `get`, `put`, `del` and `compaction` commands.
 
 use super::{Context, interval, is_serializable, lease, lease_id, only, removal};
-use crate::client::Answer;
+use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::options::{Delete, Format, Get, Put};
-use crate::output::{print, say};
+use crate::output::{print, print_stderr};
 use crate::ttl::Seconds;
 use bytes::Bytes;
 use prost::Message as _;
@@ -39,31 +39,31 @@ pub(super) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     display.show::<pb::RangeResponse>(&answer)
 }
 
-/// The pieces of a stream as one answer.
+/// Collects a `RangeStream` into a single response.
 async fn streamed(
     client: &crate::client::Client,
     request: &pb::RangeRequest,
-) -> Result<Answer, Failure> {
+) -> Result<RawResponse, Failure> {
     let requests = tokio_stream::once(Bytes::from(request.encode_to_vec()));
-    let mut pieces = client.stream(kv_methods::RANGE_STREAM, requests).await?;
-    let mut whole = pb::RangeResponse::default();
-    while let Some(bytes) = pieces.message().await? {
-        let piece = pb::RangeStreamResponse::decode(bytes);
-        let piece = piece.map_err(|error| Failure::error(error.to_string()))?;
-        let mut piece = piece.range_response.unwrap_or_default();
-        whole.kvs.append(&mut piece.kvs);
-        whole = pb::RangeResponse {
-            kvs: whole.kvs,
-            ..piece
+    let mut chunks = client.stream(kv_methods::RANGE_STREAM, requests).await?;
+    let mut merged = pb::RangeResponse::default();
+    while let Some(bytes) = chunks.message().await? {
+        let chunk = pb::RangeStreamResponse::decode(bytes);
+        let chunk = chunk.map_err(|error| Failure::error(error.to_string()))?;
+        let mut chunk = chunk.range_response.unwrap_or_default();
+        merged.kvs.append(&mut chunk.kvs);
+        merged = pb::RangeResponse {
+            kvs: merged.kvs,
+            ..chunk
         };
     }
-    Ok(Answer {
+    Ok(RawResponse {
         path: kv_methods::RANGE,
-        bytes: whole.encode_to_vec().into(),
+        bytes: merged.encode_to_vec().into(),
     })
 }
 
-/// The request that the flags mean.
+/// Builds the range request from the flags.
 pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
     let Some(key) = get.words.first() else {
         let text = "get command needs one argument as key and an optional argument as range_end";
@@ -84,7 +84,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
         }
         range_end = end.clone().into();
     }
-    let (sort_target, sort_order) = sorted(get)?;
+    let (sort_target, sort_order) = sort_options(get)?;
     for (name, min, max) in [
         ("CreateRev", get.min_create_rev, get.max_create_rev),
         ("ModRev", get.min_mod_rev, get.max_mod_rev),
@@ -111,7 +111,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
     })
 }
 
-fn sorted(get: &Get) -> Result<(SortTarget, SortOrder), Failure> {
+fn sort_options(get: &Get) -> Result<(SortTarget, SortOrder), Failure> {
     let order = match get.order.to_uppercase().as_str() {
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
@@ -126,29 +126,29 @@ fn sorted(get: &Get) -> Result<(SortTarget, SortOrder), Failure> {
         "VERSION" => SortTarget::Version,
         _ => return Err(Failure::feature(format!("bad sort target {}", get.sort_by))),
     };
-    // The server's own order; sorting would have it read everything.
-    let is_own = target == SortTarget::Key && order == SortOrder::Ascend;
-    Ok((target, if is_own { SortOrder::None } else { order }))
+    // This is the server's natural order. Requesting it explicitly would make the server read the whole range.
+    let is_natural = target == SortTarget::Key && order == SortOrder::Ascend;
+    Ok((target, if is_natural { SortOrder::None } else { order }))
 }
 
 pub(super) async fn put(context: &Context, put: &Put) -> Result<(), Failure> {
     let mut request = put_request(put)?;
     let (client, display) = context.connect().await?;
     if let Some(Seconds(ttl)) = put.ttl {
-        let granted = lease::granted(&client, ttl).await?;
+        let granted = lease::grant_lease(&client, ttl).await?;
         request.lease = granted.id;
-        let text = lease::told(&granted);
+        let text = lease::grant_message(&granted);
         match display.format {
             Format::Simple => print(text),
-            // Programs read an answer there, and nothing else.
-            _ => say(&text),
+            // Keep stdout machine-readable.
+            _ => print_stderr(&text),
         }
     }
     match client.call(kv_methods::PUT, &request).await {
         Ok(answer) => display.show::<pb::PutResponse>(&answer),
         Err(failure) => {
             if put.ttl.is_some() {
-                // It would end by itself.
+                // If this fails, the lease expires anyway.
                 let request = pb::LeaseRevokeRequest { id: request.lease };
                 let _ = client.call(lease_methods::LEASE_REVOKE, &request).await;
             }
@@ -157,10 +157,10 @@ pub(super) async fn put(context: &Context, put: &Put) -> Result<(), Failure> {
     }
 }
 
-/// The request that the flags mean, without a lease for `--ttl`.
+/// Builds the put request from the flags. The caller grants the lease for `--ttl`.
 pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
-    let needs = "put command needs 1 argument and input from stdin or 2 arguments";
-    let key = put.words.first().ok_or_else(|| Failure::arguments(needs))?;
+    let usage = "put command needs 1 argument and input from stdin or 2 arguments";
+    let key = put.words.first().ok_or_else(|| Failure::arguments(usage))?;
     if put.ignore_value && put.words.len() > 1 {
         let text = "put command needs only 1 argument when 'ignore-value' is set";
         return Err(Failure::arguments(text));
@@ -172,7 +172,7 @@ pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
             let mut value = Vec::new();
             let read = std::io::stdin().read_to_end(&mut value);
             if read.is_err() || value.is_empty() {
-                return Err(Failure::arguments(needs));
+                return Err(Failure::arguments(usage));
             }
             value.into()
         }
@@ -221,7 +221,7 @@ pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, 
             return Err(Failure::arguments(TOO_MANY));
         }
         if !delete.range && !delete.dry_run {
-            say(&format!(
+            print_stderr(&format!(
                 "Warning: Keys between {key:?} and {end:?} will be deleted. Please interrupt the command within next 2 seconds \
                  to cancel. You can provide `--range` flag to avoid the delay."
             ));

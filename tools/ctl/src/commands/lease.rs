@@ -1,9 +1,9 @@
-//! `lease`.
+//! The `lease` commands.
 
 use super::{Context, lease_id, only};
-use crate::client::{Answer, Client};
+use crate::client::{Client, RawResponse};
 use crate::failure::Failure;
-use crate::go_json::Ordered;
+use crate::go_json::OrderedObject;
 use crate::go_text::quoted;
 use crate::options::{Format, LeaseCommand};
 use crate::output::{Display, Text, header, lease_id as shown_id, print};
@@ -23,14 +23,16 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
             let (client, display) = context.connect().await?;
             let request = pb::LeaseRevokeRequest { id };
             let answer = client.call(lease_methods::LEASE_REVOKE, &request).await;
-            let answer = answer.map_err(|it| it.within("failed to revoke lease"))?;
+            let answer = answer.map_err(|it| it.with_context("failed to revoke lease"))?;
             if display.format == Format::Protobuf {
                 return Err(Failure::feature(
                     "marshal unsupported for type *clientv3.LeaseRevokeResponse",
                 ));
             }
-            display
-                .show_done::<pb::LeaseRevokeResponse>(&answer, &format!("lease {id:016x} revoked"))
+            display.show_message::<pb::LeaseRevokeResponse>(
+                &answer,
+                &format!("lease {id:016x} revoked"),
+            )
         }
         LeaseCommand::Timetolive { keys, words } => time_to_live(context, keys, &words).await,
         LeaseCommand::List { .. } => list(context).await,
@@ -43,16 +45,16 @@ fn read_id(word: &str) -> Result<i64, Failure> {
     lease_id(word).map_err(|why| Failure::arguments(text(why)))
 }
 
-/// The header's fields as the first ones of an object.
-fn object(header: &Option<pb::ResponseHeader>) -> Ordered {
-    let shape = method(lease_methods::LEASE_GRANT).and_then(|it| it.response.field(1));
-    let Some(Kind::Message(shape)) = shape.map(|field| field.kind) else {
-        return Ordered::default();
+/// Starts a JSON object with the header's fields.
+fn object(header: &Option<pb::ResponseHeader>) -> OrderedObject {
+    let schema = method(lease_methods::LEASE_GRANT).and_then(|it| it.response.field(1));
+    let Some(Kind::Message(schema)) = schema.map(|field| field.kind) else {
+        return OrderedObject::default();
     };
     let bytes = header.unwrap_or_default().encode_to_vec();
-    let shape: &'static Message = shape;
-    let object = crate::go_json::message(shape, &bytes).unwrap_or_default();
-    Ordered::default().with_all(&object, shape)
+    let schema: &'static Message = schema;
+    let object = crate::go_json::message(schema, &bytes).unwrap_or_default();
+    OrderedObject::default().with_all(&object, schema)
 }
 
 fn show(
@@ -60,9 +62,9 @@ fn show(
     own_header: &Option<pb::ResponseHeader>,
     simple: String,
     fields: &[String],
-    json: impl FnOnce(Ordered) -> Ordered,
+    json: impl FnOnce(OrderedObject) -> OrderedObject,
 ) -> Result<(), Failure> {
-    display.written(|text: &mut Text| {
+    display.render(|text: &mut Text| {
         match display.format {
             Format::Simple => text.line(simple),
             Format::Fields => {
@@ -70,7 +72,7 @@ fn show(
                 fields.iter().for_each(|field| text.line(field));
             }
             Format::Json => text.line(json(object(own_header)).to_string()),
-            // That is all of the answer that is a message for etcdctl.
+            // In etcdctl, the header is the only protobuf message in these responses.
             Format::Protobuf => text
                 .0
                 .extend(own_header.unwrap_or_default().encode_to_vec()),
@@ -81,15 +83,18 @@ fn show(
 }
 
 /// Grants a lease.
-pub(super) async fn granted(client: &Client, ttl: i64) -> Result<pb::LeaseGrantResponse, Failure> {
+pub(super) async fn grant_lease(
+    client: &Client,
+    ttl: i64,
+) -> Result<pb::LeaseGrantResponse, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let answer = client.call(lease_methods::LEASE_GRANT, &request).await;
-    let answer = answer.map_err(|it| it.within("failed to grant lease"))?;
+    let answer = answer.map_err(|it| it.with_context("failed to grant lease"))?;
     answer.read()
 }
 
-/// What is said of a new lease.
-pub(super) fn told(granted: &pb::LeaseGrantResponse) -> String {
+/// The message printed for a new lease.
+pub(super) fn grant_message(granted: &pb::LeaseGrantResponse) -> String {
     let (id, ttl) = (granted.id, granted.ttl);
     format!("lease {id:016x} granted with TTL({ttl}s)")
 }
@@ -101,13 +106,13 @@ async fn grant(context: &Context, words: &[String]) -> Result<(), Failure> {
         Failure::arguments(format!("bad TTL ({why})"))
     })?;
     let (client, display) = context.connect().await?;
-    let granted = granted(&client, ttl).await?;
+    let granted = grant_lease(&client, ttl).await?;
     let (id, ttl) = (granted.id, granted.ttl);
     let error = quoted(granted.error.as_bytes());
     show(
         &display,
         &granted.header,
-        told(&granted),
+        grant_message(&granted),
         &[
             format!("\"ID\" : {}", shown_id(&display, id)),
             format!("\"TTL\" : {ttl}"),
@@ -126,7 +131,8 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
     let answer = client
         .call(lease_methods::LEASE_TIME_TO_LIVE, &request)
         .await;
-    let answer: pb::LeaseTimeToLiveResponse = answer.map_err(Failure::of_connection)?.read()?;
+    let answer: pb::LeaseTimeToLiveResponse =
+        answer.map_err(Failure::into_connection_error)?.read()?;
     let (id, ttl, granted) = (answer.id, answer.ttl, answer.granted_ttl);
     let mut simple = format!("lease {id:016x} granted with TTL({granted}s), remaining({ttl}s)");
     if keys {
@@ -166,7 +172,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
     let request = pb::LeaseLeasesRequest {};
     let answer = client.call(lease_methods::LEASE_LEASES, &request).await;
-    let answer: pb::LeaseLeasesResponse = answer.map_err(Failure::of_connection)?.read()?;
+    let answer: pb::LeaseLeasesResponse = answer.map_err(Failure::into_connection_error)?.read()?;
     let leases = answer.leases.iter();
     let mut simple = vec![format!("found {} leases", answer.leases.len())];
     simple.extend(leases.clone().map(|lease| format!("{:016x}", lease.id)));
@@ -190,11 +196,13 @@ async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(
     let id = read_id(word)?;
     let (client, display) = context.connect().await?;
     loop {
-        let answer = renewed(&client, id).await.map_err(Failure::of_connection)?;
+        let answer = renew(&client, id)
+            .await
+            .map_err(Failure::into_connection_error)?;
         if answer.ttl <= 0 {
             if once {
                 let text = "etcdserver: requested lease not found";
-                return Err(Failure::error(text).of_connection());
+                return Err(Failure::error(text).into_connection_error());
             }
             if display.format == Format::Simple {
                 print(format!("lease {id:016x} expired or revoked."));
@@ -220,10 +228,7 @@ async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(
 }
 
 /// Renews a lease once.
-pub(super) async fn renewed(
-    client: &Client,
-    id: i64,
-) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+pub(super) async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
     let path = lease_methods::LEASE_KEEP_ALIVE;
     let (requests, receiver) = tokio::sync::mpsc::unbounded_channel();
     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
@@ -233,5 +238,5 @@ pub(super) async fn renewed(
     let bytes = answers.message().await?;
     let bytes = bytes.ok_or_else(|| Failure::error("the server has ended the stream"))?;
     drop(requests);
-    Answer { path, bytes }.read()
+    RawResponse { path, bytes }.read()
 }

@@ -1,11 +1,11 @@
-//! The lines that `export` writes and `import` reads: one key each, with base64 only where there is no text.
+//! The line format of `export` and `import`: one JSON object per key, with base64 only for data that is not UTF-8.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// A key in a line, for example `{"key":"a","value":"1"}`.
+/// One exported key, for example `{"key":"a","value":"1"}`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Line<'a> {
@@ -17,16 +17,16 @@ pub(super) struct Line<'a> {
     value: Option<Cow<'a, str>>,
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     value_base64: Option<Cow<'a, str>>,
-    /// The lease in hexadecimal digits.
+    /// The lease ID in hexadecimal.
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     pub(super) lease: Option<Cow<'a, str>>,
-    /// The seconds that the lease is granted for.
+    /// The lease's granted TTL, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ttl: Option<i64>,
 }
 
-/// Bytes as text, or else in base64.
-fn written(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>>) {
+/// Returns the bytes either as text or, if they are not UTF-8, in base64.
+fn encode(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes).into())),
@@ -38,17 +38,18 @@ fn read(name: &str, text: Option<&str>, encoded: Option<&str>) -> Result<Bytes, 
         (Some(text), None) => Ok(text.to_owned().into()),
         (None, Some(encoded)) => {
             let bytes = STANDARD.decode(encoded);
-            let bytes = bytes.map_err(|error| format!("{name}_base64 is no base64: {error}"))?;
+            let bytes =
+                bytes.map_err(|error| format!("{name}_base64 is not valid base64: {error}"))?;
             Ok(bytes.into())
         }
         (None, None) => Err(format!("there is no {name}")),
-        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 exclude each other")),
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are mutually exclusive")),
     }
 }
 
 impl<'a> Line<'a> {
     pub(super) fn new(key: &'a [u8], value: &'a [u8]) -> Self {
-        let ((key, key_base64), (value, value_base64)) = (written(key), written(value));
+        let ((key, key_base64), (value, value_base64)) = (encode(key), encode(value));
         Line {
             key,
             key_base64,
@@ -58,7 +59,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Key and value.
+    /// Decodes the key and value.
     pub(super) fn pair(&self) -> Result<(Bytes, Bytes), String> {
         let key = read("key", self.key.as_deref(), self.key_base64.as_deref())?;
         if key.is_empty() {
@@ -68,13 +69,13 @@ impl<'a> Line<'a> {
         Ok((key, value))
     }
 
-    /// The lease, which is zero if it is to be a new one.
+    /// The lease ID, or 0 if the line has none.
     pub(super) fn lease_id(&self) -> Result<i64, String> {
         let Some(text) = self.lease.as_deref() else {
             return Ok(0);
         };
         super::lease_id(text)
-            .map_err(|_| format!("{text:?} is no lease: it needs hexadecimal digits"))
+            .map_err(|_| format!("invalid lease ID {text:?}: expected hexadecimal digits"))
     }
 }
 
@@ -83,18 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_no_text_is_encoded() {
-        let written = |key, value| serde_json::to_string(&Line::new(key, value)).unwrap();
-        assert_eq!(written(b"a", b"1\n"), r#"{"key":"a","value":"1\n"}"#);
-        assert_eq!(
-            written(b"a\xff", b""),
-            r#"{"key_base64":"Yf8=","value":""}"#
-        );
+    fn only_invalid_utf8_is_base64_encoded() {
+        let encode = |key, value| serde_json::to_string(&Line::new(key, value)).unwrap();
+        assert_eq!(encode(b"a", b"1\n"), r#"{"key":"a","value":"1\n"}"#);
+        assert_eq!(encode(b"a\xff", b""), r#"{"key_base64":"Yf8=","value":""}"#);
         for (key, value) in [
             (&b"a\0"[..], &b"\xff\xfe"[..]),
             ("\u{2028}\"".as_bytes(), b""),
         ] {
-            let text = written(key, value);
+            let text = encode(key, value);
             let line: Line<'_> = serde_json::from_str(&text).unwrap();
             assert_eq!(
                 line.pair(),
@@ -104,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_say_nothing_or_too_much_are_refused() {
+    fn missing_and_conflicting_fields_are_rejected() {
         for text in [
             r#"{"value":"1"}"#,
             r#"{"key":"a"}"#,

@@ -1,4 +1,4 @@
-//! `alarm`, `move-leader` and `downgrade`.
+//! The `alarm`, `move-leader` and `downgrade` commands.
 
 use super::{Context, endpoint, none, only};
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
     if action == AlarmAction::Get {
         return display.show::<pb::AlarmResponse>(&listed);
     }
-    let mut ended = pb::AlarmResponse::default();
+    let mut disarmed = pb::AlarmResponse::default();
     for alarm in listed.read::<pb::AlarmResponse>()?.alarms {
         let request = pb::AlarmRequest {
             action: action as i32,
@@ -29,12 +29,12 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
             alarm: alarm.alarm,
         };
         let answer = client.call(maintenance_methods::ALARM, &request).await?;
-        ended
+        disarmed
             .alarms
             .extend(answer.read::<pb::AlarmResponse>()?.alarms);
     }
-    let bytes = prost::Message::encode_to_vec(&ended).into();
-    display.show::<pb::AlarmResponse>(&crate::client::Answer { bytes, ..listed })
+    let bytes = prost::Message::encode_to_vec(&disarmed).into();
+    display.show::<pb::AlarmResponse>(&crate::client::RawResponse { bytes, ..listed })
 }
 
 pub(super) async fn move_leader(context: &Context, words: &[String]) -> Result<(), Failure> {
@@ -56,7 +56,7 @@ pub(super) async fn move_leader(context: &Context, words: &[String]) -> Result<(
         .call(maintenance_methods::MOVE_LEADER, &request)
         .await?;
     let done = format!("Leadership transferred from {leader:x} to {target:x}");
-    display.show_done_plainly(&answer, &done)
+    display.show_message_without_fields(&answer, &done)
 }
 
 pub(super) async fn downgrade(context: &Context, command: DowngradeCommand) -> Result<(), Failure> {
@@ -83,5 +83,5 @@ pub(super) async fn downgrade(context: &Context, command: DowngradeCommand) -> R
         .await?;
     let version = answer.read::<pb::DowngradeResponse>()?.version;
     let done = format!("Downgrade {name} success, cluster version {version}");
-    display.show_done_plainly(&answer, &done)
+    display.show_message_without_fields(&answer, &done)
 }

@@ -1,9 +1,9 @@
-//! `member`.
+//! The `member` commands.
 
 use super::{Context, is_serializable, only};
-use crate::client::Answer;
+use crate::client::RawResponse;
 use crate::failure::Failure;
-use crate::go_json::{self, Ordered};
+use crate::go_json::{self, OrderedObject};
 use crate::options::{Format, MemberCommand};
 use crate::output::{Display, member_row, print, table};
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
             let answer = client
                 .call(cluster_methods::MEMBER_REMOVE, &request)
                 .await?;
-            changed(&display, &answer, id, "removed from")
+            print_change(&display, &answer, id, "removed from")
         }
         MemberCommand::Update { peer_urls, words } => {
             let id = member_id(&words)?;
@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
             let answer = client
                 .call(cluster_methods::MEMBER_UPDATE, &request)
                 .await?;
-            changed(&display, &answer, id, "updated in")
+            print_change(&display, &answer, id, "updated in")
         }
         MemberCommand::Promote { words } => {
             let id = member_id(&words)?;
@@ -53,7 +53,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
             let answer = client
                 .call(cluster_methods::MEMBER_PROMOTE, &request)
                 .await?;
-            changed(&display, &answer, id, "promoted in")
+            print_change(&display, &answer, id, "promoted in")
         }
         MemberCommand::Replace(it) => super::replace::replace(context, &it).await,
         MemberCommand::List { consistency, .. } => list(context, &consistency).await,
@@ -77,7 +77,7 @@ pub(super) fn urls(text: &str) -> Result<Vec<String>, Failure> {
     Ok(urls)
 }
 
-/// Refuses what is no address of a member, in the words of etcd's client.
+/// Validates a peer URL, with the error messages of etcd's client.
 fn check_url(url: &str) -> Result<(), Failure> {
     let Some((scheme, rest)) = url.split_once("://") else {
         let first = url.split('/').next().unwrap_or_default();
@@ -141,7 +141,7 @@ async fn add(
     let answer = client.call(cluster_methods::MEMBER_ADD, &request).await?;
     let added: pb::MemberAddResponse = answer.read()?;
     let id = added.member.as_ref().map_or(0, |member| member.id);
-    changed(
+    print_change(
         &display,
         &answer,
         id,
@@ -160,7 +160,7 @@ async fn add(
     Ok(())
 }
 
-/// What a new member is to be started with.
+/// The environment variables with which to start a new member.
 pub(super) fn cluster_variables(
     added: &pb::MemberAddResponse,
     id: u64,
@@ -181,18 +181,23 @@ pub(super) fn cluster_variables(
     ]
 }
 
-fn changed(display: &Display, answer: &Answer, id: u64, done: &str) -> Result<(), Failure> {
+fn print_change(
+    display: &Display,
+    answer: &RawResponse,
+    id: u64,
+    done: &str,
+) -> Result<(), Failure> {
     if display.format == Format::Json && display.hex {
-        return hexadecimal(answer);
+        return print_hex_json(answer);
     }
-    // All answers begin with the header, as this one does.
+    // All member responses start with the header, so any of their types can decode it.
     let header = answer.read::<pb::MemberListResponse>();
     let cluster = header
         .ok()
         .and_then(|it| it.header)
         .unwrap_or_default()
         .cluster_id;
-    display.show_done_plainly(
+    display.show_message_without_fields(
         answer,
         &format!("Member {id:16x} {done} cluster {cluster:16x}"),
     )
@@ -211,17 +216,17 @@ async fn list(context: &Context, consistency: &str) -> Result<(), Failure> {
             print(table(&HEADER, &rows).trim_end());
             Ok(())
         }
-        Format::Json if display.hex => hexadecimal(&answer),
+        Format::Json if display.hex => print_hex_json(&answer),
         _ => display.show::<pb::MemberListResponse>(&answer),
     }
 }
 
-/// JSON with `--hex`: ids are hexadecimal texts.
-fn hexadecimal(answer: &Answer) -> Result<(), Failure> {
-    let object = go_json::answer(answer.path, &answer.bytes)?;
+/// Prints JSON with IDs as hexadecimal strings, for `--hex`.
+fn print_hex_json(answer: &RawResponse) -> Result<(), Failure> {
+    let object = go_json::decode_response(answer.path, &answer.bytes)?;
     let id = |value: &Value| format!("\"{:x}\"", value.as_u64().unwrap_or(0));
     let header = &object["header"];
-    let mut shown = Ordered::default()
+    let mut shown = OrderedObject::default()
         .with("cluster_id", id(&header["cluster_id"]))
         .with("member_id", id(&header["member_id"]));
     for name in ["revision", "raft_term"] {
@@ -230,7 +235,7 @@ fn hexadecimal(answer: &Answer) -> Result<(), Failure> {
         }
     }
     let member = |member: &Value| {
-        let mut shown = Ordered::default().with("ID", id(&member["ID"]));
+        let mut shown = OrderedObject::default().with("ID", id(&member["ID"]));
         for name in ["name", "peerURLs", "clientURLs", "isLearner"] {
             if let Some(value) = member.get(name) {
                 shown = shown.with(name, go_json::escaped(value));
@@ -238,7 +243,7 @@ fn hexadecimal(answer: &Answer) -> Result<(), Failure> {
         }
         shown.to_string()
     };
-    let mut whole = Ordered::default().with("header", shown);
+    let mut whole = OrderedObject::default().with("header", shown);
     if let Some(added) = object.get("member") {
         whole = whole.with("member", member(added));
     }

@@ -1,6 +1,6 @@
-//! `make-mirror`: everything below a prefix, and then each change, goes to another cluster.
+//! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
-use super::watch::Follower;
+use super::watch::ResumingWatch;
 use super::{Context, prefix_end};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pairs that are read at once.
+/// Keys per range request.
 const BATCH: i64 = 1000;
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
@@ -33,11 +33,11 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
         password: mirror.dest_password.clone(),
         auth_jwt_token: None,
         discovery_srv: String::new(),
-        asked: Rc::default(),
+        prompted_password: Rc::default(),
         prompt: "Destination Password: ",
         ..context.globals.clone()
     };
-    let copy = Copy {
+    let copy = Replicator {
         destination: Client::new(&globals, &[destination.to_owned()]).await?,
         total: Cell::new(0),
         mirror: &mirror,
@@ -49,13 +49,13 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
     }
 }
 
-struct Copy<'a> {
+struct Replicator<'a> {
     destination: Client,
     total: Cell<u64>,
     mirror: &'a Mirror,
 }
 
-impl Copy<'_> {
+impl Replicator<'_> {
     async fn report(&self, interval: Duration) {
         loop {
             tokio::time::sleep(interval).await;
@@ -69,7 +69,7 @@ impl Copy<'_> {
             prefix => (prefix.to_vec(), prefix_end(prefix)),
         };
         let revision = match self.mirror.rev {
-            // What is there at one revision, and then what follows it.
+            // Copy the keys at one revision, then watch from the next.
             ..=1 => self.copy_all(source, &key, &range_end).await? + 1,
             revision => revision,
         };
@@ -79,14 +79,14 @@ impl Copy<'_> {
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
-        let mut follower = Follower::new(source, request);
+        let mut watcher = ResumingWatch::new(source, request);
         loop {
-            let news = follower.next().await?;
-            if news.compact_revision != 0 {
+            let update = watcher.next().await?;
+            if update.compact_revision != 0 {
                 let text = "etcdserver: mvcc: required revision has been compacted";
                 return Err(Failure::error(text));
             }
-            for events in news
+            for events in update
                 .events
                 .chunk_by(|one, other| revision_of(one) == revision_of(other))
             {
@@ -97,7 +97,7 @@ impl Copy<'_> {
         }
     }
 
-    /// Answers the revision at which everything was read.
+    /// Copies all keys and returns the revision at which they were read.
     async fn copy_all(&self, source: &Client, key: &[u8], end: &[u8]) -> Result<i64, Failure> {
         let (mut from, mut revision) = (key.to_vec(), 0);
         loop {
@@ -156,7 +156,7 @@ impl Copy<'_> {
         }
     }
 
-    /// A key under the prefix of the destination, which is the same unless the flags say something.
+    /// Maps a key to the destination prefix, which defaults to the source prefix.
     fn renamed(&self, key: &Bytes) -> Bytes {
         let Mirror {
             prefix,

@@ -1,4 +1,4 @@
-//! Ranges of any size, read in pages that fit into memory.
+//! Reads ranges of any size in pages of bounded memory.
 
 use crate::client::Client;
 use crate::failure::Failure;
@@ -7,48 +7,48 @@ use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb::KeyValue;
 use tonic::Code;
 
-/// What a page has about. Each page makes etcd count all keys behind it, so they must not be small.
-const USUAL_BYTES: usize = 8 << 20;
+/// The target page size. etcd counts all remaining keys for each page, so small pages would be slow.
+const TARGET_PAGE_BYTES: usize = 8 << 20;
 
-/// What a page has at most, unless a single pair has more.
-const MOST_BYTES: usize = 64 << 20;
+/// The maximum page size, unless a single key-value is larger.
+const MAX_PAGE_BYTES: usize = 64 << 20;
 
-/// Keys in the first page, when nobody knows yet how large values are, and in any page at most.
-const FIRST_KEYS: i64 = 100;
-const MOST_KEYS: i64 = 50_000;
+/// The key limit of the first page, before value sizes are known, and the maximum for any page.
+const FIRST_PAGE_KEYS: i64 = 100;
+const MAX_PAGE_KEYS: i64 = 50_000;
 
-/// Reads a range from its first key to its last.
+/// A paginated range read.
 pub(super) struct Pages<'a> {
     client: &'a Client,
-    /// Where the next page begins; nothing when all is read.
+    /// The first key of the next page; `None` at the end.
     next: Option<Bytes>,
     end: Bytes,
-    /// Each page is as new as can be if this is zero.
+    /// If 0, each page is read at the latest revision.
     revision: i64,
     limit: i64,
     keys_only: bool,
 }
 
 impl<'a> Pages<'a> {
-    /// All pairs at one revision, or what each page has when it is read if that is zero.
+    /// Reads at `revision`, or each page at the latest revision if that is 0.
     pub(super) fn new(client: &'a Client, (key, end): (Bytes, Bytes), revision: i64) -> Self {
         Pages {
             client,
             next: Some(key),
             end,
             revision,
-            limit: FIRST_KEYS,
+            limit: FIRST_PAGE_KEYS,
             keys_only: false,
         }
     }
 
-    /// The same without values.
+    /// Reads keys only.
     pub(super) fn without_values(mut self) -> Self {
         self.keys_only = true;
         self
     }
 
-    /// The next pairs, in the order of their keys; none behind the last.
+    /// The next page in key order; empty at the end.
     pub(super) async fn next(&mut self) -> Result<Vec<KeyValue>, Failure> {
         let Some(key) = self.next.take() else {
             return Ok(Vec::new());
@@ -62,16 +62,16 @@ impl<'a> Pages<'a> {
                 keys_only: self.keys_only,
                 ..pb::RangeRequest::default()
             };
-            let most = if self.limit > 1 {
-                MOST_BYTES
+            let max_bytes = if self.limit > 1 {
+                MAX_PAGE_BYTES
             } else {
                 usize::MAX
             };
             let answer = self
                 .client
-                .call_with_retry(kv_methods::RANGE, &request, most);
+                .call_with_retry(kv_methods::RANGE, &request, max_bytes);
             match answer.await {
-                // Larger values than before.
+                // The values are larger than estimated, so retry with fewer keys.
                 Err(status) if is_too_long(&status) && self.limit > 1 => {
                     self.limit = (self.limit / 8).max(1);
                 }
@@ -83,23 +83,23 @@ impl<'a> Pages<'a> {
         }
         let bytes: usize = found.kvs.iter().map(size).sum();
         let mean = bytes / found.kvs.len().max(1) + 1;
-        let fitting = i64::try_from(USUAL_BYTES / mean).unwrap_or(MOST_KEYS);
-        self.limit = fitting.clamp(1, MOST_KEYS);
+        let fitting = i64::try_from(TARGET_PAGE_BYTES / mean).unwrap_or(MAX_PAGE_KEYS);
+        self.limit = fitting.clamp(1, MAX_PAGE_KEYS);
         Ok(found.kvs)
     }
 }
 
-/// Key and value of a pair, in bytes.
+/// The size of a key and its value, in bytes.
 pub(super) fn size(pair: &KeyValue) -> usize {
     pair.key.len() + pair.value.len()
 }
 
-/// Whether the client, not the server, has refused an answer.
+/// Whether the response exceeded the client's size limit.
 fn is_too_long(status: &tonic::Status) -> bool {
     status.code() == Code::OutOfRange && !status.message().starts_with("etcdserver: ")
 }
 
-/// How many keys a range has.
+/// Counts the keys in a range.
 pub(super) async fn count(
     client: &Client,
     (key, range_end): (Bytes, Bytes),

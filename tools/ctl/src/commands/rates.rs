@@ -1,12 +1,12 @@
-//! `top`: where the store is written to, now.
+//! `top`: shows current write rates by key prefix.
 
-use super::groups::{Groups, shown};
-use super::watch::Follower;
+use super::groups::{Groups, prefix_label};
+use super::watch::ResumingWatch;
 use super::{Context, interval};
 use crate::failure::Failure;
-use crate::go_json::{Ordered, escaped};
+use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Top};
-use crate::output::{Text, columns, say, terminal};
+use crate::output::{Text, columns, print_stderr, terminal};
 use bytes::Bytes;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::mvccpb::{Event, event::EventType};
@@ -16,13 +16,13 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
-/// Prefixes that are counted apart within an interval; the rest goes together.
-const MOST_PREFIXES: usize = 10_000;
+/// The maximum prefixes tracked per interval; further ones are summed as "others".
+const MAX_PREFIXES: usize = 10_000;
 
-/// Clears a terminal and begins at its top.
-const FROM_THE_TOP: &[u8] = b"\x1b[H\x1b[J";
+/// Clears the terminal and moves the cursor to the top.
+const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
-/// What was written under a prefix.
+/// The writes under one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Writes {
     puts: u64,
@@ -59,7 +59,7 @@ impl Round {
         let writes = Writes::of(event);
         let key = event.kv.as_ref().map_or(&[][..], |pair| &pair.key);
         let prefix = &key[..groups.length(key)];
-        let is_full = self.writes.len() >= MOST_PREFIXES;
+        let is_full = self.writes.len() >= MAX_PREFIXES;
         match self.writes.get_mut(prefix) {
             Some(sum) => sum.add(&writes),
             None if is_full => self.others.add(&writes),
@@ -69,7 +69,7 @@ impl Round {
         }
     }
 
-    /// The busiest prefixes, and all others in one.
+    /// Returns the busiest prefixes and the sum of all others.
     fn rows(&self, limit: usize) -> (Vec<(&Writes, &Bytes)>, Writes) {
         let mut rows: Vec<_> = self.writes.iter().map(|(key, sum)| (sum, key)).collect();
         let severity = |writes: &Writes| writes.puts + writes.deletes;
@@ -85,7 +85,7 @@ impl Round {
 pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
     let every = top.interval.0;
     if every < Duration::from_millis(100) {
-        return Err(Failure::arguments("--interval is at least 100ms"));
+        return Err(Failure::arguments("--interval must be at least 100ms"));
     }
     let (client, display) = context.connect().await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
@@ -97,18 +97,18 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
         range_end,
         ..pb::WatchCreateRequest::default()
     };
-    let mut follower = Follower::new(&client, request.clone());
+    let mut watcher = ResumingWatch::new(&client, request.clone());
     let groups = Groups::new(&top.grouping);
     let (mut round, mut rounds) = (Round::default(), 0);
     let mut begun = Instant::now();
     let mut ticks = interval_at(begun + every, every);
     loop {
-        let news = {
-            let next = follower.next();
+        let update = {
+            let next = watcher.next();
             tokio::pin!(next);
             loop {
                 tokio::select! {
-                    news = &mut next => break news?,
+                    update = &mut next => break update?,
                     _ = ticks.tick() => {}
                 }
                 show(&round, begun.elapsed(), top, display.format);
@@ -119,28 +119,28 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
                 }
             }
         };
-        news.events.iter().for_each(|it| round.add(&groups, it));
-        if news.compact_revision != 0 {
-            say("Some changes were compacted before they were counted.");
-            follower = Follower::new(&client, request.clone());
-        } else if news.canceled {
-            return Err(Failure::interrupted(super::watch::reason(&news)));
+        update.events.iter().for_each(|it| round.add(&groups, it));
+        if update.compact_revision != 0 {
+            print_stderr("Some changes were compacted before they were counted.");
+            watcher = ResumingWatch::new(&client, request.clone());
+        } else if update.canceled {
+            return Err(Failure::interrupted(super::watch::reason(&update)));
         }
     }
 }
 
 fn show(round: &Round, time: Duration, top: &Top, format: Format) {
-    // Beside the names, the others, the sum and two lines that stay empty.
-    let room = terminal().map_or(usize::MAX, |(lines, _)| lines.saturating_sub(5).max(1));
+    // Reserve lines for the header, the "others" row, the total and two blank lines.
+    let max_rows = terminal().map_or(usize::MAX, |(lines, _)| lines.saturating_sub(5).max(1));
     let limit = usize::try_from(top.grouping.limit).unwrap_or(usize::MAX);
-    let (rows, others) = round.rows(limit.min(room));
-    let a_second = |count: u64| count as f64 / time.as_secs_f64();
+    let (rows, others) = round.rows(limit.min(max_rows));
+    let per_second = |count: u64| count as f64 / time.as_secs_f64();
     if format == Format::Json {
         let object = |writes: &Writes| {
-            Ordered::default()
-                .with("puts", format!("{:.1}", a_second(writes.puts)))
-                .with("deletes", format!("{:.1}", a_second(writes.deletes)))
-                .with("bytes", format!("{:.1}", a_second(writes.bytes)))
+            OrderedObject::default()
+                .with("puts", format!("{:.1}", per_second(writes.puts)))
+                .with("deletes", format!("{:.1}", per_second(writes.deletes)))
+                .with("bytes", format!("{:.1}", per_second(writes.bytes)))
         };
         let row = |(writes, prefix): &(&Writes, &Bytes)| {
             let prefix = String::from_utf8_lossy(prefix);
@@ -148,20 +148,23 @@ fn show(round: &Round, time: Duration, top: &Top, format: Format) {
             object(writes).with("prefix", prefix).to_string()
         };
         let rows: Vec<String> = rows.iter().map(row).collect();
-        let whole = Ordered::default()
+        let whole = OrderedObject::default()
             .with("prefixes", format!("[{}]", rows.join(",")))
             .with("others", object(&others));
         return crate::output::print(whole.to_string());
     }
     let row = |writes: &Writes, name: String| {
-        let bytes = human_bytes(a_second(writes.bytes) as u64);
+        let bytes = human_bytes(per_second(writes.bytes) as u64);
         let [puts, deletes] =
-            [writes.puts, writes.deletes].map(|it| format!("{:.1}", a_second(it)));
+            [writes.puts, writes.deletes].map(|it| format!("{:.1}", per_second(it)));
         [puts, deletes, bytes, name]
     };
     let mut total = others.clone();
     rows.iter().for_each(|(writes, _)| total.add(writes));
-    let mut lines: Vec<_> = rows.iter().map(|(it, key)| row(it, shown(key))).collect();
+    let mut lines: Vec<_> = rows
+        .iter()
+        .map(|(it, key)| row(it, prefix_label(key)))
+        .collect();
     if others != Writes::default() {
         lines.push(row(&others, "(others)".to_owned()));
     }
@@ -169,7 +172,7 @@ fn show(round: &Round, time: Duration, top: &Top, format: Format) {
     let table = columns(["PUTS/S", "DELETES/S", "BYTES/S", "PREFIX"], &lines);
     let mut text = Text::default();
     if std::io::stdout().is_terminal() {
-        text.0.extend_from_slice(FROM_THE_TOP);
+        text.0.extend_from_slice(CLEAR_SCREEN);
     }
     text.0.extend(table.0);
     text.line("");
@@ -183,7 +186,7 @@ mod tests {
     use reeve_api::mvccpb::KeyValue;
 
     #[test]
-    fn the_busiest_come_first_and_the_rest_together() {
+    fn busiest_prefixes_come_first_and_the_rest_is_summed() {
         let groups = Groups::new(&Grouping {
             depth: 1,
             separator: '/',

@@ -1,17 +1,17 @@
-//! What stands before a deletion: `--dry-run`, and a question where many keys would go.
+//! Safeguards for `del`: `--dry-run`, and a confirmation prompt for large deletions.
 
 use super::pages::{Pages, count};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::go_text::readable;
-use crate::output::{Text, print, say};
+use crate::output::{Text, print, print_stderr};
 use reeve_api::etcdserverpb as pb;
 use std::io::{IsTerminal as _, Write as _};
 
-/// More keys than this are not deleted from a terminal without a question.
-const MANY: u64 = 100;
+/// On a terminal, deleting more keys than this requires confirmation.
+const CONFIRMATION_THRESHOLD: u64 = 100;
 
-/// Shows the keys that would be deleted.
+/// Prints the keys that would be deleted.
 pub(super) async fn show(client: &Client, request: &pb::DeleteRangeRequest) -> Result<(), Failure> {
     let range = (request.key.clone(), request.range_end.clone());
     let mut pages = Pages::new(client, range, 0).without_values();
@@ -31,7 +31,7 @@ pub(super) async fn show(client: &Client, request: &pb::DeleteRangeRequest) -> R
     Ok(())
 }
 
-/// Asks somebody at a terminal before many keys are deleted. Scripts go on as with etcdctl.
+/// On a terminal, asks for confirmation before deleting many keys. Scripts are never prompted, as with etcdctl.
 pub(super) async fn confirm(
     client: &Client,
     request: &pb::DeleteRangeRequest,
@@ -41,14 +41,14 @@ pub(super) async fn confirm(
         return Ok(());
     }
     let range = (request.key.clone(), request.range_end.clone());
-    // Whoever may delete keys need not be allowed to read them.
+    // A user may have permission to delete keys but not to read them.
     let what = match count(client, range).await {
-        Ok(..=MANY) => return Ok(()),
+        Ok(..=CONFIRMATION_THRESHOLD) => return Ok(()),
         Ok(count) => format!("{count} keys"),
-        Err(_) => "Keys that cannot be counted".to_owned(),
+        Err(_) => "An unknown number of keys".to_owned(),
     };
     let mut out = std::io::stdout();
-    let _ = write!(out, "{what} will be deleted. Go on? [y/N] ");
+    let _ = write!(out, "{what} will be deleted. Continue? [y/N] ");
     let _ = out.flush();
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);
@@ -56,8 +56,8 @@ pub(super) async fn confirm(
     match line.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => {
-            say("Nothing was deleted.");
-            Err(Failure::said(1))
+            print_stderr("Nothing was deleted.");
+            Err(Failure::silent(1))
         }
     }
 }

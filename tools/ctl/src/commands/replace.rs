@@ -1,6 +1,6 @@
-//! `member replace`: a new member takes the place of an old one, which goes when the other has everything.
+//! `member replace`: adds a learner, promotes it once it has caught up, and removes the old member.
 //!
-//! Where it stands is read from the list of the members alone, so that it can be given again after any interruption.
+//! The progress is derived from the member list alone, so the command can be run again after any interruption.
 
 use super::member::{cluster_variables, urls};
 use super::{Context, endpoint};
@@ -8,20 +8,20 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::options::Replace;
-use crate::output::{print, say};
+use crate::output::{print, print_stderr};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks at the cluster.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The interval between polls of the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// After so many looks it is said once more what is waited for.
-const REMINDER: u32 = 60;
+/// The waiting message is repeated after this many polls.
+const POLLS_PER_REMINDER: u32 = 60;
 
-/// What etcd answers to a change that it allows a little later.
-const FOR_NOW: [&str; 4] = [
+/// etcd's errors for membership changes that may succeed later.
+const TRANSIENT_ERRORS: [&str; 4] = [
     "etcdserver: can only promote a learner member which is in sync with leader",
     "etcdserver: unhealthy cluster",
     "etcdserver: re-configuration failed due to not enough started members",
@@ -32,13 +32,15 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
     let new_urls = urls(&replace.peer_urls)?;
     let (client, _) = context.connect().await?;
     let members = list(&client).await?;
-    let new = members.iter().find(|it| same(&it.peer_ur_ls, &new_urls));
+    let new = members
+        .iter()
+        .find(|it| same_urls(&it.peer_ur_ls, &new_urls));
     let old = old_member(&members, &replace.old, new)?;
     let new = match (old, new) {
         (Some(old), Some(new)) if old.id == new.id => {
             return Err(Failure::arguments(format!(
-                "{} has these peer URLs itself: `reeve rebuild` gives a member new data at its old place",
-                named(old)
+                "{} already has these peer URLs: use `reeve rebuild` to replace a member's data at the same address",
+                describe_member(old)
             )));
         }
         (None, None) => {
@@ -46,17 +48,14 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
             return Err(Failure::arguments(text));
         }
         (_, Some(new)) => {
-            print(format!(
-                "Member {:x} was added before: going on with it",
-                new.id
-            ));
+            print(format!("Member {:x} was already added: resuming", new.id));
             new.id
         }
         (Some(_), None) => add(&client, replace, new_urls).await?,
     };
     promote(context, &client, new).await?;
     let Some(old) = old else {
-        print("The old member was removed before: all is done");
+        print("The old member was already removed: replacement complete");
         return Ok(());
     };
     remove(context, &client, old, new).await
@@ -68,7 +67,7 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, Failure> {
     Ok(answer.await?.read::<pb::MemberListResponse>()?.members)
 }
 
-/// The member of this name or id. The new one may have its name already.
+/// Finds the old member by ID or name. The new member may already have the same name.
 fn old_member<'a>(
     members: &'a [pb::Member],
     old: &str,
@@ -83,14 +82,14 @@ fn old_member<'a>(
     let mut others = members.iter().filter(is_named).filter(|it| !is_new(it));
     match (others.next(), others.next()) {
         (Some(_), Some(_)) => {
-            let text = "several members have that name: give the id, which `member list` shows";
+            let text = "several members have that name: use the ID from `member list`";
             Err(Failure::arguments(text))
         }
         (found, _) => Ok(found.or(new.filter(is_named))),
     }
 }
 
-fn same(one: &[String], other: &[String]) -> bool {
+fn same_urls(one: &[String], other: &[String]) -> bool {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();
         urls.sort();
@@ -99,7 +98,7 @@ fn same(one: &[String], other: &[String]) -> bool {
     sorted(one) == sorted(other)
 }
 
-fn named(member: &pb::Member) -> String {
+fn describe_member(member: &pb::Member) -> String {
     match member.name.is_empty() {
         true => format!("member {:x}", member.id),
         false => format!(
@@ -115,11 +114,11 @@ async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u6
         peer_ur_ls: urls,
         is_learner: true,
     };
-    let answer = changed(client, cluster_methods::MEMBER_ADD, &request).await?;
+    let answer = change_membership(client, cluster_methods::MEMBER_ADD, &request).await?;
     let added: pb::MemberAddResponse = answer.read()?;
     let id = added.member.as_ref().map_or(0, |member| member.id);
     print(format!(
-        "Member {id:x} added as learner. Start it now, without data, with"
+        "Member {id:x} added as learner. Start it now with an empty data directory and:"
     ));
     print("");
     let variables = cluster_variables(&added, id, &replace.name, &replace.peer_urls);
@@ -128,35 +127,39 @@ async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u6
     Ok(id)
 }
 
-/// Changes the membership as soon as the cluster allows it.
-async fn changed(
+/// Sends a membership change, retrying until the cluster allows it.
+async fn change_membership(
     client: &Client,
     path: &'static str,
     request: &impl Message,
-) -> Result<crate::client::Answer, Failure> {
-    let mut looks = 0_u32;
+) -> Result<crate::client::RawResponse, Failure> {
+    let mut polls = 0_u32;
     loop {
         match client.try_call(path, request).await {
-            Err(status) if FOR_NOW.iter().any(|it| status.message().starts_with(it)) => {
-                if looks.is_multiple_of(REMINDER) {
-                    say(&format!("Waiting: {}", status.message()));
+            Err(status)
+                if TRANSIENT_ERRORS
+                    .iter()
+                    .any(|it| status.message().starts_with(it)) =>
+            {
+                if polls.is_multiple_of(POLLS_PER_REMINDER) {
+                    print_stderr(&format!("Waiting: {}", status.message()));
                 }
-                looks += 1;
-                sleep(PAUSE).await;
+                polls += 1;
+                sleep(POLL_INTERVAL).await;
             }
             outcome => return Ok(outcome?),
         }
     }
 }
 
-/// Waits until the new member has everything, and gives it its vote.
+/// Waits until the new member has caught up, and promotes it.
 async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Failure> {
-    let mut said = String::new();
-    for look in 0_u32.. {
+    let mut last_state = String::new();
+    for poll in 0_u32.. {
         let members = list(client).await?;
         let Some(member) = members.iter().find(|it| it.id == id) else {
             return Err(Failure::error(format!(
-                "somebody has removed member {id:x}"
+                "member {id:x} was removed by another client"
             )));
         };
         if !member.is_learner {
@@ -166,9 +169,9 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
             true => format!("Waiting until member {id:x} is started"),
             false => progress(context, client, member).await,
         };
-        if state != said || look.is_multiple_of(REMINDER) {
-            say(&state);
-            said = state;
+        if state != last_state || poll.is_multiple_of(POLLS_PER_REMINDER) {
+            print_stderr(&state);
+            last_state = state;
         }
         let request = pb::MemberPromoteRequest { id };
         if !member.client_ur_ls.is_empty() {
@@ -177,25 +180,28 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
                 .await
             {
                 Ok(_) => {
-                    print(format!("Member {id:x} has everything, and votes"));
+                    print(format!("Member {id:x} has caught up and was promoted"));
                     return Ok(());
                 }
-                Err(status) if FOR_NOW.iter().any(|it| status.message().starts_with(it)) => {}
-                // Somebody else may have done it, or the cluster elects; the next look tells.
+                Err(status)
+                    if TRANSIENT_ERRORS
+                        .iter()
+                        .any(|it| status.message().starts_with(it)) => {}
+                // Another client may have promoted it, or an election is in progress. The next poll will show which.
                 Err(status) if status.message().starts_with("etcdserver: can only promote") => {}
                 Err(status) if crate::client::is_unavailable(&status) => {}
                 Err(status) => return Err(status.into()),
             }
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// How far the new member is behind the cluster.
+/// Describes how far the new member has caught up.
 async fn progress(context: &Context, client: &Client, member: &pb::Member) -> String {
     let id = member.id;
-    let status = |answer: crate::client::Answer| answer.read::<pb::StatusResponse>();
+    let status = |answer: crate::client::RawResponse| answer.read::<pb::StatusResponse>();
     let request = pb::StatusRequest::default();
     let ours = client.call(maintenance_methods::STATUS, &request).await;
     let theirs = async {
@@ -205,13 +211,13 @@ async fn progress(context: &Context, client: &Client, member: &pb::Member) -> St
     match (ours.and_then(status), theirs.await.and_then(status)) {
         (Ok(ours), Ok(theirs)) => {
             let (at, of) = (theirs.raft_applied_index, ours.raft_index);
-            format!("Member {id:x} has entry {at} of {of}")
+            format!("Member {id:x} has applied {at} of {of} entries")
         }
-        _ => format!("Member {id:x} is started and gets its data"),
+        _ => format!("Member {id:x} has started and is catching up"),
     }
 }
 
-/// Removes the old member; if it leads, the new one leads from then on.
+/// Removes the old member. If it is the leader, leadership is first transferred to the new one.
 async fn remove(
     context: &Context,
     client: &Client,
@@ -229,16 +235,22 @@ async fn remove(
             .await
         {
             Ok(_) => print(format!("Leadership transferred from {id:x} to {new:x}")),
-            // The others elect one when it has gone.
-            Err(failure) => say(&format!("The old member goes on leading: {}", failure.text)),
+            // The remaining members will elect a leader after the removal.
+            Err(failure) => print_stderr(&format!(
+                "Failed to transfer leadership from the old member: {}",
+                failure.text
+            )),
         }
     }
-    // The endpoints that were given may be those of the old member.
+    // The configured endpoints may belong to the old member.
     let others = all.iter().filter(|it| it.id != old.id);
     let urls: Vec<String> = others.flat_map(|it| it.client_ur_ls.clone()).collect();
     let client = Client::new(&context.globals, &urls).await?;
     let request = pb::MemberRemoveRequest { id: old.id };
-    changed(&client, cluster_methods::MEMBER_REMOVE, &request).await?;
-    print(format!("Removed {}: all is done", named(old)));
+    change_membership(&client, cluster_methods::MEMBER_REMOVE, &request).await?;
+    print(format!(
+        "Removed {}: replacement complete",
+        describe_member(old)
+    ));
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! `lock` and `elect`: a place in a queue, kept by a lease.
+//! The `lock` and `elect` commands. Both hold a key in a queue, attached to a lease that they keep alive.
 
 use super::Context;
-use super::lease::renewed;
-use crate::client::{Answer, Client};
+use super::lease::renew;
+use crate::client::{Client, RawResponse};
 use crate::failure::Failure;
 use crate::output::Display;
 use bytes::Bytes;
@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The time to live of an election's lease, in seconds.
+/// The TTL of an election's lease, in seconds.
 const ELECTION_TTL: i64 = 60;
 
-/// Ready when somebody wants the command to end.
-pub(super) fn stopped() -> Result<oneshot::Receiver<()>, Failure> {
+/// Resolves on SIGINT or SIGTERM.
+pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
     let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]);
     let mut signals = signals.map_err(|error| Failure::error(error.to_string()))?;
     let (sender, receiver) = oneshot::channel();
@@ -34,21 +34,22 @@ pub(super) fn stopped() -> Result<oneshot::Receiver<()>, Failure> {
     Ok(receiver)
 }
 
-async fn granted(client: &Client, ttl: i64) -> Result<i64, Failure> {
+async fn grant(client: &Client, ttl: i64) -> Result<i64, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let answer = client.call(lease_methods::LEASE_GRANT, &request).await?;
     Ok(answer.read::<pb::LeaseGrantResponse>()?.id)
 }
 
-/// Renews a lease until it has ended. Whoever cannot reach the cluster learns that in time, too: others get the lock then.
-async fn keep(client: &Client, lease: i64, ttl: i64) -> Failure {
+/// Renews a lease until it expires. It also returns when the TTL passes without a renewal, because another client may then hold the
+/// lock.
+async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> Failure {
     let life = |ttl: i64| Duration::from_secs(ttl.unsigned_abs());
     let mut end = Instant::now() + life(ttl);
     loop {
-        let asked = Instant::now();
-        match timeout_at(end, renewed(client, lease)).await {
+        let sent = Instant::now();
+        match timeout_at(end, renew(client, lease)).await {
             Ok(Ok(answer)) if answer.ttl > 0 => {
-                end = asked + life(answer.ttl);
+                end = sent + life(answer.ttl);
                 sleep(life(ttl) / 3).await;
             }
             Ok(Err(_)) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
@@ -63,13 +64,13 @@ async fn revoke(client: &Client, id: i64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives up when the lease has ended by itself: a cluster that cannot be reached would be waited for without end.
-async fn within(
+/// Bounds a cleanup request by the lease's TTL, so that an unreachable cluster cannot block exiting.
+async fn within_ttl(
     ttl: i64,
-    ending: impl Future<Output = Result<(), Failure>>,
+    cleanup: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let limit = Duration::from_secs(ttl.clamp(1, ELECTION_TTL).unsigned_abs());
-    let ended = tokio::time::timeout(limit, ending).await;
+    let ended = tokio::time::timeout(limit, cleanup).await;
     ended.unwrap_or_else(|_| Err(Failure::error("context deadline exceeded")))
 }
 
@@ -79,11 +80,11 @@ async fn show_key(client: &Client, display: &Display, key: &Bytes) -> Result<boo
         ..pb::RangeRequest::default()
     };
     let answer = client.call(kv_methods::RANGE, &request).await?;
-    let is_there = !answer.read::<pb::RangeResponse>()?.kvs.is_empty();
-    if is_there {
+    let exists = !answer.read::<pb::RangeResponse>()?.kvs.is_empty();
+    if exists {
         display.show::<pb::RangeResponse>(&answer)?;
     }
-    Ok(is_there)
+    Ok(exists)
 }
 
 pub(super) async fn lock(context: &Context, ttl: i64, words: Vec<String>) -> Result<(), Failure> {
@@ -91,22 +92,22 @@ pub(super) async fn lock(context: &Context, ttl: i64, words: Vec<String>) -> Res
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(text));
     };
-    // As with etcd's client.
+    // The default of etcd's client.
     let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
     let (client, display) = context.connect().await?;
-    let lease = granted(&client, ttl).await?;
+    let lease = grant(&client, ttl).await?;
     let client = client.without_timeout();
-    let mut stopped = stopped()?;
-    let kept = keep(&client, lease, ttl);
-    tokio::pin!(kept);
+    let mut stop_signal = stop_signal()?;
+    let expired = keep_alive(&client, lease, ttl);
+    tokio::pin!(expired);
     let request = LockRequest {
         name: name.clone().into(),
         lease,
     };
     let locked = tokio::select! {
         locked = client.call(lock_methods::LOCK, &request) => locked,
-        failure = &mut kept => Err(failure),
-        _ = &mut stopped => Err(Failure::error("context canceled")),
+        failure = &mut expired => Err(failure),
+        _ = &mut stop_signal => Err(Failure::error("context canceled")),
     };
     let outcome = async {
         let locked: LockResponse = locked?.read()?;
@@ -116,23 +117,23 @@ pub(super) async fn lock(context: &Context, ttl: i64, words: Vec<String>) -> Res
             tokio::pin!(ran);
             let ran = tokio::select! {
                 ran = &mut ran => ran,
-                // The command goes on without the lock, as with etcdctl.
-                _ = &mut kept => ran.await,
+                // The command keeps running after the lock is lost, as with etcdctl.
+                _ = &mut expired => ran.await,
             };
-            // What the command says counts more; and the lease would end by itself.
-            let unlocked = within(ttl, unlock(&client, locked.key.clone())).await;
+            // The command's error takes precedence; the lease would expire anyway.
+            let unlocked = within_ttl(ttl, unlock(&client, locked.key.clone())).await;
             return ran.and(unlocked);
         }
         if !show_key(&client, &display, &locked.key).await? {
             return Err(Failure::error("lock lost on init"));
         }
         tokio::select! {
-            failure = &mut kept => Err(failure),
-            _ = &mut stopped => within(ttl, unlock(&client, locked.key)).await,
+            failure = &mut expired => Err(failure),
+            _ = &mut stop_signal => within_ttl(ttl, unlock(&client, locked.key)).await,
         }
     };
     let outcome = outcome.await;
-    let _ = within(ttl, revoke(&client, lease)).await;
+    let _ = within_ttl(ttl, revoke(&client, lease)).await;
     outcome
 }
 
@@ -142,7 +143,7 @@ async fn unlock(client: &Client, key: Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs a command while others renew the lease; its exit code becomes this one's.
+/// Runs a command on another thread, so that renewals continue. Its exit code becomes that of `reevectl`.
 async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Ok(());
@@ -150,7 +151,7 @@ async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failur
     let mut child = Command::new(program);
     child
         .args(arguments)
-        // As with etcdctl: a script that reads lines keeps them.
+        // As with etcdctl, the command cannot consume the calling script's stdin.
         .stdin(Stdio::null())
         .env("ETCD_LOCK_KEY", String::from_utf8_lossy(key).as_ref())
         .env("ETCD_LOCK_REV", revision.to_string());
@@ -163,7 +164,7 @@ async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failur
         Ok(Ok(status)) => {
             let code = status.code().and_then(|code| u8::try_from(code).ok());
             let mut failure = Failure::error(exit_text(status));
-            // Without a code, it was ended by a signal.
+            // There is no exit code if a signal killed it.
             failure.code = code.unwrap_or(u8::MAX);
             Err(failure)
         }
@@ -173,11 +174,11 @@ async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failur
             }
             _ => format!("fork/exec {program}: {}", describe_io_error(&error)),
         })),
-        Err(_) => Err(Failure::error("the command was lost")),
+        Err(_) => Err(Failure::error("failed to wait for the command")),
     }
 }
 
-/// How a program has ended, in the words of Go.
+/// Formats an exit status as Go does.
 pub(super) fn exit_text(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),
@@ -211,16 +212,16 @@ pub(super) async fn elect(
     }
 }
 
-/// Shows each leader until the command is ended.
+/// Prints each new leader until interrupted.
 async fn observe(client: &Client, display: &Display, name: Bytes) -> Result<(), Failure> {
-    let mut stopped = stopped()?;
+    let mut stop_signal = stop_signal()?;
     let request = v3electionpb::LeaderRequest { name }.encode_to_vec();
     let requests = tokio_stream::once(Bytes::from(request));
     let mut leaders = client.stream(election_methods::OBSERVE, requests).await?;
     loop {
         let next = tokio::select! {
             next = leaders.message() => next?,
-            _ = &mut stopped => return Ok(()),
+            _ = &mut stop_signal => return Ok(()),
         };
         let Some(bytes) = next else {
             return Err(Failure::error("elect: observer lost"));
@@ -232,7 +233,7 @@ async fn observe(client: &Client, display: &Display, name: Bytes) -> Result<(), 
             kvs: leader.kv.into_iter().collect(),
             ..pb::RangeResponse::default()
         };
-        display.show::<pb::RangeResponse>(&Answer {
+        display.show::<pb::RangeResponse>(&RawResponse {
             path: kv_methods::RANGE,
             bytes: shown.encode_to_vec().into(),
         })?;
@@ -245,34 +246,34 @@ async fn campaign(
     name: Bytes,
     value: Bytes,
 ) -> Result<(), Failure> {
-    let lease = granted(&client, ELECTION_TTL).await?;
+    let lease = grant(&client, ELECTION_TTL).await?;
     let client = client.without_timeout();
-    let mut stopped = stopped()?;
-    let kept = keep(&client, lease, ELECTION_TTL);
-    tokio::pin!(kept);
+    let mut stop_signal = stop_signal()?;
+    let expired = keep_alive(&client, lease, ELECTION_TTL);
+    tokio::pin!(expired);
     let request = v3electionpb::CampaignRequest { name, lease, value };
     let elected = tokio::select! {
         elected = client.call(election_methods::CAMPAIGN, &request) => elected,
-        failure = &mut kept => Err(failure),
-        _ = &mut stopped => Err(Failure::error("context canceled")),
+        failure = &mut expired => Err(failure),
+        _ = &mut stop_signal => Err(Failure::error("context canceled")),
     };
     let outcome = async {
         let leader = elected?.read::<v3electionpb::CampaignResponse>()?.leader;
         let key = leader.as_ref().map(|leader| leader.key.clone());
         show_key(&client, display, &key.unwrap_or_default()).await?;
         tokio::select! {
-            _ = &mut kept => return Err(Failure::error("elect: session expired")),
-            _ = &mut stopped => {}
+            _ = &mut expired => return Err(Failure::error("elect: session expired")),
+            _ = &mut stop_signal => {}
         }
         let request = v3electionpb::ResignRequest { leader };
         let resigned = async {
             client.call(election_methods::RESIGN, &request).await?;
             Ok::<(), Failure>(())
         };
-        within(ELECTION_TTL, resigned).await
+        within_ttl(ELECTION_TTL, resigned).await
     };
     let outcome = outcome.await;
-    let _ = within(ELECTION_TTL, revoke(&client, lease)).await;
+    let _ = within_ttl(ELECTION_TTL, revoke(&client, lease)).await;
     outcome
 }
 
@@ -282,8 +283,8 @@ mod tests {
     use crate::options::{Options, read};
 
     #[test]
-    fn a_lock_ends_in_time_where_the_cluster_cannot_be_reached() {
-        // Takes connections and says nothing.
+    fn session_expires_when_the_cluster_is_unreachable() {
+        // Accepts connections but never responds.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let words = ["reevectl", "lock", "name"].map(str::to_owned);
@@ -295,8 +296,8 @@ mod tests {
         let ended = runtime.block_on(async {
             let client = Client::new(&globals, &[address]).await.ok().unwrap();
             let client = client.without_timeout();
-            let patience = Duration::from_secs(20);
-            tokio::time::timeout(patience, keep(&client, 1, 1)).await
+            let limit = Duration::from_secs(20);
+            tokio::time::timeout(limit, keep_alive(&client, 1, 1)).await
         });
         assert_eq!(ended, Ok(Failure::error("session expired")));
     }

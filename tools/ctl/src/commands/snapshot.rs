@@ -1,4 +1,4 @@
-//! `snapshot save`. The file gets its name when it is whole and durable.
+//! `snapshot save`. The file appears only when it is complete and durable.
 
 use super::Context;
 use crate::client::UNLIMITED;
@@ -20,8 +20,8 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
         let new = || Progress::new("Saving", Unit::Bytes, total);
         progress.get_or_insert_with(new).add(bytes);
     };
-    let saving = save_snapshot(client.plain(), Path::new(path), received);
-    // Only a limit that was asked for counts.
+    let saving = save_snapshot(client.inner(), Path::new(path), received);
+    // There is no timeout unless `--command-timeout` is set.
     let limit = context.globals.command_timeout.map_or(UNLIMITED, |it| it.0);
     let saved = tokio::time::timeout(limit, saving).await;
     let saved = saved.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));

@@ -1,8 +1,8 @@
-//! `txn`: a transaction from the standard input.
+//! `txn`: reads a transaction from stdin.
 
 use super::Context;
 use super::keys::{delete_request, put_request, range};
-use crate::BYTES;
+use crate::BINARY_HINT;
 use crate::client::UNLIMITED;
 use crate::failure::Failure;
 use crate::go_text::{quoted, unquoted};
@@ -14,7 +14,7 @@ use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_duration::GoDuration;
 use std::io::BufRead;
 
-/// A request in a transaction.
+/// One request line of a transaction.
 #[derive(Debug, Parser)]
 struct Line {
     #[command(subcommand)]
@@ -35,7 +35,7 @@ pub(super) async fn txn(
 ) -> Result<(), Failure> {
     super::none(words, "txn command does not accept argument")?;
     let mut globals = context.globals.clone();
-    // Whoever types takes their time.
+    // No timeout, because the input may be typed interactively.
     globals.command_timeout = Some(GoDuration(UNLIMITED));
     let (client, display) = Context { globals }.connect().await?;
     let input = &mut std::io::stdin().lock();
@@ -45,11 +45,11 @@ pub(super) async fn txn(
         }
     };
     prompt("compares:");
-    let compare = each(input, read_compare)?;
+    let compare = read_section(input, read_compare)?;
     prompt("success requests (get, put, del):");
-    let success = each(input, read_request)?;
+    let success = read_section(input, read_request)?;
     prompt("failure requests (get, put, del):");
-    let failure = each(input, read_request)?;
+    let failure = read_section(input, read_request)?;
     let request = pb::TxnRequest {
         compare,
         success,
@@ -59,8 +59,8 @@ pub(super) async fn txn(
     display.show::<pb::TxnResponse>(&answer)
 }
 
-/// Reads the lines up to an empty one. Whoever types learns at once which of them is wrong.
-fn each<T>(
+/// Parses lines up to an empty one. Each is parsed immediately, so an interactive user sees errors at once.
+fn read_section<T>(
     input: &mut impl BufRead,
     read: impl Fn(&str) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
@@ -90,11 +90,13 @@ fn read_request(line: &str) -> Result<pb::RequestOp, Failure> {
     let parsed = parsed.map_err(|_| Failure::input(format!("invalid txn request: {line}")))?;
     let request = match &parsed.request {
         Operation::Put(put) if put.ttl.is_some() => {
-            let text = "`--ttl` does not go with a transaction: grant a lease and give its id by `--lease`";
+            let text = "`--ttl` cannot be used in a transaction: grant a lease and pass its ID with `--lease`";
             return Err(Failure::input(text));
         }
         Operation::Del(delete) if delete.dry_run => {
-            return Err(Failure::input("`--dry-run` does not go with a transaction"));
+            return Err(Failure::input(
+                "`--dry-run` cannot be used in a transaction",
+            ));
         }
         Operation::Get(get) => Request::RequestRange(range(get)?),
         Operation::Put(put) => Request::RequestPut(put_request(put)?),
@@ -105,22 +107,23 @@ fn read_request(line: &str) -> Result<pb::RequestOp, Failure> {
     })
 }
 
-/// Splits a line at its blanks, but for those in quotes.
+/// Splits a line at whitespace outside quotes.
 pub(super) fn words(line: &str) -> Result<Vec<String>, Failure> {
     let (mut words, mut rest) = (Vec::new(), line.trim_start());
     while let Some(first) = rest.chars().next() {
         if first == '"' {
             let found = unquoted(rest);
-            let (word, behind) = found.ok_or_else(|| Failure::input("invalid syntax"))?;
+            let (word, after) = found.ok_or_else(|| Failure::input("invalid syntax"))?;
             let word = String::from_utf8(word);
-            let refused = |_| Failure::input(format!("{line}: a word is no UTF-8: {BYTES}"));
+            let refused =
+                |_| Failure::input(format!("{line}: a word is not valid UTF-8: {BINARY_HINT}"));
             words.push(word.map_err(refused)?);
-            rest = behind;
-        } else if let Some((word, behind)) =
+            rest = after;
+        } else if let Some((word, after)) =
             rest.strip_prefix('\'').and_then(|it| it.split_once('\''))
         {
             words.push(word.to_owned());
-            rest = behind;
+            rest = after;
         } else {
             let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
             words.push(rest[..end].to_owned());
@@ -131,7 +134,7 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, Failure> {
     Ok(words)
 }
 
-/// Reads `mod("key") > "0"`.
+/// Parses a comparison such as `mod("key") > "0"`.
 fn read_compare(line: &str) -> Result<pb::Compare, Failure> {
     let malformed = || Failure::input(format!("malformed comparison: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
@@ -190,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_fall_into_words_and_compares() {
+    fn parses_words_and_comparisons() {
         let found = words("put 'a b' \"c\\td\" --lease=1  e").unwrap();
         assert_eq!(found, ["put", "a b", "c\td", "--lease=1", "e"]);
         assert!(words("put \"\\xff\" 1").is_err() && words("put \"a 1").is_err());

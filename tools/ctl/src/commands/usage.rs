@@ -1,10 +1,10 @@
-//! `du`: what fills the store, by prefix.
+//! `du`: shows space usage by key prefix.
 
-use super::groups::{Groups, shown};
+use super::groups::{Groups, prefix_label};
 use super::pages::{Pages, count, size};
 use super::{Context, interval};
 use crate::failure::Failure;
-use crate::go_json::{Ordered, escaped};
+use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Grouping};
 use crate::output::{Text, columns};
 use crate::progress::{Progress, Unit};
@@ -14,13 +14,13 @@ use reeve_cli::human_bytes;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// What is under a prefix. The order is that of the rows, the largest last.
+/// The usage under one prefix. The field order makes it sort by bytes first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Usage {
-    /// Of keys and values, as they are now.
+    /// The size of the current keys and values.
     bytes: u64,
     keys: u64,
-    /// Writes since each key was created.
+    /// The number of writes since each key was created.
     versions: u64,
 }
 
@@ -40,14 +40,14 @@ impl Usage {
     }
 }
 
-/// Sums for keys that come in their order, in memory for as many rows as are shown.
+/// Aggregates keys that arrive in order, using memory only for the rows that are shown.
 struct Sums {
     groups: Groups,
     limit: usize,
-    /// The prefixes that the newest key begins with, the longest last: no others can grow.
+    /// The prefixes of the latest key, longest last. No other prefix can receive further keys.
     open: Vec<(Bytes, Usage)>,
     largest: BinaryHeap<Reverse<(Usage, Bytes)>>,
-    /// What has no row: how many prefixes, and their sum.
+    /// The number and total usage of the prefixes that get no row.
     others: (u64, Usage),
     total: Usage,
 }
@@ -76,7 +76,7 @@ impl Sums {
         let length = self.groups.length(&pair.key);
         match self.open.last_mut() {
             Some((prefix, sum)) if prefix.len() == length => sum.add(&usage),
-            // A copy, or it would hold the whole page.
+            // Copy the prefix, so that it does not retain the whole page.
             _ => {
                 let prefix = Bytes::copy_from_slice(&pair.key[..length]);
                 self.open.push((prefix, usage));
@@ -84,7 +84,7 @@ impl Sums {
         }
     }
 
-    /// The longest open prefix gets its row.
+    /// Turns the longest open prefix into a row.
     fn close(&mut self) {
         let Some((prefix, usage)) = self.open.pop() else {
             return;
@@ -98,13 +98,13 @@ impl Sums {
         }
     }
 
-    /// The rows, the largest first.
-    fn finish(mut self) -> Found {
+    /// Returns the rows, largest first.
+    fn finish(mut self) -> Report {
         while !self.open.is_empty() {
             self.close();
         }
         let rows = self.largest.into_sorted_vec().into_iter();
-        Found {
+        Report {
             rows: rows.map(|Reverse(row)| row).collect(),
             others: self.others,
             total: self.total,
@@ -112,7 +112,7 @@ impl Sums {
     }
 }
 
-struct Found {
+struct Report {
     rows: Vec<(Usage, Bytes)>,
     others: (u64, Usage),
     total: Usage,
@@ -127,7 +127,7 @@ pub(super) async fn usage(context: &Context, grouping: &Grouping) -> Result<(), 
     let total = count(&client, range.clone()).await?;
     let progress = Progress::new("Reading", Unit::Keys, Some(total));
     let mut sums = Sums::new(grouping);
-    // The newest of each page: a compaction meanwhile is no matter.
+    // Read each page at the latest revision, so that a concurrent compaction cannot fail the command.
     let mut pages = Pages::new(&client, range, 0);
     loop {
         let page = pages.next().await?;
@@ -146,7 +146,7 @@ pub(super) async fn usage(context: &Context, grouping: &Grouping) -> Result<(), 
     Ok(())
 }
 
-impl Found {
+impl Report {
     fn table(&self) -> Text {
         let row = |usage: &Usage, name: String| {
             let numbers = [usage.keys.to_string(), human_bytes(usage.bytes)];
@@ -154,7 +154,9 @@ impl Found {
             [keys, bytes, usage.versions.to_string(), name]
         };
         let named = self.rows.iter();
-        let mut rows: Vec<_> = named.map(|(usage, it)| row(usage, shown(it))).collect();
+        let mut rows: Vec<_> = named
+            .map(|(usage, it)| row(usage, prefix_label(it)))
+            .collect();
         if let (prefixes @ 1.., usage) = &self.others {
             rows.push(row(usage, format!("({prefixes} others)")));
         }
@@ -164,7 +166,7 @@ impl Found {
 
     fn json(&self) -> Text {
         let object = |usage: &Usage| {
-            Ordered::default()
+            OrderedObject::default()
                 .with("keys", usage.keys)
                 .with("bytes", usage.bytes)
                 .with("versions", usage.versions)
@@ -176,7 +178,7 @@ impl Found {
         };
         let rows: Vec<String> = self.rows.iter().map(row).collect();
         let others = object(&self.others.1).with("prefixes", self.others.0);
-        let whole = Ordered::default()
+        let whole = OrderedObject::default()
             .with("prefixes", format!("[{}]", rows.join(",")))
             .with("others", others)
             .with("total", object(&self.total));
@@ -190,7 +192,7 @@ impl Found {
 mod tests {
     use super::*;
 
-    fn sums(keys: &[&str], depth: u64, limit: u64) -> Found {
+    fn sums(keys: &[&str], depth: u64, limit: u64) -> Report {
         let mut sums = Sums::new(&Grouping {
             depth,
             separator: '/',
@@ -207,7 +209,7 @@ mod tests {
         sums.finish()
     }
 
-    fn rows(found: &Found) -> Vec<(u64, &str)> {
+    fn rows(found: &Report) -> Vec<(u64, &str)> {
         let text = |prefix| std::str::from_utf8(prefix).unwrap();
         let rows = found.rows.iter();
         rows.map(|(usage, prefix)| (usage.keys, text(prefix)))
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn each_prefix_has_one_row_though_its_keys_lie_apart() {
+    fn a_prefix_with_non_contiguous_keys_has_one_row() {
         let keys = ["a/1", "a/b/1", "a/b/2", "a/c", "b/b/1", "x", "y/1", "z"];
         let found = sums(&keys, 2, 10);
         assert_eq!(
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_row_is_summed_up() {
+    fn prefixes_beyond_the_limit_are_summed() {
         let found = sums(&["a/long", "b/1", "c/1", "d/longer"], 1, 2);
         assert_eq!(rows(&found), [(1, "d/"), (1, "a/")]);
         assert_eq!((found.others.0, found.others.1.keys), (2, 2));

@@ -1,12 +1,12 @@
-//! `watch`, for one interval or for many that are named on the standard input.
+//! `watch`: watches one key range, or several that are read from stdin.
 
 use super::{Context, txn};
-use crate::client::{Answer, Client, is_unavailable};
+use crate::client::{Client, RawResponse, is_unavailable};
 use crate::failure::{self, Failure};
-use crate::go_json::{self, Ordered};
+use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::options::{Format, Watch, read, usage_error};
-use crate::output::{Display, print, say};
+use crate::output::{Display, print, print_stderr};
 use bytes::Bytes;
 use clap::Parser;
 use prost::Message as _;
@@ -21,7 +21,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 const NO_COMMANDS: &str = "bad number of arguments (found separator --, but no commands)";
-const ENDED: &str = "watch is canceled by the server";
+const CANCELED_BY_SERVER: &str = "watch is canceled by the server";
 
 pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure> {
     let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
@@ -34,38 +34,38 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
             "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end:?}"
         )));
     }
-    let named: Vec<String> = key.into_iter().chain(end).collect();
+    let env_range: Vec<String> = key.into_iter().chain(end).collect();
     if watch.interactive {
-        return interactive(context, &named).await;
+        return interactive(context, &env_range).await;
     }
-    // Nobody else sees a separator with nothing behind it.
+    // clap does not report a trailing `--`.
     if ends_with_separator(std::env::args()) {
         return Err(Failure::arguments(NO_COMMANDS));
     }
-    let request = request(&watch, &named)?;
+    let request = request(&watch, &env_range)?;
     let (client, display) = context.connect().await?;
-    let mut follower = Follower::new(&client, request);
+    let mut watcher = ResumingWatch::new(&client, request);
     loop {
-        let news = follower.next().await?;
-        show(&display, &news, &watch.command)?;
-        if news.canceled {
-            return Err(Failure::interrupted(ENDED));
+        let update = watcher.next().await?;
+        show(&display, &update, &watch.command)?;
+        if update.canceled {
+            return Err(Failure::interrupted(CANCELED_BY_SERVER));
         }
     }
 }
 
-/// Whether the first `--` has nothing behind it.
+/// Whether the first `--` is the last argument.
 fn ends_with_separator(words: impl Iterator<Item = String>) -> bool {
     let mut rest = words.skip_while(|word| word != "--");
     rest.next().is_some() && rest.next().is_none()
 }
 
-/// What is to be watched, by the arguments or else by the environment.
-fn request(watch: &Watch, named: &[String]) -> Result<pb::WatchCreateRequest, Failure> {
-    let words = match (named, &watch.words[..]) {
+/// Builds the watch request from the arguments, or else from the environment.
+fn request(watch: &Watch, env_range: &[String]) -> Result<pb::WatchCreateRequest, Failure> {
+    let words = match (env_range, &watch.words[..]) {
         ([], []) => return Err(Failure::arguments("bad number of arguments")),
         ([], words) => words,
-        (named, []) => named,
+        (env_range, []) => env_range,
         _ => {
             let text = "bad number of arguments (found conflicting environment key)";
             return Err(Failure::arguments(text));
@@ -104,24 +104,24 @@ fn progress() -> Bytes {
     request.encode_to_vec().into()
 }
 
-/// One stream of watches.
-pub(super) struct Watching {
+/// A watch stream.
+pub(super) struct WatchStream {
     requests: UnboundedSender<Bytes>,
     answers: Streaming<Bytes>,
 }
 
-impl Watching {
-    /// Servers answer when the first watch is there.
+impl WatchStream {
+    /// Opens the stream with its first request, because servers send no headers before that.
     pub(super) async fn open(client: &Client, first: Bytes) -> Result<Self, tonic::Status> {
         let (requests, receiver) = unbounded_channel();
         let _ = requests.send(first);
         let stream = UnboundedReceiverStream::new(receiver);
         let answers = client.stream(watch_methods::WATCH, stream).await?;
-        Ok(Watching { requests, answers })
+        Ok(WatchStream { requests, answers })
     }
 
-    /// Has the server tell its revision as soon as it has told all changes up to there.
-    pub(super) fn ask_for_progress(&self) {
+    /// Requests a progress notification, which the server sends after all events up to its revision.
+    pub(super) fn request_progress(&self) {
         let _ = self.requests.send(progress());
     }
 
@@ -132,59 +132,59 @@ impl Watching {
     }
 }
 
-/// One watch that goes on where it was when its server has gone.
-pub(super) struct Follower<'a> {
+/// A watch that reconnects and resumes after its last event when the server fails.
+pub(super) struct ResumingWatch<'a> {
     client: &'a Client,
     request: pb::WatchCreateRequest,
-    watching: Option<Watching>,
-    /// Somebody was told that there is no server.
+    watch_stream: Option<WatchStream>,
+    /// Whether the user has been notified that no server is reachable.
     is_waiting: bool,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> ResumingWatch<'a> {
     pub(super) fn new(client: &'a Client, request: pb::WatchCreateRequest) -> Self {
-        Follower {
+        ResumingWatch {
             client,
             request,
-            watching: None,
+            watch_stream: None,
             is_waiting: false,
         }
     }
 
-    /// The next news; that the watch was created is none.
+    /// The next response, other than a successful `created`.
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Failure> {
         loop {
-            let news = match &mut self.watching {
-                Some(watching) => watching.next().await,
+            let update = match &mut self.watch_stream {
+                Some(watch_stream) => watch_stream.next().await,
                 None => {
                     let first = create(self.request.clone());
-                    match Watching::open(self.client, first).await {
-                        Ok(watching) => {
-                            self.watching = Some(watching);
+                    match WatchStream::open(self.client, first).await {
+                        Ok(watch_stream) => {
+                            self.watch_stream = Some(watch_stream);
                             continue;
                         }
                         Err(status) => Err(status),
                     }
                 }
             };
-            match news {
-                Ok(news) => {
+            match update {
+                Ok(update) => {
                     self.is_waiting = false;
-                    let revision = news.header.as_ref().map_or(0, |header| header.revision);
-                    let next = news.events.iter().filter_map(|event| event.kv.as_ref());
+                    let revision = update.header.as_ref().map_or(0, |header| header.revision);
+                    let next = update.events.iter().filter_map(|event| event.kv.as_ref());
                     let next = next.map(|pair| pair.mod_revision + 1).max();
                     if let Some(next) = next {
                         self.request.start_revision = next;
-                    } else if news.created && self.request.start_revision == 0 {
+                    } else if update.created && self.request.start_revision == 0 {
                         self.request.start_revision = revision + 1;
                     }
-                    if !news.created || news.canceled {
-                        return Ok(news);
+                    if !update.created || update.canceled {
+                        return Ok(update);
                     }
                 }
                 Err(status) if is_unavailable(&status) => {
-                    if self.watching.take().is_none() && !self.is_waiting {
-                        say(&format!(
+                    if self.watch_stream.take().is_none() && !self.is_waiting {
+                        print_stderr(&format!(
                             "{}: waiting for the server",
                             failure::describe_status(&status)
                         ));
@@ -197,29 +197,29 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// A line of the standard input.
+/// One line of interactive input.
 #[derive(Debug, Parser)]
 struct Line {
     #[command(flatten)]
     watch: Watch,
 }
 
-async fn interactive(context: &Context, named: &[String]) -> Result<(), Failure> {
+async fn interactive(context: &Context, env_range: &[String]) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
     let mut lines = input();
-    let mut watching: Option<Watching> = None;
+    let mut watch_stream: Option<WatchStream> = None;
     let mut commands: BTreeMap<i64, Vec<String>> = BTreeMap::new();
     let mut count = 0;
     loop {
-        let line = match &mut watching {
+        let line = match &mut watch_stream {
             None => lines.recv().await,
-            Some(watching) => tokio::select! {
+            Some(watch_stream) => tokio::select! {
                 line = lines.recv() => line,
-                news = watching.next() => {
-                    let news = news?;
-                    if !news.created || news.canceled {
-                        let command = commands.get(&news.watch_id);
-                        show(&display, &news, command.map_or(&[], Vec::as_slice))?;
+                update = watch_stream.next() => {
+                    let update = update?;
+                    if !update.created || update.canceled {
+                        let command = commands.get(&update.watch_id);
+                        show(&display, &update, command.map_or(&[], Vec::as_slice))?;
                     }
                     continue;
                 }
@@ -228,7 +228,7 @@ async fn interactive(context: &Context, named: &[String]) -> Result<(), Failure>
         let Some(line) = line else {
             return Err(Failure::input("error reading watch request line: EOF"));
         };
-        let Some(request) = requested(&line, named)? else {
+        let Some(request) = parse_line(&line, env_range)? else {
             continue;
         };
         let bytes = match request {
@@ -240,14 +240,14 @@ async fn interactive(context: &Context, named: &[String]) -> Result<(), Failure>
                 create(*request)
             }
         };
-        match &watching {
-            Some(watching) => drop(watching.requests.send(bytes)),
-            None => watching = Some(Watching::open(&client, bytes).await?),
+        match &watch_stream {
+            Some(watch_stream) => drop(watch_stream.requests.send(bytes)),
+            None => watch_stream = Some(WatchStream::open(&client, bytes).await?),
         }
     }
 }
 
-/// The lines of the standard input, which cannot be waited for beside something else.
+/// Reads stdin on a separate thread, because a blocking read cannot be used in `select!`.
 fn input() -> UnboundedReceiver<String> {
     let (sender, receiver) = unbounded_channel();
     std::thread::spawn(move || {
@@ -265,18 +265,18 @@ enum Requested {
     Progress,
 }
 
-fn requested(line: &str, named: &[String]) -> Result<Option<Requested>, Failure> {
+fn parse_line(line: &str, env_range: &[String]) -> Result<Option<Requested>, Failure> {
     let words = txn::words(line)?;
     match words.first().map(String::as_str) {
         None => {
-            say(&format!(
+            print_stderr(&format!(
                 "Invalid command: {line} (watch and progress supported)"
             ));
             Ok(None)
         }
         Some("progress") => Ok(Some(Requested::Progress)),
-        Some("watch") if words.len() < 2 && named.is_empty() => {
-            say(&format!(
+        Some("watch") if words.len() < 2 && env_range.is_empty() => {
+            print_stderr(&format!(
                 "Invalid command {line} (command type or key is not provided)"
             ));
             Ok(None)
@@ -289,77 +289,80 @@ fn requested(line: &str, named: &[String]) -> Result<Option<Requested>, Failure>
                 let text = usage_error(&error).unwrap_or_else(|| error.to_string());
                 Failure::arguments(text)
             })?;
-            match request(&parsed.watch, named) {
+            match request(&parsed.watch, env_range) {
                 Ok(request) => Ok(Some(Requested::Watch(
                     Box::new(request),
                     parsed.watch.command,
                 ))),
                 Err(failure) => {
-                    say(&format!("Invalid command {line} ({})", failure.text));
+                    print_stderr(&format!("Invalid command {line} ({})", failure.text));
                     Ok(None)
                 }
             }
         }
         Some(_) => {
-            say(&format!("Invalid command {line} (only support watch)"));
+            print_stderr(&format!("Invalid command {line} (only support watch)"));
             Ok(None)
         }
     }
 }
 
-fn show(display: &Display, news: &pb::WatchResponse, command: &[String]) -> Result<(), Failure> {
-    if news.canceled {
-        say(&format!("watch was canceled ({})", reason(news)));
+fn show(display: &Display, update: &pb::WatchResponse, command: &[String]) -> Result<(), Failure> {
+    if update.canceled {
+        print_stderr(&format!("watch was canceled ({})", reason(update)));
     }
-    let revision = news.header.as_ref().map_or(0, |header| header.revision);
-    let is_progress =
-        news.events.is_empty() && !news.canceled && news.compact_revision == 0 && revision != 0;
+    let revision = update.header.as_ref().map_or(0, |header| header.revision);
+    let is_progress = update.events.is_empty()
+        && !update.canceled
+        && update.compact_revision == 0
+        && revision != 0;
     if is_progress {
         print(format!("progress notify: {revision}"));
     }
     match display.format {
-        Format::Json => print(json(news)),
-        _ => display.show::<pb::WatchResponse>(&Answer {
+        Format::Json => print(json(update)),
+        _ => display.show::<pb::WatchResponse>(&RawResponse {
             path: watch_methods::WATCH,
             bytes: pb::WatchResponse {
                 watch_id: 0,
                 cancel_reason: String::new(),
-                ..news.clone()
+                ..update.clone()
             }
             .encode_to_vec()
             .into(),
         })?,
     }
-    news.events
+    update
+        .events
         .iter()
         .try_for_each(|event| run(command, revision, event))
 }
 
 /// Why a watch was canceled.
-pub(super) fn reason(news: &pb::WatchResponse) -> String {
-    if news.compact_revision != 0 {
+pub(super) fn reason(update: &pb::WatchResponse) -> String {
+    if update.compact_revision != 0 {
         return "etcdserver: mvcc: required revision has been compacted".to_owned();
     }
-    match news.cancel_reason.as_str() {
+    match update.cancel_reason.as_str() {
         "" => "etcdserver: mvcc: required revision is a future revision".to_owned(),
         known if known.starts_with("etcdserver: ") => known.to_owned(),
         other => format!("rpc error: code = FailedPrecondition desc = {other}"),
     }
 }
 
-/// The struct of etcd's client, which is no message.
-fn json(news: &pb::WatchResponse) -> String {
-    let shape = method(watch_methods::WATCH).map(|method| method.response);
+/// Formats the `WatchResponse` struct of etcd's Go client, which differs from the protobuf message.
+fn json(update: &pb::WatchResponse) -> String {
+    let schema = method(watch_methods::WATCH).map(|method| method.response);
     let part = |number: u32, bytes: Vec<u8>| {
-        let Some(Kind::Message(shape)) = shape.and_then(|it| it.field(number)).map(|it| it.kind)
+        let Some(Kind::Message(schema)) = schema.and_then(|it| it.field(number)).map(|it| it.kind)
         else {
             return "null".to_owned();
         };
-        let object = go_json::message(shape, &bytes).unwrap_or_default();
-        go_json::text(&object, shape)
+        let object = go_json::message(schema, &bytes).unwrap_or_default();
+        go_json::text(&object, schema)
     };
-    let header = news.header.unwrap_or_default();
-    let events = news
+    let header = update.header.unwrap_or_default();
+    let events = update
         .events
         .iter()
         .map(|event| part(11, event.encode_to_vec()));
@@ -367,20 +370,20 @@ fn json(news: &pb::WatchResponse) -> String {
         events if events.is_empty() => "null".to_owned(),
         events => format!("[{}]", events.join(",")),
     };
-    Ordered::default()
+    OrderedObject::default()
         .with("Header", part(1, header.encode_to_vec()))
         .with("Events", events)
-        .with("CompactRevision", news.compact_revision)
-        .with("Canceled", news.canceled)
-        .with("Created", news.created)
+        .with("CompactRevision", update.compact_revision)
+        .with("Canceled", update.canceled)
+        .with("Created", update.created)
         .with(
             "CancelReason",
-            go_json::escaped(&news.cancel_reason.as_str().into()),
+            go_json::escaped(&update.cancel_reason.as_str().into()),
         )
         .to_string()
 }
 
-/// Runs the command that goes with a watch.
+/// Runs the user's command for one event.
 fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Ok(());
@@ -402,6 +405,6 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
         Ok(status) => super::session::exit_text(status),
         Err(error) => describe_io_error(&error),
     };
-    say(&format!("command {command:?} error ({why})"));
-    Err(Failure::said(1))
+    print_stderr(&format!("command {command:?} error ({why})"));
+    Err(Failure::silent(1))
 }

@@ -113,7 +113,7 @@ impl Caller {
         let request = pb::StatusRequest::default();
         match timeout(
             STATUS_TIMEOUT,
-            client.ask(maintenance_methods::STATUS, &request),
+            client.call_decoded(maintenance_methods::STATUS, &request),
         )
         .await
         {

@@ -1,4 +1,4 @@
-//! One archive for a bug report. There are no keys, values, passwords or tokens in what members tell here.
+//! The diagnostics archive for bug reports. It contains no keys, values, passwords or tokens.
 
 use crate::output::Text;
 use flate2::Compression;
@@ -10,22 +10,22 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tar::{Builder, Header};
 
-/// Writes the archive; it appears when it is whole.
+/// Writes the archive atomically.
 pub(super) fn write(
     path: &Path,
-    picture: &ClusterState,
+    cluster_state: &ClusterState,
     report: &Text,
     json: &str,
 ) -> Result<(), String> {
     let mut file = AtomicFile::create(path)?;
-    let written = archive(&mut file, picture, report, json);
+    let written = archive(&mut file, cluster_state, report, json);
     written.map_err(|error| file.named(&error))?;
     file.finish()
 }
 
 fn archive(
     file: &mut AtomicFile,
-    picture: &ClusterState,
+    cluster_state: &ClusterState,
     report: &Text,
     json: &str,
 ) -> io::Result<()> {
@@ -43,7 +43,7 @@ fn archive(
     add("report.json", json.as_bytes())?;
     let own = format!("reevectl {}\n", env!("CARGO_PKG_VERSION"));
     add("version.txt", own.as_bytes())?;
-    for Member { id, pages, .. } in &picture.members {
+    for Member { id, pages, .. } in &cluster_state.members {
         for (name, page) in pages {
             match page {
                 Ok(page) => add(&format!("{id:x}/{name}"), page.as_bytes())?,

@@ -41,7 +41,7 @@ pub(crate) struct Http {
 
 impl Http {
     pub(crate) fn new(globals: &Globals, endpoint: &str) -> Result<Self, String> {
-        let address = Address::read(endpoint, globals.is_secure_by_itself())?;
+        let address = Address::read(endpoint, globals.uses_tls_by_default())?;
         let tls = address.is_secure.then(|| certificates::config(globals));
         let tls = tls.transpose()?;
         Ok(Http {

@@ -45,7 +45,7 @@ pub(crate) struct Copy {
     pub(crate) to: String,
 }
 
-/// How keys are put together under the prefixes that they share.
+/// Flags that group keys by prefix.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Grouping {
     /// Number of key segments to group by

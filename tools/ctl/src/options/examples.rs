@@ -1,6 +1,6 @@
-//! An example for the help and the manual page of each command.
+//! Examples, usage lines and abbreviations for each command's help and man page.
 
-/// The words that lead to a command, and what people type.
+/// Each command's path and an example invocation.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("get", "reevectl get app/ --prefix --keys-only"),
     ("put", "reevectl put app/greeting hello --ttl=30s"),
@@ -104,7 +104,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("version", "reevectl version"),
 ];
 
-/// What stands behind the commands that read their words themselves.
+/// The usage of the commands that parse their own positional arguments.
 const ARGUMENTS: &[(&str, &str)] = &[
     ("get", "<KEY> [RANGE_END]"),
     ("put", "<KEY> [VALUE]"),
@@ -144,8 +144,8 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("history", "<KEY>"),
 ];
 
-/// What was short for a command of etcdctl's before others came that begin alike.
-const SHORT: &[(&str, &[&str])] = &[
+/// Abbreviations that work in etcdctl but would be ambiguous with reevectl's additional commands.
+const ABBREVIATIONS: &[(&str, &[&str])] = &[
     ("txn", &["t"]),
     ("downgrade", &["do"]),
     ("make-mirror", &["ma"]),
@@ -153,19 +153,19 @@ const SHORT: &[(&str, &[&str])] = &[
     ("member remove", &["r", "re"]),
 ];
 
-/// A program with what cannot be said beside each command: its example, and its short names.
-pub(super) fn completed(program: clap::Command) -> clap::Command {
-    let program = below(program, "");
+/// Adds the examples, usage lines and abbreviations to a program.
+pub(super) fn with_examples(program: clap::Command) -> clap::Command {
+    let program = annotate(program, "");
     program.after_help(
         "Use \"reevectl help COMMAND\" for details and an example, and \"reevectl options\" for the global options.",
     )
 }
 
-fn below(command: clap::Command, path: &str) -> clap::Command {
+fn annotate(command: clap::Command, path: &str) -> clap::Command {
     command.mut_subcommands(|command| {
         let path = format!("{path} {}", command.get_name());
         let path = path.trim_start();
-        let mut command = below(command, path);
+        let mut command = annotate(command, path);
         if let Some((_, example)) = EXAMPLES.iter().find(|(known, _)| *known == path) {
             command = command.after_help(format!(
                 "Example:\n  {example}\n\nUse \"reevectl options\" for the global options."
@@ -176,11 +176,11 @@ fn below(command: clap::Command, path: &str) -> clap::Command {
             command = command.override_usage(usage.trim_end().to_owned());
         }
         command = command.mut_args(|arg| {
-            let is_unsaid = arg.is_positional() && arg.get_help().is_none();
-            let is_hidden = arg.is_hide_set() || is_unsaid;
+            let is_undocumented = arg.is_positional() && arg.get_help().is_none();
+            let is_hidden = arg.is_hide_set() || is_undocumented;
             arg.hide(is_hidden)
         });
-        let short = SHORT.iter().find(|(known, _)| *known == path);
+        let short = ABBREVIATIONS.iter().find(|(known, _)| *known == path);
         command.aliases(short.map_or(&[][..], |(_, names)| names))
     })
 }
@@ -190,7 +190,7 @@ mod tests {
     use super::super::{Options, program, read};
     use super::*;
 
-    /// The words that lead to the commands that do something.
+    /// Collects the paths of all leaf commands.
     fn paths(command: &clap::Command, path: &str, all: &mut Vec<String>) {
         for command in command.get_subcommands() {
             let path = format!("{path} {}", command.get_name());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_an_example_that_can_be_typed() {
+    fn each_command_has_a_valid_example() {
         let mut all = Vec::new();
         paths(&program(), "", &mut all);
         let known = EXAMPLES.iter().map(|(path, _)| (*path).to_owned());
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_short_for_a_command_of_etcdctl_still_is() {
+    fn etcdctls_abbreviations_still_work() {
         for (words, full) in [
             ("t", "txn"),
             ("do validate", "downgrade validate"),

@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::num::ParseIntError;
 
 /// Gives a flag of type `i64` Go's syntax. These are the flags that etcdctl has too: revisions, limits and TTLs.
-pub(super) fn as_in_go(flag: clap::Arg) -> clap::Arg {
+pub(super) fn with_go_conventions(flag: clap::Arg) -> clap::Arg {
     if flag.get_value_parser().type_id() == TypeId::of::<i64>() {
         flag.value_parser(parse)
     } else {

@@ -1,4 +1,4 @@
-//! Fields with their names, one a line.
+//! The `fields` output format: one named field per line.
 
 use super::{Display, Fields, Text};
 use crate::go_text::quoted;
@@ -6,7 +6,7 @@ use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::response_op::Response;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 
-/// A number that `--hex` shows otherwise.
+/// Formats an ID, in hexadecimal with `--hex`.
 fn id(display: &Display, id: u64) -> String {
     match display.hex {
         true => format!("{id:x}"),
@@ -167,10 +167,10 @@ impl Fields for pb::AuthRoleListResponse {
     }
 }
 
-/// Answers that only have a header.
-macro_rules! header_alone {
-    ($($answer:ident),*) => {
-        $(impl Fields for pb::$answer {
+/// Implements the format for responses that have only a header.
+macro_rules! header_only {
+    ($($response:ident),*) => {
+        $(impl Fields for pb::$response {
             fn fields(&self, display: &Display, text: &mut Text) {
                 header(display, &self.header, text);
             }
@@ -178,7 +178,7 @@ macro_rules! header_alone {
     };
 }
 
-header_alone!(
+header_only!(
     LeaseRevokeResponse,
     AuthRoleAddResponse,
     AuthRoleDeleteResponse,

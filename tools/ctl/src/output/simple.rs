@@ -1,4 +1,4 @@
-//! Plain text.
+//! The `simple` output format.
 
 use super::{Display, Simple, Text};
 use crate::key_range::prefix_end;
@@ -78,7 +78,7 @@ impl Simple for pb::AlarmResponse {
     }
 }
 
-/// What `member list` tells of a member.
+/// A member's row in `member list`.
 pub(crate) fn member_row(member: &pb::Member) -> Vec<String> {
     let status = if member.name.is_empty() {
         "unstarted"
@@ -122,7 +122,7 @@ impl Simple for pb::AuthRoleListResponse {
     }
 }
 
-/// What a role allows.
+/// Writes a role's permissions.
 pub(crate) fn role(name: &str, role: &pb::AuthRoleGetResponse, text: &mut Text) {
     text.line(format!("Role {name}"));
     let kinds = [("KV Read:", Type::Write), ("KV Write:", Type::Read)];

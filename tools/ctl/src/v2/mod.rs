@@ -6,7 +6,7 @@ mod keys;
 mod options;
 mod print;
 
-use crate::output::say;
+use crate::output::print_stderr;
 use clap::Parser as _;
 use endpoints::Endpoints;
 use options::{Command, MemberCommand, Options};
@@ -53,7 +53,7 @@ pub(crate) fn main() -> ExitCode {
         Err(Failure::IsDirectory(key)) => (1, format!("{key}: is a directory")),
         Err(Failure::Request(error)) => (4, format!("Error:  {error}")),
     };
-    say(&message);
+    print_stderr(&message);
     ExitCode::from(code)
 }
 

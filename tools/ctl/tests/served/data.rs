@@ -1,9 +1,9 @@
-//! Keys on their way: `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
+//! Tests of `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
 
-use crate::servers::{Server, answered, command, oracle, with_each};
+use crate::servers::{Server, command, oracle, run_command, with_each};
 
 #[test]
-fn a_key_with_a_time_to_live_has_a_lease_of_its_own() {
+fn put_with_ttl_grants_a_lease() {
     with_each(|server, _| {
         let told = server.ctl("put a 1 --ttl=1m30s");
         let (lease, rest) = told.split_once(" granted with TTL(90s)\n").unwrap();
@@ -11,7 +11,7 @@ fn a_key_with_a_time_to_live_has_a_lease_of_its_own() {
         let id = lease.strip_prefix("lease ").unwrap();
         let keys = server.ctl(&format!("lease timetolive {id} --keys"));
         assert!(keys.contains("attached keys([a])"), "{keys}");
-        // Where programs read an answer there is nothing else.
+        // With JSON output, stdout contains only the response.
         let json = server.run(&["put", "a", "1", "--ttl", "30", "-w", "json"]);
         assert!(json.stdout.starts_with("{\"header\":"), "{json:?}");
         assert!(json.stderr.contains("TTL(30s)"), "{json:?}");
@@ -32,7 +32,7 @@ fn a_key_with_a_time_to_live_has_a_lease_of_its_own() {
 }
 
 #[test]
-fn a_backup_holds_what_the_server_has() {
+fn backup_contains_the_servers_data() {
     with_each(|server, _| {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let make = format!("backup --keep=1 {}", folder.path().display());
@@ -51,7 +51,7 @@ fn a_backup_holds_what_the_server_has() {
     });
 }
 
-/// All keys with their values and leases, in a form that can be compared.
+/// All keys with their values and leases, for comparison.
 fn contents(server: &Server) -> String {
     server.ctl("export")
 }
@@ -62,7 +62,7 @@ fn the_json_output_of_etcdctl_is_imported() {
         return;
     };
     with_each(|server, _| {
-        server.fed(&["put", "bytes"], b"\xff\0\n");
+        server.run_with_stdin(&["put", "bytes"], b"\xff\0\n");
         server.ctl("put leased 1 --ttl=1000");
         server.run(&["put", "empty", ""]);
         let mut get = command(&etcdctl);
@@ -75,13 +75,16 @@ fn the_json_output_of_etcdctl_is_imported() {
             "-w",
             "json",
         ]);
-        let (json, before) = (answered(get, b"").bytes, contents(server));
+        let (json, before) = (run_command(get, b"").bytes, contents(server));
         server.run(&["del", "", "--prefix"]);
-        assert_eq!(server.fed(&["import"], &json).stdout, "3 keys imported\n");
+        assert_eq!(
+            server.run_with_stdin(&["import"], &json).stdout,
+            "3 keys imported\n"
+        );
         assert_eq!(contents(server), before);
         let leases = server.ctl("lease list");
         server.ctl(&format!("lease revoke {}", leases.lines().last().unwrap()));
-        let imported = server.fed(&["import"], &json);
+        let imported = server.run_with_stdin(&["import"], &json);
         assert!(
             imported.code == Some(0) && imported.stderr.contains("leases of 1 keys"),
             "{imported:?}"
@@ -94,14 +97,16 @@ fn the_json_output_of_etcdctl_is_imported() {
 }
 
 #[test]
-fn what_is_exported_comes_back() {
+fn export_and_import_round_trip() {
     with_each(|server, program| {
-        let bytes = server.fed(&["put", "bytes"], b"\xff\0\n");
+        let bytes = server.run_with_stdin(&["put", "bytes"], b"\xff\0\n");
         assert_eq!(bytes.code, Some(0));
         server.ctl("put a/text line\n2 --ttl=1000");
         server.ctl("put a/empty 1");
         assert_eq!(
-            server.fed(&["txn"], b"\nput a/empty ''\n\n\n").code,
+            server
+                .run_with_stdin(&["txn"], b"\nput a/empty ''\n\n\n")
+                .code,
             Some(0)
         );
         let text = contents(server);
@@ -130,12 +135,13 @@ fn what_is_exported_comes_back() {
 }
 
 #[test]
-fn an_import_that_fails_says_where_it_goes_on() {
+fn a_failed_import_reports_where_to_resume() {
     with_each(|server, _| {
         let line = |number: usize| format!("{{\"key\":\"k{number:03}\",\"value\":\"{number}\"}}\n");
         let lines: Vec<String> = (0..300).map(line).collect();
         let broken = [&lines[..290], &["{\"key\":\n".to_owned()], &lines[290..]].concat();
-        let failed = server.fed(&["import", "--max-txn-ops=100"], broken.concat().as_bytes());
+        let failed =
+            server.run_with_stdin(&["import", "--max-txn-ops=100"], broken.concat().as_bytes());
         assert_eq!(failed.code, Some(3), "{failed:?}");
         assert!(failed.stderr.contains("line 291: "), "{failed:?}");
         assert!(failed.stderr.contains("--skip 200"), "{failed:?}");
@@ -143,23 +149,23 @@ fn an_import_that_fails_says_where_it_goes_on() {
             server.ctl("get k --prefix --keys-only").lines().count(),
             400
         );
-        // One key twice, a blank line, and what an editor adds.
+        // A duplicate key, a blank line, a byte order mark and a CRLF.
         let rest = format!("\u{feff}{}\r\n\n{}", lines.concat(), line(5));
-        let done = server.fed(&["import", "--skip=200"], rest.as_bytes());
+        let done = server.run_with_stdin(&["import", "--skip=200"], rest.as_bytes());
         assert_eq!(done.stdout, "101 keys imported\n", "{done:?}");
         assert_eq!(server.ctl("export").lines().count(), 300);
-        let beyond = server.fed(&["import", "--skip=9"], lines[0].as_bytes());
+        let beyond = server.run_with_stdin(&["import", "--skip=9"], lines[0].as_bytes());
         assert_eq!(beyond.code, Some(128), "{beyond:?}");
     });
 }
 
 #[test]
-fn keys_get_other_names() {
+fn cp_and_mv_copy_and_rename_keys() {
     with_each(|server, _| {
         let lines: String = (0..150)
             .map(|number| format!("{{\"key\":\"a/{number:03}\",\"value\":\"{number}\"}}\n"))
             .collect();
-        server.fed(&["import"], lines.as_bytes());
+        server.run_with_stdin(&["import"], lines.as_bytes());
         server.ctl("put one 1 --ttl=500");
         assert_eq!(server.ctl("cp one two"), "1 key copied\n");
         let leases = server.ctl("get one two --write-out=json") + &server.ctl("export two");
@@ -169,19 +175,20 @@ fn keys_get_other_names() {
         assert!(shown.starts_with("a/000 -> b/000\n"), "{shown}");
         assert!(shown.ends_with("150 keys would be moved\n"), "{shown}");
         assert_eq!(server.ctl("cp a/ b/ --prefix"), "150 keys copied\n");
-        // Once more, as after an interruption.
+        // Run it again, as after an interruption.
         server.ctl("del b/007");
         assert_eq!(
             server.ctl("cp a/ b/ --prefix"),
-            "1 key copied, 149 are there already\n"
+            "1 key copied, 149 already copied\n"
         );
-        // What somebody has written there is not lost.
+        // An existing destination key is not overwritten.
         server.ctl("put b/005 theirs");
         let kept = server.run(&["mv", "a/", "b/", "--prefix"]);
         assert_eq!(kept.code, Some(1), "{kept:?}");
         assert_eq!(kept.stdout, "149 keys moved\n");
         assert!(
-            kept.stderr.contains("a/005 stays: b/005 has another value"),
+            kept.stderr
+                .contains("a/005 skipped: b/005 has a different value"),
             "{kept:?}"
         );
         assert_eq!(server.ctl("get b/005"), "b/005\ntheirs\n");
@@ -204,26 +211,29 @@ fn keys_get_other_names() {
     });
 }
 
-/// Somebody counts in the last key until it has another name: no count may be lost.
+/// A client increments the last key until it is moved. No increment may be lost.
 #[test]
-fn a_write_that_happens_meanwhile_is_moved_too() {
+fn mv_does_not_lose_concurrent_writes() {
     with_each(|server, _| {
         let line = |number| format!("{{\"key\":\"a/{number:04}\",\"value\":\"0\"}}\n");
         let lines: String = (0..10_000).map(line).collect();
-        assert_eq!(server.fed(&["import"], lines.as_bytes()).code, Some(0));
+        assert_eq!(
+            server.run_with_stdin(&["import"], lines.as_bytes()).code,
+            Some(0)
+        );
         let mut moving = None;
         let mut last = 0;
         loop {
             let next = last + 1;
             let input = format!("ver(\"a/9999\") > \"0\"\n\nput a/9999 {next}\n\n\n");
-            let told = server.fed(&["txn"], input.as_bytes()).stdout;
+            let told = server.run_with_stdin(&["txn"], input.as_bytes()).stdout;
             if !told.starts_with("SUCCESS") {
                 break;
             }
             last = next;
             moving.get_or_insert_with(|| {
                 let command = server.command(&["mv", "a/", "b/", "--prefix"]);
-                std::thread::spawn(move || answered(command, b""))
+                std::thread::spawn(move || run_command(command, b""))
             });
         }
         let moved = moving.unwrap().join().unwrap();
@@ -233,7 +243,7 @@ fn a_write_that_happens_meanwhile_is_moved_too() {
     });
 }
 
-/// Runs a command at a terminal of its own, where somebody types this.
+/// Runs a command on a pseudo-terminal with `typed` as its input.
 fn at_a_terminal(server: &Server, words: &[&str], typed: &str) -> (String, Option<i32>) {
     let inner = server.command(words);
     let mut outer = command("python3");
@@ -243,18 +253,18 @@ fn at_a_terminal(server: &Server, words: &[&str], typed: &str) -> (String, Optio
         .args(["-c", script])
         .arg(inner.get_program())
         .args(inner.get_args());
-    let answer = answered(outer, typed.as_bytes());
+    let answer = run_command(outer, typed.as_bytes());
     (answer.stdout, answer.code)
 }
 
 #[test]
-fn many_keys_are_not_deleted_from_a_terminal_without_a_question() {
+fn large_deletions_on_a_terminal_need_confirmation() {
     with_each(|server, _| {
         let lines = |count: usize| -> String {
             let line = |number| format!("{{\"key\":\"k{number}\",\"value\":\"\"}}\n");
             (0..count).map(line).collect()
         };
-        server.fed(&["import"], lines(101).as_bytes());
+        server.run_with_stdin(&["import"], lines(101).as_bytes());
         let shown = server.ctl("del k --prefix --dry-run");
         assert!(shown.starts_with("k0\nk1\nk10\n"), "{shown}");
         assert!(shown.ends_with("\n101 keys would be deleted\n"), "{shown}");
@@ -262,21 +272,21 @@ fn many_keys_are_not_deleted_from_a_terminal_without_a_question() {
         let delete = ["del", "k", "--prefix"];
         let (said, code) = at_a_terminal(server, &delete, "n\n");
         assert!(
-            said.contains("101 keys will be deleted. Go on? [y/N]"),
+            said.contains("101 keys will be deleted. Continue? [y/N]"),
             "{said}"
         );
         assert_eq!((code, server.ctl("export").lines().count()), (Some(1), 101));
         let (said, code) = at_a_terminal(server, &delete, "y\n");
         assert!(said.ends_with("101\r\n") && code == Some(0), "{said}");
 
-        server.fed(&["import"], lines(101).as_bytes());
+        server.run_with_stdin(&["import"], lines(101).as_bytes());
         let (said, _) = at_a_terminal(server, &["del", "k", "--prefix", "--yes"], "");
         assert_eq!(said, "101\r\n");
-        server.fed(&["import"], lines(100).as_bytes());
+        server.run_with_stdin(&["import"], lines(100).as_bytes());
         let (said, _) = at_a_terminal(server, &delete, "");
         assert_eq!(said, "100\r\n");
-        // Scripts are never asked.
-        server.fed(&["import"], lines(101).as_bytes());
+        // Scripts are never prompted.
+        server.run_with_stdin(&["import"], lines(101).as_bytes());
         assert_eq!(server.ctl("del k --prefix"), "101\n");
     });
 }

@@ -1,7 +1,7 @@
-//! What etcdctl does, beside it, and the commands that it does not have, with servers of reeve and of etcd.
+//! Tests of `reevectl` against Reeve and etcd servers: comparisons with etcdctl, and the additional commands.
 #![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub)]
 
-mod beside;
+mod compare_etcdctl;
 mod data;
 mod members;
 mod servers;

@@ -1,4 +1,4 @@
-//! `member replace` and `doctor`.
+//! Tests of `member replace` and `doctor`.
 
 use crate::servers::{Program, Server, command, free_url, programs, with_each};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 use std::time::{Duration, SystemTime};
 
-/// Reads lines until one has this text.
+/// Reads lines until one contains `text`.
 fn line(lines: &mut std::io::Lines<BufReader<ChildStdout>>, text: &str) -> String {
     let found = lines.map(Result::unwrap).find(|line| line.contains(text));
     found.unwrap_or_else(|| panic!("nobody says {text}"))
 }
 
-fn replaced(program: &Program) {
+fn check_replacement(program: &Program) {
     let old = Server::start(program, &[]);
     old.ctl("put a 1");
     let peer = free_url();
@@ -22,12 +22,12 @@ fn replaced(program: &Program) {
     let mut first = old.command(&words).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
     let cluster = line(&mut lines, "ETCD_INITIAL_CLUSTER=");
-    // Somebody ends the command before the new member is there.
+    // Interrupt the command before the new member starts.
     first.kill().unwrap();
     first.wait().unwrap();
     let mut again = old.command(&words).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(again.stdout.take().unwrap()).lines();
-    line(&mut lines, "was added before");
+    line(&mut lines, "was already added");
     let cluster = cluster.split('"').nth(1).unwrap();
     let new = Server::spawn(
         program,
@@ -37,7 +37,7 @@ fn replaced(program: &Program) {
         &["--initial-cluster-state=existing"],
     );
     line(&mut lines, "votes");
-    line(&mut lines, "all is done");
+    line(&mut lines, "replacement complete");
     assert!(again.wait().unwrap().success());
     new.wait();
     let members = new.ctl("member list");
@@ -46,11 +46,11 @@ fn replaced(program: &Program) {
         "{members}"
     );
     assert_eq!(new.ctl("get a"), "a\n1\n");
-    // Once more is no harm.
-    assert!(new.run(&words).stdout.contains("all is done"));
+    // The command is idempotent.
+    assert!(new.run(&words).stdout.contains("replacement complete"));
     let same = new.run(&["member", "replace", "m2", "m3", &urls]);
     assert!(
-        same.stderr.contains("has these peer URLs itself"),
+        same.stderr.contains("already has these peer URLs"),
         "{same:?}"
     );
     let unknown = new.run(&[
@@ -67,11 +67,11 @@ fn replaced(program: &Program) {
 }
 
 #[test]
-fn a_member_is_replaced_though_the_command_is_interrupted() {
-    programs().iter().for_each(replaced);
+fn member_replace_resumes_after_an_interruption() {
+    programs().iter().for_each(check_replacement);
 }
 
-/// What an archive has, as one text.
+/// The concatenated contents of an archive.
 fn unpacked(archive: &Path) -> String {
     let mut tar = command("tar");
     let output = tar.arg("-xzOf").arg(archive).output().unwrap();
@@ -80,7 +80,7 @@ fn unpacked(archive: &Path) -> String {
 }
 
 #[test]
-fn the_doctor_sees_what_is_wrong_and_keeps_secrets() {
+fn doctor_reports_problems_and_omits_secrets() {
     with_each(|server, _| {
         for words in [
             "put name-of-key value-of-key",
@@ -104,7 +104,7 @@ fn the_doctor_sees_what_is_wrong_and_keeps_secrets() {
         for secret in ["name-of-key", "value-of-key", "password-of-root"] {
             assert!(!text.contains(secret), "{secret}");
         }
-        // A member that was added and never started is missed.
+        // A member that was added but never started is reported.
         server.ctl(&format!(
             "{login} member add m2 --peer-urls={} --learner",
             free_url()
@@ -119,7 +119,7 @@ fn the_doctor_sees_what_is_wrong_and_keeps_secrets() {
 }
 
 #[test]
-fn certificates_that_end_soon_are_named() {
+fn doctor_reports_expiring_certificates() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let write = |name: &str, text: String| {
         let path = folder.path().join(name);
@@ -129,7 +129,7 @@ fn certificates_that_end_soon_are_named() {
     let key = KeyPair::generate().unwrap();
     let mut about = CertificateParams::default();
     about.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = write("authority", about.self_signed(&key).unwrap().pem());
+    let ca = write("authority", about.self_signed(&key).unwrap().pem());
     let issuer = Issuer::new(about, key);
     let key = KeyPair::generate().unwrap();
     let mut about = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
@@ -137,7 +137,7 @@ fn certificates_that_end_soon_are_named() {
     let certificate = write("certificate", about.signed_by(&key, &issuer).unwrap().pem());
     let key = write("key", key.serialize_pem());
     for program in programs() {
-        let server = Server::start_secured(&program, &authority, &certificate, &key);
+        let server = Server::start_secured(&program, &ca, &certificate, &key);
         let told = server.run(&["doctor"]);
         assert_eq!(told.code, Some(0), "{told:?}");
         assert!(

@@ -1,4 +1,4 @@
-//! Servers of both kinds, and `reevectl` as people start it.
+//! Test helpers that start Reeve and etcd servers and run `reevectl`.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -7,19 +7,19 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a command has said.
+/// A command's output and exit code.
 #[derive(Debug)]
-pub struct Answer {
+pub struct CommandOutput {
     pub stdout: String,
-    /// The same as it came.
+    /// The raw bytes of stdout.
     pub bytes: Vec<u8>,
     pub stderr: String,
     pub code: Option<i32>,
 }
 
-/// A command that no variable of the tests' own shell changes.
+/// A command that is unaffected by the test's own environment variables.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars() {
@@ -30,8 +30,8 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
-/// Runs a command with this on its standard input.
-pub fn answered(mut command: Command, input: &[u8]) -> Answer {
+/// Runs a command with `input` on stdin.
+pub fn run_command(mut command: Command, input: &[u8]) -> CommandOutput {
     let piped = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -39,12 +39,12 @@ pub fn answered(mut command: Command, input: &[u8]) -> Answer {
     let mut process = piped.spawn().unwrap();
     let mut stdin = process.stdin.take().unwrap();
     let input = input.to_owned();
-    // Whoever does not read all of it may end before.
+    // The command may exit before it has read all input.
     let writing = std::thread::spawn(move || drop(stdin.write_all(&input)));
     let output = process.wait_with_output().unwrap();
     writing.join().unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    Answer {
+    CommandOutput {
         stdout: text(&output.stdout),
         bytes: output.stdout.clone(),
         stderr: text(&output.stderr),
@@ -52,29 +52,29 @@ pub fn answered(mut command: Command, input: &[u8]) -> Answer {
     }
 }
 
-/// Where the servers' programs are.
+/// A server binary.
 #[derive(Clone, Debug)]
 pub struct Program {
     pub name: &'static str,
     path: PathBuf,
 }
 
-/// A program of this workspace, beside the one that is tested.
-pub fn beside(name: &str) -> Option<PathBuf> {
-    there(
+/// A binary of this workspace, in the same directory as the one under test.
+pub fn workspace_binary(name: &str) -> Option<PathBuf> {
+    if_exists(
         name,
         Path::new(env!("CARGO_BIN_EXE_reevectl")).with_file_name(name),
     )
 }
 
-/// A program of etcd's, where `perf/etcd/build` has made it.
+/// An etcd binary, if `perf/etcd/build` has built it.
 pub fn oracle(name: &str) -> Option<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
     let folder = std::env::var_os("REEVE_ORACLE").map_or(folder, PathBuf::from);
-    there(name, folder.join(name))
+    if_exists(name, folder.join(name))
 }
 
-fn there(name: &str, path: PathBuf) -> Option<PathBuf> {
+fn if_exists(name: &str, path: PathBuf) -> Option<PathBuf> {
     if path.is_file() {
         return Some(path);
     }
@@ -84,18 +84,18 @@ fn there(name: &str, path: PathBuf) -> Option<PathBuf> {
     None
 }
 
-/// Reeve, and etcd.
+/// The Reeve and etcd server binaries.
 pub fn programs() -> Vec<Program> {
     let reeve = match std::env::var_os("REEVE_BIN") {
-        Some(path) => there("reeve", path.into()),
-        None => beside("reeve"),
+        Some(path) => if_exists("reeve", path.into()),
+        None => workspace_binary("reeve"),
     };
     let programs = [("reeve", reeve), ("etcd", oracle("etcd"))].into_iter();
     let found = programs.filter_map(|(name, path)| Some(Program { name, path: path? }));
     found.collect()
 }
 
-/// A URL at which nobody listens.
+/// A URL with an unused port.
 pub fn free_url() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     format!("http://{}", listener.local_addr().unwrap())
@@ -105,12 +105,12 @@ pub fn free_url() -> String {
 pub struct Server {
     process: Child,
     pub client: String,
-    /// Who vouches for it, if it speaks TLS.
-    authority: Option<PathBuf>,
+    /// The CA certificate, if the server uses TLS.
+    ca: Option<PathBuf>,
     _data: tempfile::TempDir,
 }
 
-/// Starts a server of each kind for a test, one after the other.
+/// Runs a test against each kind of server in turn.
 pub fn with_each(test: impl Fn(&Server, &Program)) {
     for program in programs() {
         println!("with {}", program.name);
@@ -120,7 +120,7 @@ pub fn with_each(test: impl Fn(&Server, &Program)) {
 }
 
 impl Server {
-    /// Starts a member that is alone, and waits until it serves.
+    /// Starts a single-member cluster and waits until it is ready.
     pub fn start(program: &Program, flags: &[&str]) -> Server {
         let peer = free_url();
         let cluster = format!("m1={peer}");
@@ -129,13 +129,8 @@ impl Server {
         server
     }
 
-    /// The same for one that speaks TLS with this certificate, which its authority has signed.
-    pub fn start_secured(
-        program: &Program,
-        authority: &Path,
-        certificate: &Path,
-        key: &Path,
-    ) -> Server {
+    /// Like [`Server::start`], with TLS using a certificate signed by the given CA.
+    pub fn start_secured(program: &Program, ca: &Path, certificate: &Path, key: &Path) -> Server {
         let peer = free_url();
         let flags = [("cert", certificate), ("key", key)];
         let flags = flags.map(|(name, path)| format!("--{name}-file={}", path.display()));
@@ -143,7 +138,7 @@ impl Server {
         let client = free_url().replace("http", "https");
         let mut server =
             Server::spawn_at(program, client, "m1", &peer, &format!("m1={peer}"), &flags);
-        server.authority = Some(authority.to_owned());
+        server.ca = Some(ca.to_owned());
         server.wait();
         server
     }
@@ -177,7 +172,7 @@ impl Server {
             .arg(format!("--name={name}"))
             .arg(format!("--initial-cluster={cluster}"))
             .arg("--bcrypt-cost=4")
-            // Else members are added when the others have known one another for five seconds.
+            // Otherwise members can be added only after the others have been connected for five seconds.
             .arg("--strict-reconfig-check=false")
             .args(flags)
             .stdout(Stdio::null())
@@ -187,43 +182,43 @@ impl Server {
         Server {
             process,
             client,
-            authority: None,
+            ca: None,
             _data: data,
         }
     }
 
-    /// Waits until it serves.
+    /// Waits until the server is ready.
     pub fn wait(&self) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.run(&["endpoint", "health"]).code != Some(0) {
-            assert!(Instant::now() < end, "the server does not serve");
+            assert!(Instant::now() < end, "the server did not become ready");
             sleep(Duration::from_millis(20));
         }
     }
 
-    /// `reevectl` for this server.
+    /// A `reevectl` command for this server.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = command(env!("CARGO_BIN_EXE_reevectl"));
         command
             .arg(format!("--endpoints={}", self.client))
             .args(words);
-        if let Some(authority) = &self.authority {
-            command.env("ETCDCTL_CACERT", authority);
+        if let Some(ca) = &self.ca {
+            command.env("ETCDCTL_CACERT", ca);
         }
         command
     }
 
-    /// What `reevectl` says.
-    pub fn run(&self, words: &[&str]) -> Answer {
-        self.fed(words, b"")
+    /// Runs `reevectl`.
+    pub fn run(&self, words: &[&str]) -> CommandOutput {
+        self.run_with_stdin(words, b"")
     }
 
-    /// The same with a standard input.
-    pub fn fed(&self, words: &[&str], input: &[u8]) -> Answer {
-        answered(self.command(words), input)
+    /// Runs `reevectl` with `input` on stdin.
+    pub fn run_with_stdin(&self, words: &[&str], input: &[u8]) -> CommandOutput {
+        run_command(self.command(words), input)
     }
 
-    /// What `reevectl` answers to words without blanks in them, and that it was well.
+    /// Runs `reevectl` with space-separated arguments, asserts success and returns stdout.
     pub fn ctl(&self, words: &str) -> String {
         let answer = self.run(&words.split(' ').collect::<Vec<_>>());
         assert_eq!(answer.code, Some(0), "{words}: {answer:?}");

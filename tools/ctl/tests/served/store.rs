@@ -1,4 +1,4 @@
-//! What is in a store: `du`, `top` and `history`.
+//! Tests of `du`, `top` and `history`.
 
 use crate::servers::with_each;
 use std::io::{BufRead as _, BufReader};
@@ -33,7 +33,7 @@ fn usage_is_shown_by_prefix() {
 }
 
 #[test]
-fn writes_are_counted_while_they_happen() {
+fn top_counts_live_writes() {
     with_each(|server, _| {
         let mut top = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);
         let mut process = top.stdout(Stdio::piped()).spawn().unwrap();
@@ -56,14 +56,14 @@ fn writes_are_counted_while_they_happen() {
 }
 
 #[test]
-fn all_versions_of_a_key_are_told() {
+fn history_shows_all_versions() {
     with_each(|server, _| {
         server.ctl("put k one");
         server.ctl("put k two");
         server.ctl("del k");
         server.ctl("put k one\ntwo\n");
         server.ctl("put other 1");
-        server.fed(&["put", "k"], b"\xff");
+        server.run_with_stdin(&["put", "k"], b"\xff");
         let told = server.ctl("history k");
         let expected = "revision 2, version 1: 3 bytes\n+one\n\
                         revision 3, version 2: 3 bytes\n-one\n+two\n\
@@ -71,7 +71,7 @@ fn all_versions_of_a_key_are_told() {
                         revision 5, version 1: 8 bytes\n+one\n+two\n\
                         revision 7, version 2: 1 byte, no text\n";
         assert_eq!(told, expected);
-        // What is compacted is known by its last state alone.
+        // Of the compacted history, only the last state remains.
         server.ctl("compaction 3");
         let told = server.ctl("history k -w json");
         let lines: Vec<&str> = told.lines().collect();

@@ -1,20 +1,20 @@
 //! Checks that `reevectl` and `reeveutl` have every command and flag of etcd's tools, and that their pages in docs/reference match
 //! their `--help`. `REEVE_WRITE_DOCS=1 cargo test --workspace --test served surface` regenerates the tables.
 
-use crate::servers::{beside, command, oracle};
+use crate::servers::{command, oracle, workspace_binary};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Around the section in the page.
+/// The markers around the generated section of a page.
 const BEGIN: &str =
     "<!-- tools: written by REEVE_WRITE_DOCS=1 cargo test --workspace --test served surface -->\n";
 const END: &str = "<!-- end of tools -->\n";
 
-/// The flags of each command. That which has none is the program itself.
+/// The flags of each command. The empty command is the program itself.
 type Commands = BTreeMap<String, BTreeSet<String>>;
 
-/// Reads a program's help, and that of all commands below it.
+/// Collects commands and flags from a program's help, recursively.
 fn read(program: &Path, path: &str, found: &mut Commands) {
     let mut help = command(program);
     help.args(path.split_whitespace()).arg("--help");
@@ -38,7 +38,7 @@ fn read(program: &Path, path: &str, found: &mut Commands) {
     }
 }
 
-/// The flags in a help text, each at the begin of its line.
+/// The flags in a help text, each at the start of a line.
 fn flags(text: &str) -> BTreeSet<String> {
     let lines = text.lines().map(str::trim_start);
     let lines = lines.filter(|line| line.starts_with('-'));
@@ -48,7 +48,7 @@ fn flags(text: &str) -> BTreeSet<String> {
     names.filter(is_flag).map(str::to_owned).collect()
 }
 
-/// Of both programs; the flags of all commands stand under the program itself.
+/// The commands of a program. Global flags are listed under the program itself.
 fn commands(program: &Path) -> Commands {
     let mut found = Commands::new();
     read(program, "", &mut found);
@@ -58,7 +58,7 @@ fn commands(program: &Path) -> Commands {
         let text = String::from_utf8(options.stdout).unwrap();
         found.entry(String::new()).or_default().extend(flags(&text));
     }
-    // They may be told again with each command.
+    // Global flags may be repeated in each command's help.
     let all = found[""].clone();
     for (path, flags) in &mut found {
         flags.retain(|flag| path.is_empty() || !all.contains(flag));
@@ -117,7 +117,8 @@ fn table(program: &Path, etcds: &Commands, ours: &Commands) -> String {
 #[test]
 fn surface_of_the_tools_is_that_of_etcds() {
     for (etcd_tool, tool) in [("etcdctl", "reevectl"), ("etcdutl", "reeveutl")] {
-        let (Some(etcd_program), Some(program)) = (oracle(etcd_tool), beside(tool)) else {
+        let (Some(etcd_program), Some(program)) = (oracle(etcd_tool), workspace_binary(tool))
+        else {
             return;
         };
         let (etcds, ours) = (commands(&etcd_program), commands(&program));

@@ -1,12 +1,12 @@
-//! What a command in the log does, in a few fields.
+//! Summarizes a command from the WAL in a few fields.
 
 use super::line::Line;
 use reeve_engine::command::{AuthCommand, Body, Command, Operation, has_packed_values};
 use reeve_engine::mvcc::Field;
 use reeve_engine::value::unpacked_length;
 
-/// Keys of a transaction that are named.
-const NAMED: usize = 8;
+/// The maximum number of transaction operations that are listed.
+const MAX_LISTED_OPERATIONS: usize = 8;
 
 pub(super) fn describe(line: Line, data: &[u8]) -> Line {
     let command = match Command::parse(data) {
@@ -39,7 +39,12 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         }
         Body::Txn(txn) => {
             let mut keys = Vec::new();
-            for operation in txn.success.iter().chain(&txn.failure).take(NAMED) {
+            for operation in txn
+                .success
+                .iter()
+                .chain(&txn.failure)
+                .take(MAX_LISTED_OPERATIONS)
+            {
                 let (word, key): (&[u8], &[u8]) = match operation {
                     Operation::Put(put) => (b"put ", put.key),
                     Operation::DeleteRange(delete) => (b"delete ", delete.key),
@@ -72,7 +77,7 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
     }
 }
 
-/// Names alone: nothing that somebody could log in with.
+/// Describes an auth command by user and role names only, never passwords or tokens.
 fn describe_auth(auth: &AuthCommand<'_>) -> String {
     let name = |name: &[u8]| name.escape_ascii().to_string();
     match auth {

@@ -1,4 +1,4 @@
-//! Lines of named fields, as text or as JSON.
+//! Output lines made of named fields, printed as text or JSON.
 
 use crate::failure::Failure;
 use reeve_engine::mvcc::Field;
@@ -6,12 +6,12 @@ use serde_json::{Map, Value};
 use std::fmt::{Display, Write as _};
 use std::io::{BufWriter, ErrorKind, Stdout, Write as _, stdout};
 
-/// One line.
+/// One line of output.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line(Vec<(&'static str, Field)>);
 
 impl Line {
-    /// A line about something of a kind.
+    /// Starts a line with its `kind` field.
     pub(super) fn new(kind: &'static str) -> Self {
         Line(vec![("kind", Field::Word(kind))])
     }
@@ -39,8 +39,8 @@ impl Line {
         self
     }
 
-    /// `kind name=value name="text"`. What users have written cannot steer a terminal.
-    fn plain(&self) -> String {
+    /// Formats the line as `kind name=value name="text"`. User data is escaped, so it cannot control the terminal.
+    fn text_form(&self) -> String {
         let mut line = String::new();
         for (name, field) in &self.0 {
             if !line.is_empty() {
@@ -62,17 +62,17 @@ impl Line {
         line
     }
 
-    /// An object of JSON in one line. What is no visible letter is escaped, so that it cannot steer a terminal either.
+    /// Formats the line as a JSON object. Invisible characters are escaped, so they cannot control the terminal.
     fn json_text(&self) -> String {
         let mut text = String::new();
-        for letter in self.json().to_string().chars() {
-            let is_visible = (' '..='~').contains(&letter)
-                || (!letter.is_ascii() && letter.escape_debug().count() == 1);
+        for character in self.json().to_string().chars() {
+            let is_visible = (' '..='~').contains(&character)
+                || (!character.is_ascii() && character.escape_debug().count() == 1);
             if is_visible {
-                text.push(letter);
+                text.push(character);
                 continue;
             }
-            for unit in letter.encode_utf16(&mut [0; 2]) {
+            for unit in character.encode_utf16(&mut [0; 2]) {
                 // Writing to a string cannot fail.
                 let _ = write!(text, "\\u{unit:04x}");
             }
@@ -90,7 +90,7 @@ impl Line {
                 Field::Revision(it) => Value::from(vec![it.main, it.sub]),
                 Field::Bytes(bytes) => match std::str::from_utf8(bytes) {
                     Ok(text) => Value::from(text),
-                    // A list of numbers cannot be taken for a text.
+                    // Binary data becomes an array of numbers, which cannot be confused with a string.
                     Err(_) => Value::from(bytes.clone()),
                 },
             };
@@ -100,12 +100,12 @@ impl Line {
     }
 }
 
-/// The standard output.
+/// Writes lines to stdout.
 #[derive(Debug)]
 pub(super) struct Lines {
     is_json: bool,
     output: BufWriter<Stdout>,
-    /// Nobody reads any more.
+    /// Whether a write has failed, usually because the pipe was closed.
     pub(super) is_closed: bool,
 }
 
@@ -122,14 +122,14 @@ impl Lines {
         let written = if self.is_json {
             writeln!(self.output, "{}", line.json_text())
         } else {
-            writeln!(self.output, "{}", line.plain())
+            writeln!(self.output, "{}", line.text_form())
         };
         self.is_closed |= written.is_err();
     }
 
     pub(super) fn end(mut self) -> Result<(), Failure> {
         match self.output.flush() {
-            // A closed pipe is the reader's choice.
+            // A closed pipe is not an error.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 Err(Failure::Arguments(format!("standard output: {error}")))
             }
@@ -143,19 +143,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_the_same_in_both_forms() {
+    fn text_and_json_have_the_same_fields() {
         let line = Line::new("change")
             .number("version", 5_u64)
             .with("lease", Field::Id(255))
             .bytes("key", b"a\x1b\"b");
         assert_eq!(
-            line.plain(),
+            line.text_form(),
             r#"change version=5 lease=ff key="a\u{1b}\"b""#
         );
         let json = r#"{"kind":"change","version":5,"lease":"ff","key":"a\u001b\"b"}"#;
         assert_eq!(line.json(), serde_json::from_str::<Value>(json).unwrap());
         assert_eq!(Line::new("a").bytes("b", &[200]).json()["b"][0], 200);
-        // The second one begins a sequence on some terminals, and the last turns the direction of writing.
+        // U+009B starts a control sequence on some terminals, and U+202E reverses the text direction.
         let line = Line::new("a").text("b", "é\u{9b}\u{7f}\u{202e}");
         assert_eq!(
             line.json_text(),

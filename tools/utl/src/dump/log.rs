@@ -1,4 +1,4 @@
-//! The records of the log.
+//! Dumps the records of the WAL.
 
 use super::command;
 use super::line::{Line, Lines};
@@ -12,12 +12,12 @@ use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-/// The kind of entries that are commands.
+/// The entry kind of commands.
 const COMMAND: u8 = 0;
 
 pub(super) fn dump(files: &MemberDirectory, from: u64, lines: &mut Lines) -> Result<(), Failure> {
-    let own = || files.data_dir.join(MEMBER).join(LOG);
-    let directory = files.wal_dir.clone().unwrap_or_else(own);
+    let default_directory = || files.data_dir.join(MEMBER).join(LOG);
+    let directory = files.wal_dir.clone().unwrap_or_else(default_directory);
     let segments = segments(&directory)?;
     let in_use = "a server is running on these files: stop it first";
     let _lock = lock(&directory, "reeve-wal.lock", in_use)?;
@@ -27,24 +27,24 @@ pub(super) fn dump(files: &MemberDirectory, from: u64, lines: &mut Lines) -> Res
     Ok(())
 }
 
-/// The segments in their order.
+/// The WAL's segment files, in order.
 fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let named = |error: std::io::Error| Failure::at(directory, error);
+    let with_path = |error: std::io::Error| Failure::at(directory, error);
     let mut segments = Vec::new();
-    for entry in std::fs::read_dir(directory).map_err(named)? {
-        let path = entry.map_err(named)?.path();
+    for entry in std::fs::read_dir(directory).map_err(with_path)? {
+        let path = entry.map_err(with_path)?.path();
         if path.extension().is_some_and(|it| it == "wal") {
             segments.push(path);
         }
     }
     segments.sort();
     if segments.is_empty() {
-        return Err(Failure::at(directory, "there is no log"));
+        return Err(Failure::at(directory, "no WAL segments found"));
     }
     Ok(segments)
 }
 
-/// One segment. What cannot be read is named, and the next block looked at.
+/// Dumps one segment. Corrupt blocks are reported and skipped.
 fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
     let file = File::open(path).map_err(|error| Failure::at(path, error))?;
     let mut file = BufReader::with_capacity(1 << 20, file);
@@ -72,7 +72,7 @@ fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
                     inspector = Some(begun);
                 }
                 Err(what) => {
-                    // Without it, nobody knows which blocks belong together.
+                    // Without the segment header, the remaining blocks cannot be interpreted.
                     let damage = Line::new("damage").text("segment", &name);
                     lines.write(&damage.text("what", what));
                     break;
@@ -89,14 +89,14 @@ fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A line for what was found; nothing for entries before `from`.
+/// The line for one finding; `None` for entries before `from`.
 fn line(found: Inspected, from: u64) -> Option<Line> {
     let Inspected {
         offset,
         group,
         finding,
     } = found;
-    let place = |kind| {
+    let located = |kind| {
         Line::new(kind)
             .number("offset", offset)
             .number("group", group)
@@ -111,20 +111,20 @@ fn line(found: Inspected, from: u64) -> Option<Line> {
             if index < from {
                 return None;
             }
-            let line = place("entry").number("index", index).number("term", term);
+            let line = located("entry").number("index", index).number("term", term);
             match kind {
                 COMMAND => command::describe(line, &data),
                 kind => line.number("entry_kind", kind).number("bytes", data.len()),
             }
         }
-        Finding::Record(Record::HardState(state)) => place("hard_state")
+        Finding::Record(Record::HardState(state)) => located("hard_state")
             .number("term", state.term)
             .with("vote", Field::Id(state.vote.cast_signed()))
             .number("commit", state.commit),
         Finding::Record(Record::Configuration(bytes)) => {
-            place("configuration").number("bytes", bytes.len())
+            located("configuration").number("bytes", bytes.len())
         }
-        Finding::Record(Record::SnapshotPoint(point)) => place("snapshot_point")
+        Finding::Record(Record::SnapshotPoint(point)) => located("snapshot_point")
             .number("index", point.index)
             .number("term", point.term),
         Finding::Head {
@@ -132,13 +132,13 @@ fn line(found: Inspected, from: u64) -> Option<Line> {
             last,
             snapshot,
             ..
-        } => place("head")
+        } => located("head")
             .number("term", hard_state.term)
             .number("commit", hard_state.commit)
             .number("last_index", last.0)
             .number("snapshot_index", snapshot.index),
-        Finding::Seal { last_group } => place("seal").number("last_group", last_group),
-        Finding::Copy { offset } => place("copy").number("of_offset", offset),
-        Finding::Damaged { what } => place("damage").text("what", what),
+        Finding::Seal { last_group } => located("seal").number("last_group", last_group),
+        Finding::Copy { offset } => located("copy").number("of_offset", offset),
+        Finding::Damaged { what } => located("damage").text("what", what),
     })
 }

@@ -1,5 +1,5 @@
-//! `dump`: what the files of a stopped member hold, line by line, for people who debug. Nothing is changed, whatever is wrong with
-//! them, and values are left out.
+//! `dump`: prints the contents of a stopped member's files for debugging. It never modifies them, even if they are corrupt, and it
+//! omits values.
 
 mod command;
 mod line;
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::options::DumpCommand;
 use line::Lines;
 
-/// Writes to the standard output as it goes.
+/// Streams its output to stdout, and therefore returns an empty string.
 pub(crate) fn dump(command: &DumpCommand, is_json: bool) -> Result<String, Failure> {
     let files = command.files();
     let mut lines = Lines::new(is_json || files.json);

@@ -1,4 +1,4 @@
-//! The trees in the page file: their pages, or their records.
+//! Dumps the pages or records of the trees in the page file.
 
 use super::line::{Line, Lines};
 use crate::failure::Failure;
@@ -8,43 +8,43 @@ use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, pa
 use reeve_engine::mvcc::describe_row;
 use reeve_engine::pages::{Damage, PageSpace};
 
-/// What is shown of a tree.
+/// What to print for a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shown {
+enum Detail {
     Pages,
     Records,
 }
 
-/// All pages of all trees.
+/// Dumps the pages of all trees.
 pub(super) fn pages(files: &MemberDirectory, lines: &mut Lines) -> Result<(), Failure> {
     with_store(files, lines, |store, lines| {
         for tree in TreeId::ALL {
-            walk(store, tree, lines, Shown::Pages);
+            walk(store, tree, lines, Detail::Pages);
         }
     })
 }
 
-/// The records of a tree.
+/// Dumps the records of one tree.
 pub(super) fn records(
     files: &MemberDirectory,
     tree: TreeId,
     lines: &mut Lines,
 ) -> Result<(), Failure> {
     with_store(files, lines, |store, lines| {
-        walk(store, tree, lines, Shown::Records);
+        walk(store, tree, lines, Detail::Records);
     })
 }
 
-/// Opens the store at its newest checkpoint: what the log holds beyond it is not there.
+/// Opens the store at its latest checkpoint, without replaying the WAL.
 fn with_store(
     files: &MemberDirectory,
     lines: &mut Lines,
-    look: impl FnOnce(&mut Store, &mut Lines),
+    inspect: impl FnOnce(&mut Store, &mut Lines),
 ) -> Result<(), Failure> {
     let member = files.data_dir.join(MEMBER);
     let path = member.join(PAGES);
     if !path.is_file() {
-        let what = "no data of reeve is there: --data-dir names the directory that the server was started with";
+        let what = "no Reeve data found: set --data-dir to the server's data directory";
         return Err(Failure::at(&files.data_dir, what));
     }
     let in_use = "a server is running on these files: stop it first";
@@ -61,16 +61,16 @@ fn with_store(
     if let Some(error) = &opened.passed_over {
         lines.write(&Line::new("damage").text("what", format!("the other meta page: {error}")));
     }
-    look(&mut opened.store, lines);
+    inspect(&mut opened.store, lines);
     Ok(())
 }
 
-/// Goes through a tree. Damaged pages are named; what they lead to is missing.
-fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, shown: Shown) {
+/// Walks a tree. Corrupt pages are reported, and their subtrees skipped.
+fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, detail: Detail) {
     let mut inspector = TreeInspector::new(store, tree);
     while !lines.is_closed {
         let seen = inspector.next(store, &mut |entry, space| {
-            if shown == Shown::Pages {
+            if detail == Detail::Pages {
                 return;
             }
             match record(tree, entry, space) {
@@ -81,7 +81,7 @@ fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, shown: Shown) {
         let Some(seen) = seen else {
             return;
         };
-        if shown == Shown::Pages {
+        if detail == Detail::Pages {
             lines.write(&page(tree, &seen));
         }
         if let Some(damage) = &seen.damage {
@@ -113,8 +113,6 @@ fn record(tree: TreeId, entry: &Entry<'_>, space: &PageSpace) -> Result<Line, Da
     let line = Line::new("record");
     Ok(match describe_row(tree, key, inline, blob) {
         Some(fields) => line.extend(fields),
-        None => line
-            .bytes("row", key)
-            .text("damage", "no release has written such a row"),
+        None => line.bytes("row", key).text("damage", "unknown row format"),
     })
 }

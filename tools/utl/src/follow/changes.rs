@@ -1,4 +1,4 @@
-//! The changes that a running etcd makes, by a watch on all keys.
+//! Streams the changes of a running etcd through a watch on all keys.
 
 use super::source::Source;
 use bytes::Bytes;
@@ -9,29 +9,29 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
-/// What a watch says.
+/// A response of the watch.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum News {
-    /// Changes in their order.
+pub(super) enum WatchUpdate {
+    /// Events in revision order.
     Changes {
         events: Vec<Event>,
-        /// Whether the last of them is also the last of its revision.
-        is_whole: bool,
+        /// Whether the last event completes its revision, that is, the response is not a fragment.
+        ends_revision: bool,
     },
-    /// What comes next was compacted before it was sent.
+    /// The next revision was compacted before it was sent.
     Compacted,
 }
 
 /// An open watch.
 #[derive(Debug)]
 pub(super) struct Changes {
-    answers: Streaming<Bytes>,
-    /// The server ends the watch when its client has nothing more to say.
+    responses: Streaming<Bytes>,
+    /// Kept open because the server ends the watch when the request stream closes.
     _requests: UnboundedSender<Bytes>,
 }
 
 impl Changes {
-    /// All changes from a revision on.
+    /// Watches all keys, starting at `revision`.
     pub(super) async fn from(source: &Source, revision: i64) -> Result<Self, Status> {
         let request = pb::WatchCreateRequest {
             key: vec![0].into(),
@@ -46,28 +46,28 @@ impl Changes {
         let (requests, receiver) = unbounded_channel();
         let _ = requests.send(request.encode_to_vec().into());
         let stream = UnboundedReceiverStream::new(receiver);
-        let answers = source.client.stream(watch_methods::WATCH, stream).await?;
+        let responses = source.client.stream(watch_methods::WATCH, stream).await?;
         Ok(Changes {
-            answers,
+            responses,
             _requests: requests,
         })
     }
 
-    /// Waits for news. Nothing is lost if somebody stops waiting.
-    pub(super) async fn next(&mut self) -> Result<News, Status> {
-        let answer = self.answers.message().await?;
+    /// Waits for the next response. This is cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<WatchUpdate, Status> {
+        let answer = self.responses.message().await?;
         let answer = answer.ok_or_else(|| Status::unavailable("the watch has ended"))?;
         let answer = pb::WatchResponse::decode(answer);
         let answer = answer.map_err(|error| Status::internal(error.to_string()))?;
         if answer.compact_revision > 0 {
-            return Ok(News::Compacted);
+            return Ok(WatchUpdate::Compacted);
         }
         if answer.canceled {
             return Err(Status::aborted(answer.cancel_reason));
         }
-        Ok(News::Changes {
+        Ok(WatchUpdate::Changes {
             events: answer.events,
-            is_whole: !answer.fragment,
+            ends_revision: !answer.fragment,
         })
     }
 }

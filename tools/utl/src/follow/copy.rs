@@ -1,7 +1,7 @@
-//! The store of the new member, while it follows etcd.
+//! The new member's store while it replicates etcd.
 
 use crate::failure::Failure;
-use crate::founders::Founders;
+use crate::initial_cluster::InitialCluster;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use reeve_api::mvccpb::{Event, event::EventType};
@@ -13,40 +13,40 @@ use reeve_engine::mvcc::{Budget, EtcdRecord, KeyValue, KvHash, Revision, State, 
 use reeve_import::contents::{take_over, take_over_auth};
 use std::path::Path;
 
-/// A store that has everything up to a revision of etcd.
+/// A store that contains etcd's history up to some revision.
 #[derive(Debug)]
 pub(super) struct CopiedStore<'a> {
     store: NewStore<'a>,
     history: TakeOver,
-    /// The last revision that is complete.
+    /// The last complete revision.
     revision: i64,
     compacted: i64,
-    /// The last change of a revision that may have more.
+    /// The last change of a revision that may not be complete yet.
     open: Option<Revision>,
-    /// The last change that the present watch has told.
-    told: Revision,
-    /// The last revision that will be found again.
+    /// The last change received from the current watch.
+    last_received: Revision,
+    /// The last revision that is durable.
     saved: i64,
 }
 
 impl<'a> CopiedStore<'a> {
-    /// Begins with what a snapshot holds.
+    /// Creates the store from a snapshot.
     pub(super) fn import(
         disk: &'a mut FileDisk,
         pages: &Path,
         file: &SnapshotFile,
-        founders: &Founders,
+        initial_cluster: &InitialCluster,
     ) -> Result<Self, Failure> {
-        // An earlier attempt may have been interrupted.
+        // Remove the file of an interrupted attempt.
         let _ = std::fs::remove_file(pages);
-        let mut store = NewStore::create(disk, pages, founders.identity())?;
-        take_over(file, &mut store, founders.members(), 0, &mut |_| {})?;
+        let mut store = NewStore::create(disk, pages, initial_cluster.identity())?;
+        take_over(file, &mut store, initial_cluster.members(), 0, &mut |_| {})?;
         store.checkpoint()?;
         Self::of(store)
     }
 
-    /// Whether an import into this file has come to its end: a store says last where it stands. Of a damaged file, the checkpoint
-    /// before may be found, which can be one of an import that was under way.
+    /// Whether an import into this file has finished, which is when the applied index is written. In a corrupt file the store may
+    /// fall back to the previous checkpoint, which can be from the middle of the import.
     pub(super) fn is_imported(disk: &mut FileDisk, pages: &Path) -> Result<bool, Failure> {
         let mut store = NewStore::open(disk, pages)?;
         let state = store.read(State::load)?;
@@ -54,14 +54,14 @@ impl<'a> CopiedStore<'a> {
         Ok(state.applied_index > 0)
     }
 
-    /// Goes on with what there is since the last call of [`CopiedStore::save`].
+    /// Reopens the store as of the last [`CopiedStore::save`].
     pub(super) fn resume(disk: &'a mut FileDisk, pages: &Path) -> Result<Self, Failure> {
         Self::of(NewStore::open(disk, pages)?)
     }
 
     fn of(mut store: NewStore<'a>) -> Result<Self, Failure> {
         let state = store.read(State::load)?;
-        // Half a revision must never be found again.
+        // Only explicit checkpoints are written, so that a partial revision never becomes durable.
         store.keep_checkpoints();
         Ok(CopiedStore {
             store,
@@ -69,7 +69,7 @@ impl<'a> CopiedStore<'a> {
             revision: state.revision,
             compacted: state.compacted,
             open: None,
-            told: Revision::default(),
+            last_received: Revision::default(),
             saved: state.revision,
         })
     }
@@ -78,30 +78,34 @@ impl<'a> CopiedStore<'a> {
         self.revision
     }
 
-    /// The last revision that will not have to be sent again.
+    /// The last durable revision.
     pub(super) fn saved(&self) -> i64 {
         self.saved
     }
 
-    /// The changes come from a new watch, behind the last complete revision.
+    /// Prepares for a new watch, which starts after the last complete revision.
     pub(super) fn begin_watch(&mut self) {
-        self.told = Revision::default();
+        self.last_received = Revision::default();
     }
 
     pub(super) fn compacted(&self) -> i64 {
         self.compacted
     }
 
-    /// Takes the next change. False, and nothing done, if a revision is missing before it: etcd has no empty ones.
-    pub(super) fn take(&mut self, event: &Event) -> Result<bool, Failure> {
+    /// Applies the next event. Returns false without applying it if a revision is missing, since etcd has no empty revisions.
+    pub(super) fn apply(&mut self, event: &Event) -> Result<bool, Failure> {
         let pair = event.kv.clone().unwrap_or_default();
         let main = pair.mod_revision;
-        let is_first = self.told.main != main;
-        let sub = if is_first { 0 } else { self.told.sub + 1 };
+        let is_first = self.last_received.main != main;
+        let sub = if is_first {
+            0
+        } else {
+            self.last_received.sub + 1
+        };
         let revision = Revision::new(main, sub);
-        self.told = revision;
+        self.last_received = revision;
         match self.open {
-            // An earlier watch has told it before it was interrupted.
+            // An earlier watch delivered this event before it was interrupted.
             Some(open) if revision <= open => return Ok(true),
             Some(open) if main == open.main => {}
             _ => {
@@ -130,12 +134,12 @@ impl<'a> CopiedStore<'a> {
         Ok(true)
     }
 
-    /// Whether the last change belongs to a revision that may have more.
+    /// Whether the last revision may be incomplete.
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// The revision of the last change has no more.
+    /// Marks the last revision as complete.
     pub(super) fn close(&mut self) -> Result<(), Failure> {
         let Some(last) = self.open.take() else {
             return Ok(());
@@ -150,7 +154,7 @@ impl<'a> CopiedStore<'a> {
             .change(|store| history.advance(store, revision, compacted))
     }
 
-    /// Lets go of what etcd has compacted.
+    /// Compacts the store to etcd's compaction revision.
     pub(super) fn compact(&mut self, compacted: i64) -> Result<(), Failure> {
         if compacted <= self.compacted {
             return Ok(());
@@ -165,7 +169,7 @@ impl<'a> CopiedStore<'a> {
         self.store.publish();
     }
 
-    /// Whatever happens, the complete revisions up to here will not have to be sent again.
+    /// Makes all revisions so far durable, unless the last one is incomplete.
     pub(super) fn save(&mut self) -> Result<(), Failure> {
         if self.open.is_some() {
             return Ok(());
@@ -194,7 +198,7 @@ impl<'a> CopiedStore<'a> {
     pub(super) fn has_users_or_roles(&mut self) -> Result<bool, Failure> {
         self.store.read(|store| {
             let (mut users, mut roles) = (Vec::new(), Vec::new());
-            // One of them says enough.
+            // One entry is enough to decide.
             user_names(store, &mut users, &mut Budget::new(1))?;
             role_names(store, &mut roles, &mut Budget::new(1))?;
             Ok(!users.is_empty() || !roles.is_empty())
@@ -206,14 +210,14 @@ impl<'a> CopiedStore<'a> {
         take_over_auth(file, &mut self.store)
     }
 
-    /// Lets go of the file, as it was saved last.
-    pub(super) fn let_go(self) -> Result<(), Failure> {
+    /// Closes the file without saving further changes.
+    pub(super) fn discard_unsaved(self) -> Result<(), Failure> {
         self.store.close()
     }
 
-    /// Makes it the store with which a server begins.
-    pub(super) fn finish(self, founders: &Founders) -> Result<(), Failure> {
-        self.store.finish(founders.members().applied())
+    /// Finalizes the store so that a server can start from it.
+    pub(super) fn finish(self, initial_cluster: &InitialCluster) -> Result<(), Failure> {
+        self.store.finish(initial_cluster.members().applied())
     }
 }
 
@@ -224,7 +228,7 @@ mod tests {
     use reeve_engine::wal::Identity;
 
     #[test]
-    fn half_an_import_is_none() {
+    fn a_partial_import_does_not_count() {
         let folder = tempfile::tempdir().unwrap();
         let pages = folder.path().join("pages");
         let mut disk = disk().unwrap();

@@ -1,64 +1,64 @@
-//! The end of following: what no watch tells is fetched, and both sides are compared.
+//! The cut-over: fetches the state that a watch does not deliver (leases, users and roles) and compares both sides' hashes.
 
-use super::source::says_compacted;
-use super::{Following, Trouble};
+use super::source::is_compacted_error;
+use super::{FollowError, Replication};
 use crate::failure::Failure;
 use crate::hash::hash;
 use reeve_engine::mvcc::KvHash;
 use std::fmt::{self, Display, Formatter};
 
-/// Why there is no end yet.
-pub(super) const WRITTEN_TO: &str = "etcd is still written to, or leases end there, and later changes would be lost: stop its clients";
+/// The message printed while the cut-over is not yet possible.
+pub(super) const STILL_WRITING: &str = "etcd is still receiving writes or expiring leases, and later changes would be lost: stop its clients";
 
-/// What both sides agree on.
+/// The state on which both sides agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Agreement {
+pub(super) struct VerifiedState {
     revision: i64,
     hash: u32,
     leases: usize,
 }
 
-impl Display for Agreement {
+impl Display for VerifiedState {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Agreement {
+        let VerifiedState {
             revision,
             hash,
             leases,
         } = self;
         write!(
             f,
-            "both sides have the hash {hash} at revision {revision}; leases that begin anew with their whole time: {leases}"
+            "both sides have the hash {hash} at revision {revision}; leases restarted with their full TTL: {leases}"
         )
     }
 }
 
-impl Following<'_, '_> {
-    /// Completes the copy; nothing if etcd was written to meanwhile.
-    pub(super) async fn cut_over(&mut self) -> Result<Option<Agreement>, Trouble> {
+impl Replication<'_, '_> {
+    /// Completes the copy. Returns `None` if etcd was written to in the meantime.
+    pub(super) async fn cut_over(&mut self) -> Result<Option<VerifiedState>, FollowError> {
         let revision = self.copy.revision();
-        self.take_auth().await?;
+        self.sync_auth().await?;
         let mut listed = self.source.lease_ids().await?;
         listed.sort_unstable();
         let leases = self.source.leases(&listed).await?;
         self.copy.replace_leases(&leases)?;
-        if !self.is_quiet(&listed).await? {
+        if !self.is_caught_up(&listed).await? {
             return Ok(None);
         }
         let Some(hash) = self.compare(revision).await? else {
             return Ok(None);
         };
-        if !self.is_quiet(&listed).await? {
+        if !self.is_caught_up(&listed).await? {
             return Ok(None);
         }
-        Ok(Some(Agreement {
+        Ok(Some(VerifiedState {
             revision,
             hash,
             leases: leases.len(),
         }))
     }
 
-    /// The hash that both sides have of all up to etcd's last revision; nothing if it has gone on.
-    async fn compare(&mut self, revision: i64) -> Result<Option<u32>, Trouble> {
+    /// Returns the hash that both sides have at `revision`, or `None` if etcd has moved past it.
+    async fn compare(&mut self, revision: i64) -> Result<Option<u32>, FollowError> {
         match self.source.hash(revision).await {
             Ok(theirs) => {
                 let own = self.own_hash(theirs.compact_revision)?;
@@ -66,15 +66,15 @@ impl Following<'_, '_> {
                     return Ok(Some(own.hash));
                 }
             }
-            Err(status) if says_compacted(&status) => {}
+            Err(status) if is_compacted_error(&status) => {}
             Err(status) => return Err(status.into()),
         }
-        // If the last revision is also the last that was compacted, etcd tells what it had summed up before, or nothing at all.
+        // If the latest revision is also the compaction revision, etcd returns a stale cached hash or an error.
         self.report
-            .say("etcd's hash is another one or an old one: comparing with a snapshot");
-        let file = self.draft.fetch(self.source, self.report).await?;
+            .info("etcd's hash differs or is stale: comparing with a snapshot");
+        let file = self.staging.fetch(self.source, self.report).await?;
         let theirs = hash(&file.path, 0)?;
-        self.draft.remove_snapshot()?;
+        self.staging.remove_snapshot()?;
         if theirs.hash_revision != revision {
             return Ok(None);
         }
@@ -84,48 +84,49 @@ impl Following<'_, '_> {
         }
         let what = format!(
             "the copy differs from etcd at revision {revision}: hash {} and {}, compacted revision {} and {}. Remove this directory \
-             to begin anew, and please report it",
+             to start over, and please report this as a bug",
             own.hash, theirs.hash, own.compact_revision, theirs.compact_revision
         );
-        Err(Failure::at(self.draft.directory.draft(), what).into())
+        Err(Failure::at(self.staging.directory.staging(), what).into())
     }
 
-    /// The hash of the copy, when it has given up what etcd has compacted.
+    /// The hash of the copy after compacting it like etcd.
     fn own_hash(&mut self, compacted: i64) -> Result<KvHash, Failure> {
         self.copy.compact(compacted)?;
         self.copy.hash()
     }
 
-    /// Fetches users and roles if they have changed. Only a snapshot has the hashes of passwords.
-    async fn take_auth(&mut self) -> Result<(), Trouble> {
-        let is_known = match self.source.auth_state().await? {
+    /// Fetches users and roles if they have changed. Password hashes are available only in a snapshot.
+    async fn sync_auth(&mut self) -> Result<(), FollowError> {
+        let is_unchanged = match self.source.auth_state().await? {
             Some(state) => state == self.copy.auth_state()?,
-            // Then nobody can tell, unless neither side has any.
+            // Without `AuthStatus`, changes cannot be detected, unless neither side has users or roles.
             None => !self.copy.has_users_or_roles()? && !self.source.has_users_or_roles().await?,
         };
-        if is_known {
+        if is_unchanged {
             return Ok(());
         }
-        self.report.say("users and roles may have changed");
-        let file = self.draft.fetch(self.source, self.report).await?;
+        self.report.info("users and roles may have changed");
+        let file = self.staging.fetch(self.source, self.report).await?;
         self.copy.replace_auth(&file)?;
-        self.draft.remove_snapshot()?;
+        self.staging.remove_snapshot()?;
         Ok(())
     }
 
-    /// Whether etcd has nothing that the copy has not. These leases, in their order, are known; one that has ended since is no loss.
-    async fn is_quiet(&mut self, leases: &[i64]) -> Result<bool, Trouble> {
+    /// Whether the copy has everything that etcd has. `leases` are the copied lease IDs, sorted; any that have expired since are
+    /// harmless.
+    async fn is_caught_up(&mut self, leases: &[i64]) -> Result<bool, FollowError> {
         let (revision, head) = (self.copy.revision(), self.source.head().await?);
-        let has_users = match self.source.auth_state().await? {
+        let auth_matches = match self.source.auth_state().await? {
             Some(state) => state == self.copy.auth_state()?,
             None => true,
         };
         let listed = self.source.lease_ids().await?;
         let has_leases = listed.iter().all(|id| leases.binary_search(id).is_ok());
-        let is_quiet = head.revision <= revision && has_users && has_leases;
-        if !is_quiet {
-            self.report.complain(WRITTEN_TO);
+        let is_caught_up = head.revision <= revision && auth_matches && has_leases;
+        if !is_caught_up {
+            self.report.warn_throttled(STILL_WRITING);
         }
-        Ok(is_quiet)
+        Ok(is_caught_up)
     }
 }

@@ -1,37 +1,36 @@
-//! `migrate --from=URL`: a running etcd is taken over while it serves.
+//! `migrate --from=URL`: live migration from a running etcd.
 //!
-//! A snapshot comes first. After it, a watch on all keys brings each later change, and it is written into the new store under the
-//! revision that it has in etcd. This goes on until the user cuts over. What a watch does not tell is fetched then: leases,
-//! and users and roles if they have changed. Both sides have to answer the same hash, at a revision that is still etcd's current
-//! one afterwards.
+//! The migration imports a snapshot, then watches all keys and writes each change into the new store at its etcd revision, until
+//! the user cuts over. At that point it fetches what a watch does not deliver: leases, and users and roles if they have changed.
+//! Both sides must then have the same hash, at a revision that is still etcd's current one afterwards.
 //!
-//! The store is written directly, by nobody else: a running server would expire leases of its own, and take a turn of its log for
-//! each revision. Until it is complete it lies in `member.migrating` of the data directory:
+//! The store is written directly rather than through a server, which would expire leases on its own and need a Raft round for each
+//! revision. Until it is complete, it is in `member.migrating` in the data directory:
 //!
 //! ```text
-//! reeve.lock         held meanwhile
-//! migration.json     of which cluster it is, see `note`
-//! etcd.snapshot      a snapshot that is not imported yet
-//! reeve.pages        the store; an import is complete when there is no snapshot any more
+//! reeve.lock         held during the migration
+//! migration.json     the source cluster and the new member, see `record`
+//! etcd.snapshot      a snapshot that has not been imported yet
+//! reeve.pages        the store; its import is complete once the snapshot is gone
 //! ```
 
 mod changes;
 mod copy;
 mod cut_over;
-mod note;
+mod record;
 mod report;
 mod source;
 
 use crate::failure::Failure;
-use crate::founders::Founders;
+use crate::initial_cluster::InitialCluster;
 use crate::member_files::{disk, lock};
 use crate::new_directory::{NewDirectory, sync};
 use crate::options::{Membership, Migrate};
 use crate::snapshot_file::SnapshotFile;
-use changes::{Changes, News};
+use changes::{Changes, WatchUpdate};
 use copy::CopiedStore;
-use cut_over::Agreement;
-use note::Note;
+use cut_over::VerifiedState;
+use record::MigrationRecord;
 use reeve_engine::disk::FileDisk;
 use report::Report;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -42,123 +41,123 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// Between two looks at anything but the changes.
+/// The interval for progress reports and cut-over checks.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Between two checkpoints of the copy, and between two questions of what etcd has compacted.
-const UPKEEP: Duration = Duration::from_secs(10);
+/// The interval for checkpointing the copy and checking etcd's compaction revision.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why following has stopped.
+/// Why replication stopped.
 #[derive(Debug)]
 enum End {
-    /// The user wants it.
+    /// The user sent a signal.
     Interrupted,
-    /// etcd has compacted what comes next.
-    HistoryGone,
-    /// Both sides are equal.
-    Equal(Agreement),
+    /// etcd has compacted the next revision.
+    Compacted,
+    /// The cut-over verified that both sides are equal.
+    Equal(VerifiedState),
 }
 
-/// What goes wrong meanwhile.
+/// An error during replication.
 #[derive(Debug)]
-enum Trouble {
-    /// etcd does not answer, or not as it should: that may pass.
+enum FollowError {
+    /// A request to etcd failed, and will be retried.
     Etcd(Status),
     Failed(Failure),
 }
 
-impl From<Status> for Trouble {
+impl From<Status> for FollowError {
     fn from(status: Status) -> Self {
-        Trouble::Etcd(status)
+        FollowError::Etcd(status)
     }
 }
 
-impl From<Failure> for Trouble {
+impl From<Failure> for FollowError {
     fn from(failure: Failure) -> Self {
-        Trouble::Failed(failure)
+        FollowError::Failed(failure)
     }
 }
 
-/// Takes over the cluster with these endpoints.
+/// Migrates the cluster at these endpoints.
 pub(crate) fn follow(options: &Migrate, endpoints: Vec<String>) -> Result<String, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| Failure::Arguments(error.to_string()))?;
-    runtime.block_on(take_over(options, endpoints))
+    runtime.block_on(migrate_live(options, endpoints))
 }
 
-async fn take_over(options: &Migrate, endpoints: Vec<String>) -> Result<String, Failure> {
+async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<String, Failure> {
     let source = Source::connect(&options.connection.settings()?, &endpoints).await?;
-    let draft = Draft::open(options, &source).await?;
+    let staging = Staging::open(options, &source).await?;
     let mut disk = disk()?;
     let mut report = Report::new();
     let mut signals = None;
-    let agreement = loop {
-        let mut copy = draft.copy(&mut disk, &source, &mut report).await?;
-        // Before that, an end is an end: nothing has to be saved.
+    let verified = loop {
+        let mut copy = staging.copy(&mut disk, &source, &mut report).await?;
+        // Signal handlers are installed only now, because there is nothing to save during the first import.
         let is_stopped = match signals.take() {
             Some(is_stopped) => is_stopped,
-            None => stopped_by_signals()?,
+            None => stop_flag()?,
         };
         signals = Some(Arc::clone(&is_stopped));
-        let following = Following {
+        let replication = Replication {
             source: &source,
             copy: &mut copy,
-            draft: &draft,
+            staging: &staging,
             report: &mut report,
             cuts_over: options.cut_over,
             is_stopped,
-            upkeep: Instant::now(),
+            last_save: Instant::now(),
         };
-        match following.run().await? {
+        match replication.run().await? {
             End::Interrupted => {
-                let directory = draft.directory.draft().display();
-                let far = format!("{directory} is complete up to revision {}", copy.saved());
+                let directory = staging.directory.staging().display();
+                let state = format!("{directory} is complete up to revision {}", copy.saved());
                 if options.cut_over {
-                    // Whoever stops etcd next must not take this for a success.
-                    let what = format!("not cut over: {far}. The same command goes on from there");
+                    // Fail, so that a script does not go on to stop etcd.
+                    let what = format!("not cut over: {state}. Run the same command to resume");
                     return Err(Failure::Source(what));
                 }
                 return Ok(format!(
-                    "{far}. The same command goes on from there; with --cut-over it ends as soon as etcd takes no more writes\n"
+                    "{state}. Run the same command to resume; with --cut-over it finishes once etcd receives no more writes\n"
                 ));
             }
-            End::HistoryGone => {
+            End::Compacted => {
                 let revision = copy.revision();
-                copy.let_go()?;
-                report.say(&format!(
-                    "etcd has compacted what came after revision {revision}: another snapshot is needed"
+                copy.discard_unsaved()?;
+                report.info(&format!(
+                    "etcd has compacted the revisions after {revision}: another snapshot is needed"
                 ));
-                // The copy goes when there is something in its place.
-                draft.fetch(&source, &mut report).await?;
+                // The old copy is removed only after the new snapshot has arrived.
+                staging.fetch(&source, &mut report).await?;
             }
-            End::Equal(agreement) => {
-                copy.finish(&draft.founders)?;
-                break agreement;
+            End::Equal(verified) => {
+                copy.finish(&staging.initial_cluster)?;
+                break verified;
             }
         }
     };
-    draft.finish(&mut disk)?;
+    staging.finish(&mut disk)?;
     Ok(format!(
-        "{agreement}\n{} is ready: stop etcd, and start reeve with --data-dir={}\n",
-        draft.directory.member().display(),
+        "{verified}\n{} is ready: stop etcd, and start reeve with --data-dir={}\n",
+        staging.directory.member().display(),
         options.data_dir.display(),
     ))
 }
 
-/// The directory of the new member, until it is complete.
+/// The new member's directory until the migration is complete.
 #[derive(Debug)]
-struct Draft {
+struct Staging {
     directory: NewDirectory,
-    /// The id of the cluster that is taken over.
+    /// The ID of the source cluster.
     cluster: u64,
-    founders: Founders,
+    initial_cluster: InitialCluster,
     _lock: std::fs::File,
 }
 
-impl Draft {
-    /// Goes on with what an earlier attempt has left, or begins.
+impl Staging {
+    /// Resumes an earlier attempt, or starts a new one.
     async fn open(options: &Migrate, source: &Source) -> Result<Self, Failure> {
         let wal = options.wal_dir.as_deref();
         let directory = NewDirectory::new(&options.data_dir, wal, "migrating")?;
@@ -166,71 +165,71 @@ impl Draft {
             .head()
             .await
             .map_err(|status| source.failed(&status))?;
-        let earlier = Note::read(directory.draft())?;
-        let note = match &earlier {
-            Some(note) => {
+        let earlier = MigrationRecord::read(directory.staging())?;
+        let record = match &earlier {
+            Some(record) => {
                 let refused = |what: &str| {
-                    let what = format!("{what}: remove this directory to begin anew");
-                    Err(Failure::at(directory.draft(), what))
+                    let what = format!("{what}: remove this directory to start over");
+                    Err(Failure::at(directory.staging(), what))
                 };
-                if note.cluster != head.cluster {
-                    return refused("it holds a part of what another cluster had");
+                if record.cluster != head.cluster {
+                    return refused("contains a partial copy of a different cluster");
                 }
                 let is_other = options.membership != Membership::default()
-                    && options.membership.completed() != note.membership;
+                    && options.membership.with_default_cluster() != record.membership;
                 if is_other {
-                    return refused("it was begun with other flags for the new member");
+                    return refused("was started with different member flags");
                 }
-                note.clone()
+                record.clone()
             }
-            None => Note {
+            None => MigrationRecord {
                 cluster: head.cluster,
                 membership: membership(&options.membership, source).await?,
             },
         };
-        let founders = Founders::new(&note.membership)?;
-        if founders.members().applied().0 != 1 {
-            let what = "the new cluster begins with this member alone: leave --initial-cluster out, and let the others join when it \
-                        serves (etcdctl member add)";
+        let initial_cluster = InitialCluster::new(&record.membership)?;
+        if initial_cluster.members().applied().0 != 1 {
+            let what = "the new cluster must start with this member only: omit --initial-cluster, and add the others once it is \
+                        running (etcdctl member add)";
             return Err(Failure::Members(what.to_owned()));
         }
         directory.make()?;
-        let in_use = "another migration into this directory is under way";
-        let lock = lock(directory.draft(), "reeve.lock", in_use)?;
-        if Note::read(directory.draft())? != earlier {
-            // It has ended since.
-            return Err(Failure::at(directory.draft(), in_use));
+        let in_use = "another migration into this directory is in progress";
+        let lock = lock(directory.staging(), "reeve.lock", in_use)?;
+        if MigrationRecord::read(directory.staging())? != earlier {
+            // Another migration ran between the first read and taking the lock.
+            return Err(Failure::at(directory.staging(), in_use));
         }
         if earlier.is_none() {
-            note.write(directory.draft())?;
+            record.write(directory.staging())?;
         }
-        // Of a killed attempt. It can be large, and nobody would look for it later.
-        let _ = std::fs::remove_file(directory.draft().join("etcd.snapshot.part"));
-        Ok(Draft {
+        // Remove the partial download of a killed attempt. It can be large, and nothing else would clean it up.
+        let _ = std::fs::remove_file(directory.staging().join("etcd.snapshot.part"));
+        Ok(Staging {
             directory,
-            cluster: note.cluster,
-            founders,
+            cluster: record.cluster,
+            initial_cluster,
             _lock: lock,
         })
     }
 
     fn snapshot(&self) -> PathBuf {
-        self.directory.draft().join("etcd.snapshot")
+        self.directory.staging().join("etcd.snapshot")
     }
 
-    /// Fetches a snapshot, unless there is one.
+    /// Fetches a snapshot, unless one is already on disk.
     async fn fetch(&self, source: &Source, report: &mut Report) -> Result<SnapshotFile, Failure> {
         let path = self.snapshot();
         if !path.exists() {
-            report.say("fetching a snapshot");
+            report.info("fetching a snapshot");
             source.snapshot(&path).await?;
-            // As long as it is there, whatever an import has written counts for nothing. So it must not be lost before.
-            sync(self.directory.draft()).map_err(|error| Failure::at(&path, error))?;
+            // The snapshot's presence marks the import as incomplete, so it must be durable before the import starts.
+            sync(self.directory.staging()).map_err(|error| Failure::at(&path, error))?;
         }
         let opened = SnapshotFile::open(&path);
         let checked = opened.and_then(|file| file.check_hash().map(|()| file));
         checked.inspect_err(|_| {
-            // Else it would be in the way of the next attempt, too.
+            // Otherwise the corrupt snapshot would fail the next attempt too.
             let _ = std::fs::remove_file(&path);
         })
     }
@@ -240,7 +239,7 @@ impl Draft {
         std::fs::remove_file(&path).map_err(|error| Failure::at(&path, error))
     }
 
-    /// The copy as far as it has come, or a new one.
+    /// Resumes the existing copy, or imports a new one.
     async fn copy<'a>(
         &self,
         disk: &'a mut FileDisk,
@@ -248,55 +247,59 @@ impl Draft {
         report: &mut Report,
     ) -> Result<CopiedStore<'a>, Failure> {
         let pages = self.directory.pages();
-        let is_there = pages.exists() && !self.snapshot().exists();
-        if is_there && CopiedStore::is_imported(disk, &pages)? {
+        let has_copy = pages.exists() && !self.snapshot().exists();
+        if has_copy && CopiedStore::is_imported(disk, &pages)? {
             let copy = CopiedStore::resume(disk, &pages)?;
-            report.say(&format!("going on from revision {}", copy.revision()));
+            report.info(&format!("resuming from revision {}", copy.revision()));
             return Ok(copy);
         }
         let file = self.fetch(source, report).await?;
         let megabytes = file.database.bytes() >> 20;
-        report.say(&format!("importing {megabytes} MiB"));
-        let copy = CopiedStore::import(disk, &pages, &file, &self.founders)?;
+        report.info(&format!("importing {megabytes} MiB"));
+        let copy = CopiedStore::import(disk, &pages, &file, &self.initial_cluster)?;
         self.remove_snapshot()?;
         let revision = copy.revision();
-        report.say(&format!(
+        report.info(&format!(
             "imported up to revision {revision}; following etcd"
         ));
         Ok(copy)
     }
 
-    /// Gives the member its log and its name.
+    /// Creates the member's WAL and renames the directory into place.
     fn finish(&self, disk: &mut FileDisk) -> Result<(), Failure> {
-        self.directory.begin_log(disk, &self.founders)?;
-        self.directory.name()?;
-        // A server does not look at it.
-        let _ = Note::remove(self.directory.member());
+        self.directory.begin_log(disk, &self.initial_cluster)?;
+        self.directory.commit()?;
+        // A leftover record is harmless, because the server ignores it.
+        let _ = MigrationRecord::remove(self.directory.member());
         Ok(())
     }
 }
 
-/// The new member by its flags, or else by what etcd's only member is called.
+/// The new member's identity from the flags, or else that of etcd's only member.
 async fn membership(options: &Membership, source: &Source) -> Result<Membership, Failure> {
     if *options != Membership::default() {
-        return Ok(options.completed());
+        return Ok(options.with_default_cluster());
     }
     let members = source
         .members()
         .await
         .map_err(|status| source.failed(&status))?;
     match &members[..] {
-        [member] => Ok(Membership::alone(&member.name, &member.peer_ur_ls, options)),
+        [member] => Ok(Membership::single_member(
+            &member.name,
+            &member.peer_ur_ls,
+            options,
+        )),
         _ => {
-            let what = "etcd has several members, and the new cluster begins with one: say which with --name and \
-                        --initial-advertise-peer-urls. The others join it when it serves (etcdctl member add)";
+            let what = "etcd has several members, but the new cluster starts with one: specify it with --name and \
+                        --initial-advertise-peer-urls. Add the others once it is running (etcdctl member add)";
             Err(Failure::Arguments(what.to_owned()))
         }
     }
 }
 
-/// True as soon as the user wants an end. Another signal ends the process at once.
-fn stopped_by_signals() -> Result<Arc<AtomicBool>, Failure> {
+/// Returns a flag that the first SIGINT or SIGTERM sets. A second signal terminates the process at once.
+fn stop_flag() -> Result<Arc<AtomicBool>, Failure> {
     let is_stopped = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         let again = Arc::clone(&is_stopped);
@@ -307,19 +310,19 @@ fn stopped_by_signals() -> Result<Arc<AtomicBool>, Failure> {
     Ok(is_stopped)
 }
 
-/// Follows etcd.
-struct Following<'a, 'd> {
+/// Replicates etcd's changes into the copy.
+struct Replication<'a, 'd> {
     source: &'a Source,
     copy: &'a mut CopiedStore<'d>,
-    draft: &'a Draft,
+    staging: &'a Staging,
     report: &'a mut Report,
     cuts_over: bool,
     is_stopped: Arc<AtomicBool>,
     /// When the copy was last saved.
-    upkeep: Instant,
+    last_save: Instant,
 }
 
-impl Following<'_, '_> {
+impl Replication<'_, '_> {
     async fn run(mut self) -> Result<End, Failure> {
         loop {
             let is_stopped = Arc::clone(&self.is_stopped);
@@ -333,61 +336,62 @@ impl Following<'_, '_> {
                     return Ok(End::Interrupted);
                 }
                 Ok(end) => return Ok(end),
-                Err(Trouble::Failed(failure)) => return Err(failure),
-                Err(Trouble::Etcd(status)) => self.wait_for_etcd(&status).await,
+                Err(FollowError::Failed(failure)) => return Err(failure),
+                Err(FollowError::Etcd(status)) => self.wait_for_etcd(&status).await,
             }
         }
     }
 
-    /// After an interruption. The client turns to another member if one is to blame.
+    /// Reports an error and waits before retrying. The client fails over to another member if necessary.
     async fn wait_for_etcd(&mut self, status: &Status) {
         let what = self.source.failed(status);
-        self.report.complain(&format!("{what}; trying again"));
+        self.report.warn_throttled(&format!("{what}; retrying"));
         tokio::time::sleep(TICK).await;
     }
 
-    async fn follow(&mut self) -> Result<End, Trouble> {
+    async fn follow(&mut self) -> Result<End, FollowError> {
         self.check_identity().await?;
         if self.source.is_compacted(self.copy.revision()).await? {
-            return Ok(End::HistoryGone);
+            return Ok(End::Compacted);
         }
         let mut changes = Changes::from(self.source, self.copy.revision() + 1).await?;
         self.copy.begin_watch();
-        let (mut looked, mut last) = (Instant::now(), 0);
+        let (mut last_check, mut last) = (Instant::now(), 0);
         loop {
-            // When nothing happens there, the time is over.
-            let news = tokio::time::timeout(TICK, changes.next()).await;
-            let is_idle = news.is_err();
-            if let Ok(news) = news
-                && !self.take(news?)?
+            // The timeout expires when etcd is idle.
+            let update = tokio::time::timeout(TICK, changes.next()).await;
+            let is_idle = update.is_err();
+            if let Ok(update) = update
+                && !self.apply(update?)?
             {
-                return Ok(End::HistoryGone);
+                return Ok(End::Compacted);
             }
-            // Half a revision cannot be saved, and the rest of it is on its way.
-            if looked.elapsed() < TICK || (self.copy.is_open() && !is_idle) {
+            // A partial revision cannot be saved, and the rest of it is about to arrive.
+            if last_check.elapsed() < TICK || (self.copy.is_open() && !is_idle) {
                 continue;
             }
             let head = self.source.head().await?.revision;
             self.report.progress(self.copy.revision(), head);
-            self.keep_up().await?;
+            self.save_if_due().await?;
             let is_near = self.cuts_over && last > 0 && self.copy.revision() >= last;
             if is_near && head > last {
-                self.report.complain(cut_over::WRITTEN_TO);
+                self.report.warn_throttled(cut_over::STILL_WRITING);
             } else if is_near
                 && self.copy.revision() >= head
-                && let Some(agreement) = self.cut_over().await?
+                && let Some(verified) = self.cut_over().await?
             {
-                return Ok(End::Equal(agreement));
+                return Ok(End::Equal(verified));
             }
-            (looked, last) = (Instant::now(), head);
+            (last_check, last) = (Instant::now(), head);
         }
     }
 
-    /// Refuses an etcd that has not got what the copy has: then the copy may be all that is left of it.
-    async fn check_identity(&self) -> Result<(), Trouble> {
+    /// Rejects a different cluster, or one that is behind the copy. The copy may then be the only remaining data.
+    async fn check_identity(&self) -> Result<(), FollowError> {
         let (revision, head) = (self.copy.revision(), self.source.head().await?);
-        let what = if head.cluster != self.draft.cluster {
-            "another cluster answers in the place of the one that was copied".to_owned()
+        let what = if head.cluster != self.staging.cluster {
+            "the endpoints now belong to a different cluster than the one that was copied"
+                .to_owned()
         } else if head.revision < revision {
             let theirs = head.revision;
             format!(
@@ -396,38 +400,42 @@ impl Following<'_, '_> {
         } else {
             return Ok(());
         };
-        let what = format!("{what}. The copy stays as it is; remove this directory to begin anew");
-        Err(Failure::at(self.draft.directory.draft(), what).into())
+        let what = format!("{what}. The copy is unchanged; remove this directory to start over");
+        Err(Failure::at(self.staging.directory.staging(), what).into())
     }
 
-    /// Writes changes down; false if some are missing.
-    fn take(&mut self, news: News) -> Result<bool, Failure> {
-        let News::Changes { events, is_whole } = news else {
+    /// Applies a watch response. Returns false if revisions are missing.
+    fn apply(&mut self, update: WatchUpdate) -> Result<bool, Failure> {
+        let WatchUpdate::Changes {
+            events,
+            ends_revision,
+        } = update
+        else {
             return Ok(false);
         };
         for event in &events {
-            if !self.copy.take(event)? {
+            if !self.copy.apply(event)? {
                 return Ok(false);
             }
         }
-        // An empty message says nothing of a revision that an earlier watch has begun.
-        if is_whole && !events.is_empty() {
+        // An empty response does not complete a revision that an earlier watch started.
+        if ends_revision && !events.is_empty() {
             self.copy.close()?;
         }
         self.copy.publish();
         Ok(true)
     }
 
-    /// Saves what has come, and lets go of what etcd has compacted.
-    async fn keep_up(&mut self) -> Result<(), Trouble> {
-        if self.upkeep.elapsed() < UPKEEP || self.copy.is_open() {
+    /// Periodically compacts the copy like etcd, and saves it.
+    async fn save_if_due(&mut self) -> Result<(), FollowError> {
+        if self.last_save.elapsed() < SAVE_INTERVAL || self.copy.is_open() {
             return Ok(());
         }
         let (before, revision) = (self.copy.compacted(), self.copy.revision());
         let compacted = self.source.compacted(before, revision).await?;
         self.copy.compact(compacted)?;
         self.copy.save()?;
-        self.upkeep = Instant::now();
+        self.last_save = Instant::now();
         Ok(())
     }
 }

@@ -1,22 +1,22 @@
-//! What is said while etcd is followed.
+//! Progress and status messages of a live migration.
 
 use reeve_cli::escape_controls;
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::{Duration, Instant};
 
-/// Between two lines about the same, where each stays.
+/// The minimum interval between repeated messages, and between progress lines if stderr is not a terminal.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Writes to the standard error: one line that is kept up to date on a terminal, and elsewhere one now and then.
+/// Writes to stderr. On a terminal, progress is one line that is updated in place; otherwise it is printed periodically.
 #[derive(Debug)]
 pub(super) struct Report {
     is_terminal: bool,
-    /// Whether the cursor stands behind a line that may be written over.
+    /// Whether the cursor is at the end of a progress line.
     is_open: bool,
-    /// When it was last told how far things are, and at which revision.
+    /// The time and revision of the last progress report.
     last: Option<(Instant, i64)>,
-    /// When and of what a trouble was told last.
-    trouble: Option<(Instant, String)>,
+    /// The time and text of the last warning.
+    last_warning: Option<(Instant, String)>,
 }
 
 impl Report {
@@ -25,34 +25,35 @@ impl Report {
             is_terminal: stderr().is_terminal(),
             is_open: false,
             last: None,
-            trouble: None,
+            last_warning: None,
         }
     }
 
-    /// Says something once.
-    pub(super) fn say(&mut self, text: &str) {
+    /// Prints a message.
+    pub(super) fn info(&mut self, text: &str) {
         let before = if self.is_open { "\n" } else { "" };
         self.is_open = false;
-        // Nobody may be listening.
+        // Write errors are ignored.
         let _ = writeln!(stderr(), "{before}{}", escape_controls(text));
     }
 
-    /// Says something that may go on for long, not too often.
-    pub(super) fn complain(&mut self, text: &str) {
-        let is_known = |(told, last): &(Instant, String)| last == text && told.elapsed() < INTERVAL;
-        if !self.trouble.as_ref().is_some_and(is_known) {
-            self.say(text);
-            self.trouble = Some((Instant::now(), text.to_owned()));
+    /// Prints a warning, unless the same one was printed recently.
+    pub(super) fn warn_throttled(&mut self, text: &str) {
+        let is_recent =
+            |(printed, last): &(Instant, String)| last == text && printed.elapsed() < INTERVAL;
+        if !self.last_warning.as_ref().is_some_and(is_recent) {
+            self.info(text);
+            self.last_warning = Some((Instant::now(), text.to_owned()));
         }
     }
 
-    /// Tells how far the copy is, and how far etcd.
+    /// Reports the copy's revision and its lag behind etcd.
     pub(super) fn progress(&mut self, revision: i64, theirs: i64) {
         let now = Instant::now();
         let rate = match self.last {
-            Some((told, _)) if !self.is_terminal && now - told < INTERVAL => return,
-            Some((told, before)) => {
-                let seconds = (now - told).as_secs_f64().max(0.001);
+            Some((printed, _)) if !self.is_terminal && now - printed < INTERVAL => return,
+            Some((printed, before)) => {
+                let seconds = (now - printed).as_secs_f64().max(0.001);
                 Some((revision - before) as f64 / seconds)
             }
             None => None,
@@ -64,7 +65,7 @@ impl Report {
             let _ = write!(stderr(), "\r{text}\x1b[K");
             let _ = stderr().flush();
         } else {
-            self.say(&text);
+            self.info(&text);
         }
     }
 }
@@ -74,9 +75,7 @@ fn progress(revision: i64, theirs: i64, rate: Option<f64>) -> String {
         ..=0 => "up to date with etcd".to_owned(),
         behind => format!("{behind} behind etcd"),
     };
-    let rate = rate.map_or_else(String::new, |rate| {
-        format!(", {rate:.0} revisions a second")
-    });
+    let rate = rate.map_or_else(String::new, |rate| format!(", {rate:.0} revisions/s"));
     format!("revision {revision}, {behind}{rate}")
 }
 
@@ -85,12 +84,12 @@ mod tests {
     use super::progress;
 
     #[test]
-    fn the_lag_is_told() {
+    fn progress_shows_the_lag() {
         assert_eq!(
             progress(5, 7, Some(1000.4)),
-            "revision 5, 2 behind etcd, 1000 revisions a second"
+            "revision 5, 2 behind etcd, 1000 revisions/s"
         );
-        // etcd was asked before the last changes came.
+        // etcd's revision was read before the last changes arrived.
         assert_eq!(progress(7, 5, None), "revision 7, up to date with etcd");
     }
 }

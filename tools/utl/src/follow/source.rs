@@ -1,4 +1,4 @@
-//! What is asked of the etcd that runs.
+//! Requests to the source etcd.
 
 use crate::failure::Failure;
 use reeve_api::etcdserverpb::{
@@ -11,25 +11,25 @@ use reeve_engine::lease::LeaseRow;
 use std::path::Path;
 use tonic::{Code, Status};
 
-/// Questions that are under way at once, where there are many.
-const TOGETHER: usize = 64;
+/// The maximum concurrent requests when fetching leases.
+const CONCURRENT_REQUESTS: usize = 64;
 
-/// A key that nobody needs to have: asked for it, a server only tells where it stands.
-const NO_KEY: &[u8] = &[0];
+/// A key for reads whose only purpose is the response header.
+const PROBE_KEY: &[u8] = &[0];
 
-/// Where a cluster stands.
+/// A cluster's identity and position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Its id.
+    /// The cluster ID.
     pub(super) cluster: u64,
     /// Its current revision.
     pub(super) revision: i64,
 }
 
-/// The cluster that is taken over.
+/// The source cluster.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// All endpoints, for people.
+    /// The endpoints, for error messages.
     name: String,
     pub(super) client: Client,
 }
@@ -46,7 +46,7 @@ impl Source {
         })
     }
 
-    /// What went wrong, for people.
+    /// Converts a status into an error that names the endpoints.
     pub(super) fn failed(&self, status: &Status) -> Failure {
         Failure::Source(format!(
             "etcd at {}: {}",
@@ -55,7 +55,7 @@ impl Source {
         ))
     }
 
-    /// Everything that was acknowledged before is part of what this answers.
+    /// A linearizable read, so the revision includes every acknowledged write.
     pub(super) async fn head(&self) -> Result<Head, Status> {
         let header = self.range(0, false).await?.header.unwrap_or_default();
         Ok(Head {
@@ -66,55 +66,60 @@ impl Source {
 
     async fn range(&self, revision: i64, serializable: bool) -> Result<pb::RangeResponse, Status> {
         let request = pb::RangeRequest {
-            key: NO_KEY.into(),
+            key: PROBE_KEY.into(),
             revision,
             serializable,
             count_only: true,
             ..pb::RangeRequest::default()
         };
-        self.client.ask(kv_methods::RANGE, &request).await
+        self.client.call_decoded(kv_methods::RANGE, &request).await
     }
 
-    /// Whether a revision cannot be read any more.
+    /// Whether a revision has been compacted.
     pub(super) async fn is_compacted(&self, revision: i64) -> Result<bool, Status> {
         match self.range(revision, true).await {
             Ok(_) => Ok(false),
-            Err(status) if says_compacted(&status) => Ok(true),
-            // This member is behind the others.
+            Err(status) if is_compacted_error(&status) => Ok(true),
+            // This member lags behind the others.
             Err(status) if status.message().contains("is a future revision") => Ok(false),
             Err(status) => Err(status),
         }
     }
 
-    /// The oldest revision that can be read, looked for between one that was the oldest before and one that may be gone as well.
-    /// Nothing tells it without reading the whole history; halving takes some thirty questions at most, and usually one.
+    /// Finds the compaction revision between the previous one, `before`, and `up_to`. No RPC returns it without reading the whole
+    /// history, so this uses binary search: at most about 30 requests, and usually one.
     pub(super) async fn compacted(&self, before: i64, up_to: i64) -> Result<i64, Status> {
-        let (mut gone, mut there) = (before.max(1), up_to);
-        if gone >= there || !self.is_compacted(gone).await? {
+        let (mut unreadable, mut readable) = (before.max(1), up_to);
+        if unreadable >= readable || !self.is_compacted(unreadable).await? {
             return Ok(before);
         }
-        while there - gone > 1 {
-            let middle = gone + (there - gone) / 2;
+        while readable - unreadable > 1 {
+            let middle = unreadable + (readable - unreadable) / 2;
             if self.is_compacted(middle).await? {
-                gone = middle;
+                unreadable = middle;
             } else {
-                there = middle;
+                readable = middle;
             }
         }
-        Ok(there)
+        Ok(readable)
     }
 
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
         let request = pb::MemberListRequest::default();
-        let answer = self.client.ask(cluster_methods::MEMBER_LIST, &request);
+        let answer = self
+            .client
+            .call_decoded(cluster_methods::MEMBER_LIST, &request);
         let answer: pb::MemberListResponse = answer.await?;
         Ok(answer.members)
     }
 
-    /// Whether rights are asked for, and of which revision users and roles are; `None` before etcd 3.5, which does not tell.
+    /// Whether authentication is enabled, and the auth revision. `None` before etcd 3.5, which lacks `AuthStatus`.
     pub(super) async fn auth_state(&self) -> Result<Option<AuthState>, Status> {
         let request = pb::AuthStatusRequest::default();
-        let answer = self.client.ask(auth_methods::AUTH_STATUS, &request).await;
+        let answer = self
+            .client
+            .call_decoded(auth_methods::AUTH_STATUS, &request)
+            .await;
         match answer {
             Ok(pb::AuthStatusResponse {
                 enabled,
@@ -129,59 +134,66 @@ impl Source {
         }
     }
 
-    /// Whether there are users or roles at all.
+    /// Whether any users or roles exist.
     pub(super) async fn has_users_or_roles(&self) -> Result<bool, Status> {
         let request = pb::AuthUserListRequest::default();
-        let users = self.client.ask(auth_methods::USER_LIST, &request);
+        let users = self.client.call_decoded(auth_methods::USER_LIST, &request);
         let users: pb::AuthUserListResponse = users.await?;
         let request = pb::AuthRoleListRequest::default();
-        let roles = self.client.ask(auth_methods::ROLE_LIST, &request);
+        let roles = self.client.call_decoded(auth_methods::ROLE_LIST, &request);
         let roles: pb::AuthRoleListResponse = roles.await?;
         Ok(!users.users.is_empty() || !roles.roles.is_empty())
     }
 
-    /// The ids of all leases.
+    /// The IDs of all leases.
     pub(super) async fn lease_ids(&self) -> Result<Vec<i64>, Status> {
         let request = pb::LeaseLeasesRequest::default();
-        let listed = self.client.ask(lease_methods::LEASE_LEASES, &request);
+        let listed = self
+            .client
+            .call_decoded(lease_methods::LEASE_LEASES, &request);
         let listed: pb::LeaseLeasesResponse = listed.await?;
         Ok(listed.leases.iter().map(|lease| lease.id).collect())
     }
 
-    /// Those of these leases that are still there, each with the time that was granted.
+    /// Those of the leases that still exist, with their granted TTLs.
     pub(super) async fn leases(&self, ids: &[i64]) -> Result<Vec<(i64, LeaseRow)>, Status> {
         let mut leases = Vec::with_capacity(ids.len());
-        for some in ids.chunks(TOGETHER) {
-            let questions = some.iter().map(|id| self.lease(*id));
-            for lease in join_all(questions).await {
+        for chunk in ids.chunks(CONCURRENT_REQUESTS) {
+            let requests = chunk.iter().map(|id| self.lease(*id));
+            for lease in join_all(requests).await {
                 leases.extend(lease?);
             }
         }
         Ok(leases)
     }
 
-    /// A lease, if it is still there.
+    /// A lease, if it still exists.
     async fn lease(&self, id: i64) -> Result<Option<(i64, LeaseRow)>, Status> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let answer = self.client.ask(lease_methods::LEASE_TIME_TO_LIVE, &request);
+        let answer = self
+            .client
+            .call_decoded(lease_methods::LEASE_TIME_TO_LIVE, &request);
         let lease: pb::LeaseTimeToLiveResponse = answer.await?;
-        // Whoever takes the cluster over gives each lease its whole time.
+        // Each lease restarts with its full TTL after the migration.
         let row = LeaseRow {
             ttl: lease.granted_ttl,
             remaining: 0,
         };
-        // One that is over but not revoked yet has a time below zero, and its keys are still there: without it they would stay for ever.
+        // An expired lease that is not yet revoked has a negative TTL but still has keys. It must be copied, or they would never
+        // expire.
         Ok((lease.granted_ttl > 0).then_some((id, row)))
     }
 
-    /// The hash of the history up to a revision. It takes etcd some seconds for each GB.
+    /// The hash of the history up to a revision. etcd needs a few seconds per GB.
     pub(super) async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, Status> {
         let request = pb::HashKvRequest { revision };
         let client = self.client.clone().without_timeout();
-        client.ask(maintenance_methods::HASH_KV, &request).await
+        client
+            .call_decoded(maintenance_methods::HASH_KV, &request)
+            .await
     }
 
-    /// Fetches a snapshot into a file.
+    /// Downloads a snapshot into a file.
     pub(super) async fn snapshot(&self, path: &Path) -> Result<(), Failure> {
         let client = self.client.clone().without_timeout();
         let saved = save_snapshot(&client, path, |_, _| {}).await;
@@ -190,7 +202,7 @@ impl Source {
     }
 }
 
-/// Whether a server has refused something because the revision was compacted.
-pub(super) fn says_compacted(status: &Status) -> bool {
+/// Whether the request failed because the revision was compacted.
+pub(super) fn is_compacted_error(status: &Status) -> bool {
     status.message().contains("has been compacted")
 }

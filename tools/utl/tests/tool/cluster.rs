@@ -1,11 +1,11 @@
-//! Several members that begin with one snapshot, and one that joins them.
+//! Restores several members from one snapshot, then adds another.
 
 use crate::servers::{Oracle, Program, Server, free_url, reeveutl};
 use reeve_bbolt::schema::{self, RevisionKey};
 use reeve_bbolt::{FileWriter, WriteError};
 use reeve_engine::mvcc::KeyValue;
 
-/// A file as etcd would write it, with one key for each revision from 2 on.
+/// A snapshot in etcd's format, with one key per revision starting at 2.
 fn snapshot(revisions: i64) -> Vec<u8> {
     let fill = |writer: &mut FileWriter| -> Result<(), WriteError> {
         writer.bucket(schema::KEY)?;
@@ -38,7 +38,7 @@ fn snapshot(revisions: i64) -> Vec<u8> {
 }
 
 #[test]
-fn members_begin_with_one_snapshot_and_others_join_them() {
+fn members_restore_from_one_snapshot_and_another_joins() {
     let Some(oracle) = Oracle::find() else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -70,7 +70,7 @@ fn members_begin_with_one_snapshot_and_others_join_them() {
     let mut members: Vec<Server> = ["a", "b"].into_iter().zip(&peers).map(begin).collect();
     members.iter_mut().for_each(Server::wait);
     members[0].ctl("put key/later value");
-    // What it lacks is in no log: it gets a snapshot from the others.
+    // The restored history is not in any Raft log, so the new member must receive a snapshot.
     let peer = free_url();
     members[1].ctl(&format!("member add c --peer-urls={peer}"));
     let cluster = format!("{cluster},c={peer}");

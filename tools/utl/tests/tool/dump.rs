@@ -1,11 +1,11 @@
-//! What `reeveutl dump` shows, also of files that are damaged.
+//! Tests of `reeveutl dump`, including on corrupt files.
 
-use crate::servers::{Answer, Oracle, Program, Server, reeveutl};
+use crate::servers::{CommandOutput, Oracle, Program, Server, reeveutl};
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-fn dump(data: &Path, what: &[&str]) -> Answer {
+fn dump(data: &Path, what: &[&str]) -> CommandOutput {
     let data = format!("--data-dir={}", data.display());
     let arguments: Vec<&str> = ["dump"].iter().chain(what).copied().collect();
     let answer = reeveutl(&[&arguments[..], &[&data]].concat());
@@ -23,7 +23,7 @@ fn segment(data: &Path) -> PathBuf {
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
-fn files_are_shown_and_damage_is_passed_over() {
+fn dump_reports_and_skips_corruption() {
     let Some(oracle) = Oracle::find() else { return };
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -66,7 +66,7 @@ fn files_are_shown_and_damage_is_passed_over() {
     let pages = dump(&data, &["pages"]).stdout;
     assert!(!(log + &revisions + &auth).contains("secret"));
 
-    // The group with the first put, and the leaf with the keys.
+    // Corrupt the WAL group with the first put, and the leaf page with the keys.
     let damage = |path: &Path, offset: u64| {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         file.write_all_at(&[0x55; 100], offset).unwrap();
@@ -99,6 +99,6 @@ fn files_are_shown_and_damage_is_passed_over() {
         revisions.contains("damage what=") && !revisions.contains("change="),
         "{revisions}"
     );
-    // The other trees are still there.
+    // The other trees remain readable.
     assert!(dump(&data, &["tree", "keys"]).stdout.contains("key=\"b\""));
 }

@@ -1,19 +1,19 @@
-//! What a killed etcd had in its log alone is taken over as well.
+//! Migration includes the writes that a killed etcd had only in its WAL.
 
 use crate::populate;
-use crate::running::{Stop, compare, stage, write_meanwhile};
+use crate::running::{Stop, compare, spawn_writers, stage};
 use crate::servers::{Oracle, Program, Server, reeveutl};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::{scope, sleep};
 
 #[test]
-fn the_log_of_a_killed_etcd_is_carried_out() {
+fn the_wal_of_a_killed_etcd_is_replayed() {
     let Some(oracle) = Oracle::find() else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
-    // From now on its database stays as it is.
+    // With these flags, etcd no longer commits to its database.
     let lazy = [
         "--backend-batch-interval=1h",
         "--backend-batch-limit=1000000000",
@@ -23,7 +23,7 @@ fn the_log_of_a_killed_etcd_is_carried_out() {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     scope(|scope| {
         let _stop = Stop(&stop);
-        write_meanwhile(scope, &url, 5000, &stop, &written);
+        spawn_writers(scope, &url, 5000, &stop, &written);
         sleep(stage());
         etcd.kill();
     });
@@ -42,7 +42,7 @@ fn the_log_of_a_killed_etcd_is_carried_out() {
     etcd.restart(&[]);
     compare(&etcd, &reeve);
 
-    // Requests are authorized as they were. etcd commits each change of users and roles at once, but not what they write.
+    // Replayed requests are authorized as they originally were. etcd commits auth changes immediately, but not the users' writes.
     etcd.ctl("auth enable");
     etcd.ctl("--user root:root put later 1");
     etcd.fails("--user app:app put later 2");

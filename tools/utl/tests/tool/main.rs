@@ -1,4 +1,4 @@
-//! `reeveutl` beside etcdutl, and what reeve and etcd make of each other's files.
+//! Compares `reeveutl` with etcdutl, and tests that Reeve and etcd can read each other's files.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -18,7 +18,7 @@ use reeve_bbolt::{FileWriter, schema};
 use servers::{Oracle, Program, Server, reeveutl};
 use std::path::Path;
 
-/// Something of each kind that is taken over. Nobody has to log in yet.
+/// Creates every kind of state that is migrated. Authentication stays disabled.
 fn populate(server: &Server) {
     for command in [
         "put a 1",
@@ -44,7 +44,7 @@ fn populate(server: &Server) {
     server.ctl(&format!("put --lease={lease} leased 1"));
 }
 
-/// What is taken over, as etcdctl shows it.
+/// The migrated state, as etcdctl prints it.
 fn contents(server: &Server) -> Vec<String> {
     let lease = server.ctl("lease list");
     let lease = lease.lines().nth(1).unwrap().to_owned();
@@ -61,7 +61,7 @@ fn contents(server: &Server) -> Vec<String> {
         "user list",
     ] {
         let answer = server.ctl(command);
-        // What belongs to the member and not to the data.
+        // Lines that describe the member rather than the data.
         let is_own = |line: &&str| {
             let own = [
                 "\"ClusterID\"",
@@ -76,13 +76,13 @@ fn contents(server: &Server) -> Vec<String> {
     found
 }
 
-/// What both tools say of the same file, in every form.
+/// Compares both tools' output for one file in every format.
 fn compare_tools(oracle: &Oracle, file: &Path) {
     let file = file.to_str().unwrap();
     for command in [&["snapshot", "status", file][..], &["hashkv", file]] {
         for format in ["simple", "fields", "json", "table", "protobuf", "yaml"] {
             let mut arguments = command.to_vec();
-            // The last one counts.
+            // The last occurrence of a flag wins.
             arguments.extend(["-w", "fields", "-w", format]);
             let (theirs, own) = (oracle.utl(&arguments), reeveutl(&arguments));
             assert_eq!(theirs.stdout, own.stdout, "{arguments:?}");
@@ -116,7 +116,7 @@ fn compare_tools(oracle: &Oracle, file: &Path) {
 }
 
 #[test]
-fn reeve_goes_on_with_what_etcd_had() {
+fn restore_and_migrate_preserve_etcds_state() {
     let Some(oracle) = Oracle::find() else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -125,11 +125,11 @@ fn reeve_goes_on_with_what_etcd_had() {
     populate(&etcd);
     let expected = contents(&etcd);
     etcd.ctl(&format!("snapshot save {}", text("snapshot")));
-    // etcdutl writes to what it hashes.
+    // etcdutl modifies the file that it hashes.
     std::fs::copy(path("snapshot"), path("copy")).unwrap();
     compare_tools(&oracle, &path("copy"));
 
-    // From the snapshot.
+    // Restore from the snapshot.
     let peer = servers::free_url();
     let restore = |name: &str, more: &[&str]| {
         let flags = [
@@ -156,7 +156,7 @@ fn reeve_goes_on_with_what_etcd_had() {
     assert!(locked.stderr.contains("running"), "{}", locked.stderr);
     reeve.terminate();
 
-    // The files of the stopped member are looked at, and made anew.
+    // Verify and defragment the stopped member's files.
     let data = format!("--data-dir={}", text("restored"));
     for command in ["verify", "defrag", "verify"] {
         let answer = reeveutl(&[command, &data]);
@@ -167,7 +167,7 @@ fn reeve_goes_on_with_what_etcd_had() {
     assert_eq!(contents(&reeve), later);
     reeve.terminate();
 
-    // With a revision that clients have never seen.
+    // Restore with a revision higher than any that clients have seen.
     let bumped = restore("bumped", &["--bump-revision=1000", "--mark-compacted"]);
     assert_eq!(bumped.code, Some(0), "{}", bumped.stderr);
     let reeve = Server::start(&oracle, Program::Reeve, &path("bumped"));
@@ -176,7 +176,7 @@ fn reeve_goes_on_with_what_etcd_had() {
     assert!(reeve.fails("get a --rev=9").contains("has been compacted"));
     drop(reeve);
 
-    // From the directory of the stopped etcd, which reeve does not touch.
+    // Migrate from the stopped etcd's directory, which is left unchanged.
     let flags = [
         format!("--from={}", text("etcd")),
         format!("--data-dir={}", text("migrated")),
@@ -195,7 +195,7 @@ fn reeve_goes_on_with_what_etcd_had() {
     assert_eq!(contents(&reeve), expected);
 }
 
-/// The smallest file that etcd could have made.
+/// The smallest valid etcd snapshot.
 fn empty_snapshot() -> Vec<u8> {
     let mut measuring = FileWriter::measuring();
     measuring.bucket(schema::KEY).unwrap();
@@ -206,11 +206,11 @@ fn empty_snapshot() -> Vec<u8> {
 }
 
 #[test]
-fn the_log_may_lie_wherever_it_is_wanted() {
+fn the_wal_directory_can_be_anywhere() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("db");
     std::fs::write(&file, empty_snapshot()).unwrap();
-    // The first one is where etcd has its log anyway.
+    // The first path is etcd's default WAL location.
     for (data, log) in [
         ("a", "a/member/wal"),
         ("b", "b/member"),
@@ -234,7 +234,7 @@ fn the_log_may_lie_wherever_it_is_wanted() {
 }
 
 #[test]
-fn damaged_snapshots_are_refused_and_leave_nothing() {
+fn corrupt_snapshots_are_rejected_and_leave_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("snapshot");
     let data = folder.path().join("data");

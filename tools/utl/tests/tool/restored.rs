@@ -1,4 +1,4 @@
-//! Stores that were restored with `--bump-revision`, and snapshots that are taken during a downgrade.
+//! Tests of stores restored with `--bump-revision`, and of snapshots taken during a downgrade.
 
 use crate::populate;
 use crate::servers::{Oracle, Program, Server, reeveutl};

@@ -1,7 +1,7 @@
-//! A running etcd is taken over while it is written to, with interruptions of either side.
+//! Live migration from an etcd under write load, with interruptions on both sides.
 
 use crate::populate;
-use crate::servers::{Oracle, Program, Server, begin_reeveutl, reeveutl};
+use crate::servers::{Oracle, Program, Server, reeveutl, spawn_reeveutl};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
     self as pb, kv_methods, lease_methods, request_op::Request, watch_methods,
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long is written at each stage. Whoever looks for rare things takes minutes.
+/// How long each stage writes. Use minutes to search for rare failures.
 pub fn stage() -> Duration {
     let seconds = std::env::var("REEVE_MIGRATION_SECONDS").ok();
     seconds.map_or(Duration::from_millis(400), |it| {
@@ -25,8 +25,8 @@ pub fn stage() -> Duration {
     })
 }
 
-/// Between two writes of a writer.
-const PAUSE: Duration = Duration::from_millis(6);
+/// The delay between one writer's writes.
+const WRITE_DELAY: Duration = Duration::from_millis(6);
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -57,7 +57,7 @@ fn delete(key: String, range_end: String) -> pb::DeleteRangeRequest {
     }
 }
 
-/// Writes of each kind, one after the other, until it is told to stop. What fails while etcd is away is no matter.
+/// Sends writes of every kind until stopped. Failures while etcd is down are ignored.
 async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &AtomicU64) {
     let client = client(url);
     let mut lease = 0;
@@ -70,7 +70,9 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
         let done = match round % 10 {
             0 => {
                 let request = pb::LeaseGrantRequest { ttl, id: 0 };
-                let granted = client.ask(lease_methods::LEASE_GRANT, &request).await;
+                let granted = client
+                    .call_decoded(lease_methods::LEASE_GRANT, &request)
+                    .await;
                 lease = granted.map_or(0, |it: pb::LeaseGrantResponse| it.id);
                 true
             }
@@ -106,12 +108,12 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
             }
         };
         written.fetch_add(u64::from(done), Ordering::Relaxed);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(WRITE_DELAY).await;
     }
 }
 
-/// Begins eight writers, which make about a thousand revisions a second together.
-pub fn write_meanwhile<'scope, 'env>(
+/// Starts eight writers, which together produce about 1,000 revisions per second.
+pub fn spawn_writers<'scope, 'env>(
     scope: &'scope Scope<'scope, 'env>,
     url: &'env str,
     ttl: i64,
@@ -123,7 +125,7 @@ pub fn write_meanwhile<'scope, 'env>(
     }
 }
 
-/// All changes between two revisions, as a watch tells them.
+/// All watch events between two revisions.
 fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
     block_on(async {
         let client = client(url);
@@ -136,7 +138,7 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
         let request = pb::WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(request)),
         };
-        // It never ends by itself.
+        // The request stream must stay open.
         let requests = tokio_stream::iter([request.encode_to_vec().into()]);
         let requests = tokio_stream::StreamExt::chain(requests, tokio_stream::pending());
         let mut answers = client.stream(watch_methods::WATCH, requests).await.unwrap();
@@ -152,14 +154,14 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
     })
 }
 
-/// Reads what a command says until it says that, and no further.
+/// Reads a command's output up to the line that contains `text`.
 fn wait_for(process: &mut Child, text: &str) {
     let (mut said, mut letter) = (Vec::new(), [0]);
     let output = process.stderr.as_mut().unwrap();
     while !said.ends_with(text.as_bytes()) {
         let length = output.read(&mut letter).unwrap();
-        let said_so_far = String::from_utf8_lossy(&said);
-        assert!(length > 0, "it ended before {text:?}: {said_so_far}");
+        let output_so_far = String::from_utf8_lossy(&said);
+        assert!(length > 0, "it ended before {text:?}: {output_so_far}");
         said.push(letter[0]);
     }
 }
@@ -170,7 +172,7 @@ fn number(text: &str, name: &str) -> i64 {
     rest[..digits.unwrap_or(rest.len())].parse().unwrap()
 }
 
-/// Lets it end by itself, and answers what it has said at last.
+/// Waits for the process to exit and returns its remaining output.
 fn end(mut process: Child) -> String {
     let (mut said, mut complaints) = (String::new(), String::new());
     let output = process.stdout.as_mut().unwrap();
@@ -186,7 +188,7 @@ fn interrupt(process: &Child) {
     kill_process(process, Signal::INT).unwrap();
 }
 
-/// Tells the writers to stop, even if a test fails meanwhile.
+/// Stops the writers on drop, even if the test panics.
 pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -195,11 +197,11 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Both sides are interrupted while etcd is written to.
+/// Interrupts both the migration and etcd while writes continue.
 fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
     let follow = |more: &[&str]| {
         let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
-        begin_reeveutl(&arguments)
+        spawn_reeveutl(&arguments)
     };
     let revision = |etcd: &Server| number(&etcd.ctl("endpoint status -w json"), "revision");
     sleep(stage());
@@ -209,17 +211,17 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
     sleep(stage());
     killed.kill().unwrap();
     killed.wait().unwrap();
-    // It has that already.
+    // The copy already has this revision.
     etcd.ctl(&format!("compaction {begun}"));
     let mut second = follow(&[]);
-    wait_for(&mut second, "going on from revision");
+    wait_for(&mut second, "resuming from revision");
     etcd.restart(&[]);
     wait_for(&mut second, "trying again");
     sleep(stage());
     interrupt(&second);
     let said = end(second);
-    assert!(said.contains("The same command goes on"), "{said}");
-    // What no watch tells.
+    assert!(said.contains("Run the same command to resume"), "{said}");
+    // Changes that a watch does not deliver.
     for command in [
         "user add later --new-user-password=later",
         "role add later",
@@ -228,13 +230,13 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
         etcd.ctl(command);
     }
     sleep(stage());
-    // This one it does not have.
+    // The copy does not have this revision.
     etcd.ctl(&format!("compaction {}", revision(etcd)));
     let mut too_early = follow(&["--cut-over"]);
     wait_for(&mut too_early, "another snapshot is needed");
-    wait_for(&mut too_early, "still written to");
+    wait_for(&mut too_early, "still receiving writes");
     interrupt(&too_early);
-    // Whoever would stop etcd next must not take this for a success.
+    // An interrupted cut-over must fail, so that a script does not go on to stop etcd.
     assert_eq!(too_early.wait().unwrap().code(), Some(1));
 }
 
@@ -252,14 +254,14 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     scope(|scope| {
         let _stop = Stop(&stop);
-        write_meanwhile(scope, &url, 2, &stop, &written);
+        spawn_writers(scope, &url, 2, &stop, &written);
         follow_with_interruptions(&mut etcd, &migrate);
     });
-    // Two were granted for long; the others would end in the midst of the comparison.
+    // Wait until only the two long-lived leases remain; the others would expire during the comparison.
     while etcd.ctl("lease list").lines().count() > 3 {
         sleep(Duration::from_millis(100));
     }
-    // The copy has a snapshot without them.
+    // The copy's snapshot predates these changes.
     for command in [
         "user add last --new-user-password=last",
         "role add last",
@@ -280,13 +282,13 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
 }
 
 #[test]
-fn an_etcd_that_was_compacted_up_to_its_last_revision_is_taken_over() {
+fn migrates_an_etcd_compacted_to_its_latest_revision() {
     let Some(oracle) = Oracle::find() else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
-    // From now on it tells the hash that it had before.
+    // From now on, etcd returns a stale cached hash.
     let last = number(&etcd.ctl("endpoint status -w json"), "revision");
     etcd.ctl(&format!("compaction {last}"));
     let from = format!("--from={}", etcd.url());
@@ -297,13 +299,13 @@ fn an_etcd_that_was_compacted_up_to_its_last_revision_is_taken_over() {
     assert!(ended.stdout.contains(&agreed), "{}", ended.stdout);
 }
 
-/// Every revision with all its changes, what is there now, and who may see it.
+/// Compares the history, the current keys, and the users and roles.
 pub fn compare(etcd: &Server, reeve: &Server) {
     let hash = etcd.ctl("endpoint hashkv -w json");
     let compacted = number(&hash, "compact_revision");
     let last = number(&hash, "hash_revision");
     println!("revisions {compacted} to {last}");
-    // At the compacted one, etcd tells the hash that it had before.
+    // At the compaction revision, etcd returns a stale cached hash.
     for revision in [compacted + 1, last - 20, last] {
         let command = format!("endpoint hashkv --rev={revision} -w json");
         let hashes = [etcd, reeve].map(|server| number(&server.ctl(&command), "hash"));

@@ -1,4 +1,4 @@
-//! Servers and tools, started as people do.
+//! Test helpers that run the servers and tools as processes.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a tool has said.
+/// A command's output and exit code.
 #[derive(Debug)]
-pub struct Answer {
+pub struct CommandOutput {
     pub stdout: String,
     pub stderr: String,
     pub code: Option<i32>,
 }
 
-fn run(command: &mut Command) -> Answer {
+fn run(command: &mut Command) -> CommandOutput {
     for (name, _) in std::env::vars() {
         if name.starts_with("ETCD") {
             command.env_remove(name);
@@ -26,32 +26,32 @@ fn run(command: &mut Command) -> Answer {
     }
     let output = command.output().expect("the program runs");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    Answer {
+    CommandOutput {
         stdout: text(&output.stdout),
         stderr: text(&output.stderr),
         code: output.status.code(),
     }
 }
 
-pub fn reeveutl(arguments: &[&str]) -> Answer {
+pub fn reeveutl(arguments: &[&str]) -> CommandOutput {
     run(Command::new(env!("CARGO_BIN_EXE_reeveutl")).args(arguments))
 }
 
-/// Begins a command that takes its time. Its two outputs are read when it has ended.
-pub fn begin_reeveutl(arguments: &[&str]) -> Child {
+/// Spawns a long-running command with stdout and stderr piped.
+pub fn spawn_reeveutl(arguments: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reeveutl"));
     command.args(arguments).stdout(Stdio::piped());
     command.stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// etcd and its tools, and the reeve that was built with these tests.
+/// The binaries of etcd and its tools, and the Reeve server built with these tests.
 pub struct Oracle {
     folder: PathBuf,
     reeve: PathBuf,
 }
 
 impl Oracle {
-    /// Without them the test is skipped, which is printed, or fails if nothing may be skipped.
+    /// If they are missing, the test is skipped with a message, or fails when skipping is forbidden.
     pub fn find() -> Option<Oracle> {
         let own = Path::new(env!("CARGO_BIN_EXE_reeveutl"));
         let beside = own.with_file_name("reeve");
@@ -61,13 +61,13 @@ impl Oracle {
         if reeve.is_file() && folder.join("etcdutl").is_file() {
             return Some(Oracle { folder, reeve });
         }
-        let text = "skipped: there is no reeve or no etcd; cargo build --bin reeve and perf/etcd/build make them";
+        let text = "skipped: reeve or etcd is missing; build them with cargo build --bin reeve and perf/etcd/build";
         assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
         println!("{text}");
         None
     }
 
-    pub fn utl(&self, arguments: &[&str]) -> Answer {
+    pub fn utl(&self, arguments: &[&str]) -> CommandOutput {
         run(Command::new(self.folder.join("etcdutl")).args(arguments))
     }
 }
@@ -78,7 +78,7 @@ pub enum Program {
     Reeve,
 }
 
-/// A URL at which nobody listens.
+/// A URL with an unused port.
 pub fn free_url() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     format!("http://{}", listener.local_addr().unwrap())
@@ -93,7 +93,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a member that is alone, and waits until it serves.
+    /// Starts a single-member cluster and waits until it is ready.
     pub fn start(oracle: &Oracle, program: Program, data: &Path) -> Server {
         let peer = free_url();
         let cluster = format!("default={peer}");
@@ -128,7 +128,7 @@ impl Server {
             .arg(format!("--initial-cluster={cluster}"))
             .arg(format!("--initial-cluster-state={state}"))
             .arg("--bcrypt-cost=4")
-            // Else members are added when the others have known one another for five seconds.
+            // Otherwise members can be added only after the others have been connected for five seconds.
             .arg("--strict-reconfig-check=false")
             .stdout(Stdio::null())
             .stderr(Stdio::null());
@@ -141,59 +141,62 @@ impl Server {
         }
     }
 
-    /// Waits until it serves.
+    /// Waits until the server is ready.
     pub fn wait(&mut self) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         // With authentication enabled, the check needs a login.
         let checks = ["endpoint health", "--user=root:root endpoint health"];
-        while !checks.iter().any(|check| self.ask(check).code == Some(0)) {
+        while !checks
+            .iter()
+            .any(|check| self.etcdctl_output(check).code == Some(0))
+        {
             let ended = self.process.try_wait().unwrap();
             assert!(ended.is_none(), "the server has ended: {ended:?}");
-            assert!(Instant::now() < end, "the server does not serve");
+            assert!(Instant::now() < end, "the server did not become ready");
             sleep(Duration::from_millis(50));
         }
     }
 
-    fn ask(&self, command: &str) -> Answer {
+    fn etcdctl_output(&self, command: &str) -> CommandOutput {
         let endpoint = format!("--endpoints={}", self.client);
         run(Command::new(&self.etcdctl)
             .arg(endpoint)
             .args(command.split(' ')))
     }
 
-    /// What etcdctl answers.
+    /// Runs etcdctl, asserts success and returns stdout.
     pub fn ctl(&self, command: &str) -> String {
-        let answer = self.ask(command);
+        let answer = self.etcdctl_output(command);
         assert_eq!(answer.code, Some(0), "{command}: {}", answer.stderr);
         answer.stdout
     }
 
-    /// What etcdctl says of a command that fails.
+    /// Runs etcdctl, asserts failure and returns its error output.
     pub fn fails(&self, command: &str) -> String {
-        let answer = self.ask(command);
+        let answer = self.etcdctl_output(command);
         assert_ne!(answer.code, Some(0), "{command}");
         answer.stderr
     }
 
-    /// Where clients reach it.
+    /// The client URL.
     pub fn url(&self) -> &str {
         &self.client
     }
 
-    /// Ends it as a loss of power would.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 
-    /// Kills it if it still runs, and starts it again, with further flags.
+    /// Kills the server if it is still running, and restarts it with additional flags.
     pub fn restart(&mut self, flags: &[&str]) {
         self.kill();
         self.process = self.command.args(flags).spawn().expect("the server starts");
         self.wait();
     }
 
-    /// Ends it as an operator does.
+    /// Stops the server with SIGTERM.
     pub fn terminate(&mut self) {
         let process = Pid::from_raw(self.process.id() as i32).unwrap();
         kill_process(process, Signal::TERM).unwrap();

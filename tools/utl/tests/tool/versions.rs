@@ -1,12 +1,12 @@
-//! Files of earlier etcds. The samples were made by etcd itself: some puts and deletes, a transaction, a compaction, a lease, and
-//! users; then a snapshot was taken, and the server stopped.
+//! Tests with files of older etcd releases. etcd itself produced the samples: puts, deletes, a transaction, a compaction, a lease
+//! and users, followed by a snapshot and a shutdown.
 
-use crate::servers::{Answer, Oracle, Program, Server, reeveutl};
+use crate::servers::{CommandOutput, Oracle, Program, Server, reeveutl};
 use flate2::read::GzDecoder;
 use std::io::Read as _;
 use std::path::Path;
 
-/// What etcd 3.7.3's etcdutl says of a snapshot, and what the server that gave it out answered to `HashKV`.
+/// The output of etcdutl 3.7.3 for a snapshot, and the `HashKV` response of the server that produced it.
 struct Sample {
     version: &'static str,
     status: &'static str,
@@ -26,7 +26,7 @@ const SAMPLES: [Sample; 2] = [
     },
 ];
 
-/// Writes a file of a sample where it is wanted.
+/// Extracts one file of a sample to `path`.
 fn unpack(sample: &Sample, part: &str, path: &Path) {
     let name = format!("etcd-{}-{part}.gz", sample.version);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tool/samples");
@@ -37,7 +37,7 @@ fn unpack(sample: &Sample, part: &str, path: &Path) {
     std::fs::write(path, bytes).unwrap();
 }
 
-fn succeeds(answer: Answer) -> String {
+fn succeeds(answer: CommandOutput) -> String {
     assert_eq!(answer.code, Some(0), "{}", answer.stderr);
     answer.stdout
 }

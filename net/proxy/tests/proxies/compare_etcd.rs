@@ -1,4 +1,4 @@
-//! `reeve grpc-proxy` beside etcd's: each in front of an etcd, with the same requests in the same order.
+//! Differential tests: `reeve grpc-proxy` and etcd's proxy, each in front of its own etcd, receive the same requests.
 
 use super::support::{Client, Etcd, Process, etcd, grpc_proxy, port, run, wait_for};
 use bytes::Bytes;
@@ -18,17 +18,17 @@ use std::fmt::Debug;
 use std::process::Command;
 use tonic::{Code, Status};
 
-/// A lease that some keys have.
+/// The lease that some keys are attached to.
 const LEASE: i64 = 77;
 
-/// An answer with a header, of which only the revision is compared.
-trait Answer: Message + Default + PartialEq + Debug {
+/// A response with a header. Only the header's revision is compared.
+trait HasHeader: Message + Default + PartialEq + Debug {
     fn header(&mut self) -> &mut Option<ResponseHeader>;
 }
 
 macro_rules! answers {
     ($($name:ident),*) => {$(
-        impl Answer for $name {
+        impl HasHeader for $name {
             fn header(&mut self) -> &mut Option<ResponseHeader> {
                 &mut self.header
             }
@@ -48,13 +48,13 @@ answers!(
     TxnResponse
 );
 
-/// The two proxies, ours first.
+/// Clients of the two proxies, ours first.
 struct Both {
     clients: [Client; 2],
 }
 
 impl Both {
-    async fn call<T: Answer>(
+    async fn call<T: HasHeader>(
         &self,
         path: &'static str,
         request: &(impl Message + Debug),
@@ -80,7 +80,7 @@ impl Both {
         }
     }
 
-    /// The same for what is refused.
+    /// Sends a request that both proxies must reject.
     async fn refuse(&self, path: &'static str, request: &impl Message) {
         let refused = async |client: &Client| client.call::<()>(path, request).await.unwrap_err();
         let (ours, etcds) = (
@@ -91,7 +91,7 @@ impl Both {
     }
 }
 
-/// etcd's proxy forgets the codes of some errors; clients go by the words.
+/// etcd's proxy loses the status codes of some errors; clients match on the message.
 fn is_same(ours: &Status, etcds: &Status, what: &str) {
     assert_eq!(ours.message(), etcds.message(), "{what}");
     assert!(
@@ -104,7 +104,7 @@ fn key(random: &mut Rng) -> Bytes {
     Bytes::from(["a", "b", "c", "cc", "d"][random.usize(..5)])
 }
 
-/// A key and the end of an interval, which is never before it: etcd's cache would forget too little from then on.
+/// A random key range. The end is never below the key, because that breaks invalidation in etcd's cache.
 fn interval(random: &mut Rng) -> (Bytes, Bytes) {
     let key = key(random);
     let end = Bytes::from(["", "", "c", "cc", "e"][random.usize(..5)]);
@@ -124,7 +124,7 @@ fn range(random: &mut Rng, revision: i64) -> RangeRequest {
         0 => Default::default(),
         _ => interval(random),
     };
-    // Without a key, etcd's proxy may speak of the revision first.
+    // With an empty key, etcd's proxy may report the revision error first.
     let past = if key.is_empty() { 0 } else { past };
     RangeRequest {
         key,
@@ -150,7 +150,7 @@ fn put(random: &mut Rng) -> PutRequest {
         } else {
             random.u8(..).to_string().into()
         },
-        // Keys that end with a lease are left out: etcd's proxy goes on showing them.
+        // Leased keys are omitted, because etcd's proxy keeps serving them after the lease ends.
         ignore_value,
         prev_kv: random.bool(),
         ..PutRequest::default()
@@ -172,7 +172,7 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
             0 | 1 => Request::RequestPut(put(random)),
             2 => Request::RequestDeleteRange(delete(random)),
             3 if depth > 0 => Request::RequestTxn(txn(random, revision, depth - 1)),
-            // With a namespace, etcd's proxy takes operations without a key for one on the namespace itself.
+            // With a namespace, etcd's proxy applies an operation with an empty key to the prefix itself.
             _ => {
                 let (key, range_end) = interval(random);
                 Request::RequestRange(RangeRequest {
@@ -205,7 +205,7 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
     }
 }
 
-/// Requests of all kinds; without nested transactions, as serializable reads through etcd's proxy do not see their writes.
+/// Sends random requests of all kinds. Nested transactions are optional, because their writes do not invalidate etcd's cache.
 async fn random_requests(both: &Both, random: &mut Rng, count: usize, nests: bool) {
     for _ in 0..count {
         let asked = RangeRequest {
@@ -271,7 +271,7 @@ async fn leases(both: &Both) {
     }
     both.call::<LeaseLeasesResponse>(lease_methods::LEASE_LEASES, &LeaseLeasesRequest {}, true)
         .await;
-    // Its keys come in any order.
+    // The order of the keys is unspecified.
     for client in &both.clients {
         let request = LeaseTimeToLiveRequest {
             id: LEASE,
@@ -356,7 +356,7 @@ async fn refusals(both: &Both) {
 }
 
 #[test]
-fn the_same_requests_have_the_same_answers() {
+fn responses_match_etcds_proxy() {
     let Some(program) = etcd("etcd") else { return };
     let folder = tempfile::tempdir().unwrap();
     let (ours, theirs) = std::thread::scope(|scope| {
@@ -379,7 +379,7 @@ fn the_same_requests_have_the_same_answers() {
             .arg(format!("--listen-addr={their_address}"))
             .arg(format!("--advertise-client-url={their_address}"));
         let mut their_proxy = Process::start(command, folder.path());
-        their_proxy.says("started gRPC proxy");
+        their_proxy.wait_for_log("started gRPC proxy");
         wait_for("etcd's proxy", || {
             std::net::TcpStream::connect(&their_address).ok()
         });

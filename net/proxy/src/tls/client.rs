@@ -1,4 +1,4 @@
-//! TLS towards the members of the cluster.
+//! TLS for connections to cluster members.
 
 use crate::options::GrpcProxy;
 use reeve_log as log;
@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 /// The TLS configurations for connections to members.
 #[derive(Clone, Debug)]
-pub(crate) struct Dialled {
+pub(crate) struct ClientTls {
     /// For gRPC.
     pub(crate) requests: Arc<ClientConfig>,
     /// For HTTP endpoints such as `/metrics`.
     pub(crate) pages: Arc<ClientConfig>,
 }
 
-impl Dialled {
+impl ClientTls {
     /// Whether endpoints without a scheme use TLS.
-    pub(crate) fn is_wanted(options: &GrpcProxy) -> bool {
+    pub(crate) fn is_enabled(options: &GrpcProxy) -> bool {
         let files = [&options.cacert, &options.cert, &options.key];
         options.insecure_skip_tls_verify || files.iter().any(|path| !path.is_empty())
     }
@@ -46,7 +46,7 @@ impl Dialled {
         let requests = client.config(&["h2"]).map_err(|error| error.to_string())?;
         let mut pages = requests.clone();
         pages.alpn_protocols.clear();
-        Ok(Dialled {
+        Ok(ClientTls {
             requests: Arc::new(requests),
             pages: Arc::new(pages),
         })

@@ -1,4 +1,4 @@
-//! What the members tell of themselves.
+//! Collects the state of each member.
 
 use super::certificates;
 use super::http::{Http, Page};
@@ -10,14 +10,14 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use reeve_doctor::{ClusterState, Member};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) async fn look(context: &Context) -> Result<ClusterState, Failure> {
+pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
     let (client, _) = context.connect().await?;
-    // A cluster without a leader must be able to answer.
+    // A serializable request, so that a cluster without a leader can respond.
     let request = pb::MemberListRequest::default();
     let answer = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let answer = answer.map_err(|it| it.within("no endpoint returned the member list"))?;
+    let answer = answer.map_err(|it| it.with_context("no endpoint returned the member list"))?;
     let list: pb::MemberListResponse = answer.read()?;
-    // Their own addresses need not be known here, such as those of containers.
+    // Prefer the configured endpoints, because advertised URLs may be unreachable from here, as with containers.
     let mut known = Vec::new();
     for endpoint in &context.globals.endpoints {
         if let Ok(status) = status(context, endpoint).await {
@@ -28,9 +28,9 @@ pub(super) async fn look(context: &Context) -> Result<ClusterState, Failure> {
     let mut members = Vec::new();
     for member in list.members {
         let known = known.iter().find(|(id, _, _)| *id == member.id);
-        members.push(ask(context, member, known).await);
+        members.push(query_member(context, member, known).await);
     }
-    // The leader is asked first, so that those who follow it are not blamed for what came since.
+    // Query the followers again after the leader, so that entries committed in between do not count as lag.
     for member in &mut members {
         if member
             .status
@@ -61,29 +61,29 @@ async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse,
     answer.await.map_err(|failure| failure.text)
 }
 
-async fn ask(
+async fn query_member(
     context: &Context,
     member: pb::Member,
     known: Option<&(u64, String, pb::StatusResponse)>,
 ) -> Member {
-    let mut asked = Member::new(member.id, &member.name, member.is_learner);
-    asked.label = readable(member.name.as_bytes());
+    let mut observed = Member::new(member.id, &member.name, member.is_learner);
+    observed.label = readable(member.name.as_bytes());
     if let Some((_, endpoint, status)) = known {
-        (asked.endpoint, asked.status) = (endpoint.clone(), Ok(status.clone()));
+        (observed.endpoint, observed.status) = (endpoint.clone(), Ok(status.clone()));
     } else {
         for url in member.client_ur_ls {
-            asked.status = status(context, &url).await;
-            asked.endpoint = url;
-            if asked.status.is_ok() {
+            observed.status = status(context, &url).await;
+            observed.endpoint = url;
+            if observed.status.is_ok() {
                 break;
             }
         }
     }
-    if asked.status.is_ok() {
-        let http = Http::new(&context.globals, &asked.endpoint);
-        read_pages(http, &["version", "health", "metrics"], &mut asked).await;
+    if observed.status.is_ok() {
+        let http = Http::new(&context.globals, &observed.endpoint);
+        read_pages(http, &["version", "health", "metrics"], &mut observed).await;
     }
-    asked
+    observed
 }
 
 /// Reads a member's certificates, its clock and the named HTTP endpoints.
@@ -104,17 +104,17 @@ pub(crate) async fn read_pages(
             date: Some(date), ..
         }) = &page
         {
-            member.clock = Some(difference(*date, begun.0, begun.1.elapsed()));
+            member.clock = Some(clock_offset(*date, begun.0, begun.1.elapsed()));
         }
         member.pages.push((name, page.map(|page| page.body)));
     }
 }
 
-/// How far a clock is ahead that said whole seconds some time between the question and its answer.
-fn difference(said: SystemTime, asked: SystemTime, took: Duration) -> f64 {
-    let middle = asked + took / 2;
-    let said = said + Duration::from_millis(500);
-    match said.duration_since(middle) {
+/// The offset of a remote clock, which reported `reported` (truncated to seconds) at some point during the request.
+fn clock_offset(reported: SystemTime, sent: SystemTime, took: Duration) -> f64 {
+    let middle = sent + took / 2;
+    let reported = reported + Duration::from_millis(500);
+    match reported.duration_since(middle) {
         Ok(ahead) => ahead.as_secs_f64(),
         Err(behind) => -behind.duration().as_secs_f64(),
     }

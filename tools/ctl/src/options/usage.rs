@@ -1,9 +1,9 @@
-//! What is wrong with a command line, in the words of etcdctl.
+//! Usage errors in etcdctl's wording.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::num::{IntErrorKind, ParseIntError};
 
-/// The first line of the refusal, if etcdctl has one of its own.
+/// etcdctl's message for a usage error, if it has one.
 pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
     let part = |kind| error.get(kind).map(ToString::to_string);
     let argument = part(ContextKind::InvalidArg).unwrap_or_default();
@@ -38,7 +38,7 @@ fn is_missing(error: &clap::Error) -> bool {
 }
 
 fn not_a_number(value: &str, why: &ParseIntError) -> String {
-    // Only flags for numbers without a sign refuse a number with one.
+    // A valid negative number is rejected only by an unsigned flag.
     let function = match value.parse::<i64>() {
         Ok(..0) => "ParseUint",
         _ => "ParseInt",

@@ -1,51 +1,51 @@
-//! Where flags may stand: etcdctl takes those of a command also before its name, as in `--consistency s get key`.
+//! Reorders arguments, because etcdctl also accepts a command's flags before its name, as in `--consistency s get key`.
 
 use clap::{Arg, Command};
 
-/// The same words, with the names of the commands first if a flag of theirs stands before them.
-pub(super) fn arranged(program: &Command, words: Vec<String>) -> Vec<String> {
-    let mut arranged = words.clone();
+/// Moves the command names to the front if one of their flags precedes them.
+pub(super) fn reordered(program: &Command, words: Vec<String>) -> Vec<String> {
+    let mut reordered = words.clone();
     let mut is_needed = false;
     let mut command = program;
-    // The first word is the program itself.
-    let mut place = 1;
-    while let Some((offset, has_unknown)) = first_name(program, command, arranged.get(place..)) {
-        let name = arranged.remove(place + offset);
+    // Skip the program name.
+    let mut index = 1;
+    while let Some((offset, has_unknown)) = first_name(program, command, reordered.get(index..)) {
+        let name = reordered.remove(index + offset);
         let found = command.find_subcommand(&name);
-        arranged.insert(
+        reordered.insert(
             if found.is_some() {
-                place
+                index
             } else {
-                place + offset
+                index + offset
             },
             name,
         );
         let Some(next) = found else { break };
         is_needed |= has_unknown;
         command = next;
-        place += 1;
+        index += 1;
     }
-    if is_needed { arranged } else { words }
+    if is_needed { reordered } else { words }
 }
 
-/// The place of the first word that is neither a flag nor the value of one, and whether an unknown flag stands before it. As with
-/// Go's cobra, an unknown flag has a value.
+/// The index of the first argument that is neither a flag nor a flag's value, and whether an unknown flag precedes it. As in Go's
+/// cobra, an unknown flag is assumed to take a value.
 fn first_name(
     program: &Command,
     command: &Command,
     words: Option<&[String]>,
 ) -> Option<(usize, bool)> {
-    let (words, mut place, mut has_unknown) = (words?, 0, false);
+    let (words, mut index, mut has_unknown) = (words?, 0, false);
     loop {
-        let word = words.get(place)?;
+        let word = words.get(index)?;
         let Some(flag) = word.strip_prefix('-') else {
-            return Some((place, has_unknown));
+            return Some((index, has_unknown));
         };
         let (name, value) = match flag.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (flag, None),
         };
-        let is_it = |arg: &&Arg| match name.strip_prefix('-') {
+        let matches_name = |arg: &&Arg| match name.strip_prefix('-') {
             Some(long) => arg.get_long() == Some(long),
             None => arg.get_short() == name.chars().next(),
         };
@@ -53,12 +53,12 @@ fn first_name(
             return None;
         }
         let mut known = program.get_arguments().chain(command.get_arguments());
-        let known = known.find(is_it);
+        let known = known.find(matches_name);
         has_unknown |= known.is_none();
         let is_alone = value.is_some()
             || known.is_some_and(Arg::is_require_equals_set)
             || !name.starts_with('-') && name.len() > 1;
-        place += if is_alone { 1 } else { 2 };
+        index += if is_alone { 1 } else { 2 };
     }
 }
 
@@ -68,11 +68,11 @@ mod tests {
 
     fn arrange(line: &str) -> String {
         let words = line.split(' ').map(str::to_owned).collect();
-        arranged(&super::super::program(), words).join(" ")
+        reordered(&super::super::program(), words).join(" ")
     }
 
     #[test]
-    fn flags_of_a_command_may_stand_before_it() {
+    fn flags_may_precede_their_command() {
         for (line, expected) in [
             ("r --consistency s get a", "r get --consistency s a"),
             (

@@ -1,4 +1,4 @@
-//! TLS towards clients. Changed files are reloaded, so certificates can be renewed without a restart.
+//! TLS for client connections. Changed files are reloaded, so certificates can be renewed without a restart.
 
 use super::if_set;
 use crate::options::GrpcProxy;
@@ -11,13 +11,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// Performs the handshakes with clients.
-pub(crate) struct Accepting {
+pub(crate) struct ServerTls {
     loader: Loader,
     /// The last usable contents of the files, and the last error that was logged since.
     current: Mutex<(Tls, String)>,
 }
 
-impl Accepting {
+impl ServerTls {
     /// `None` if the flags do not enable TLS.
     pub(crate) fn new(options: &GrpcProxy) -> Result<Option<Self>, String> {
         let (min, max) = versions(&options.tls_min_version, &options.tls_max_version)?;
@@ -65,7 +65,7 @@ impl Accepting {
     fn load(settings: Settings) -> Result<Self, String> {
         let loader = Loader::new(settings);
         let tls = loader.load().map_err(|error| error.to_string())?;
-        Ok(Accepting {
+        Ok(ServerTls {
             loader,
             current: Mutex::new((tls, String::new())),
         })
@@ -159,7 +159,7 @@ mod tests {
     }
 
     /// The certificate that a client sees.
-    async fn presented(accepting: &Accepting) -> Vec<u8> {
+    async fn presented(server_tls: &ServerTls) -> Vec<u8> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap())
             .await
@@ -171,7 +171,7 @@ mod tests {
         };
         let connector = TlsConnector::from(Arc::new(client.config(&[]).unwrap()));
         let connected = connector.connect("localhost".try_into().unwrap(), near);
-        let (connected, accepted) = tokio::join!(connected, accepting.accept(far));
+        let (connected, accepted) = tokio::join!(connected, server_tls.accept(far));
         accepted.unwrap();
         connected.unwrap().get_ref().1.peer_certificates().unwrap()[0].to_vec()
     }
@@ -186,17 +186,17 @@ mod tests {
             made.cert.der().to_vec()
         };
         let first = issue();
-        let accepting = Accepting::load(Settings {
+        let server_tls = ServerTls::load(Settings {
             protocol: Protocol::default(),
             identity: Some((path.clone(), path.clone())),
             peer: Peer::Unverified,
             alpn: &[],
         });
-        let accepting = accepting.unwrap();
-        assert_eq!(presented(&accepting).await, first);
+        let server_tls = server_tls.unwrap();
+        assert_eq!(presented(&server_tls).await, first);
         let second = issue();
-        assert_eq!(presented(&accepting).await, second);
+        assert_eq!(presented(&server_tls).await, second);
         std::fs::write(&path, "nonsense").unwrap();
-        assert_eq!(presented(&accepting).await, second);
+        assert_eq!(presented(&server_tls).await, second);
     }
 }

@@ -1,7 +1,7 @@
-//! Every command of etcdctl, carried out by both clients on the same server: what they print, and how they end. The commands stand in
-//! `commands.txt`.
+//! Runs every etcdctl command with both clients against the same server, and compares output and exit codes. The commands are
+//! listed in `commands.txt`.
 
-use crate::servers::{Answer, PATIENCE, Server, answered, command, oracle, programs};
+use crate::servers::{CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command};
 use prost::Message as _;
 use reeve_api::etcdserverpb::ResponseHeader;
 use regex::Regex;
@@ -12,29 +12,29 @@ use std::time::Duration;
 
 const COMMANDS: &str = include_str!("commands.txt");
 
-/// What a command is asked for besides.
+/// Additional output formats in which commands are compared.
 const FORMATS: [&str; 3] = ["-w fields", "-w json", "-w protobuf"];
 const HEXADECIMAL: [&str; 3] = ["--hex", "-w fields --hex", "-w json --hex"];
 
-/// For how long a program that goes on says nothing more before it is stopped.
-const SILENCE: Duration = Duration::from_millis(150);
+/// A long-running command is stopped after this long without output.
+const QUIET_PERIOD: Duration = Duration::from_millis(150);
 
-/// Differences that are there on purpose: how the command begins, and why.
-const ON_PURPOSE: [(&str, &str); 1] = [(
+/// Intentional differences: the command's prefix and the reason.
+const KNOWN_DIFFERENCES: [(&str, &str); 1] = [(
     "member list --consistency=x",
-    "etcdctl names another value than the one that was given",
+    "etcdctl reports a different value than the one passed",
 )];
 
-/// A line of the table.
+/// One line of `commands.txt`.
 #[derive(Clone, Debug, Default)]
 struct Case {
     words: String,
     input: String,
-    /// What is done before each of the two programs has its turn.
+    /// Setup commands to run before each client's turn.
     before: Vec<String>,
     formats: Vec<&'static str>,
     is_first: bool,
-    /// It goes on until it is interrupted.
+    /// Whether the command runs until it is interrupted.
     is_stopped: bool,
 }
 
@@ -72,7 +72,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Words that are parted by blanks, but for those in quotes.
+/// Splits a line at spaces outside quotes.
 fn words(line: &str) -> Vec<String> {
     let (mut words, mut rest) = (Vec::new(), line.trim());
     while !rest.is_empty() {
@@ -86,7 +86,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// What may differ between two runs where something has changed in between.
+/// Patterns for output that legitimately differs between two runs.
 struct Mask(Vec<(Regex, &'static str)>);
 
 impl Mask {
@@ -106,16 +106,16 @@ impl Mask {
             (r"(remaining|TTL)\(\w+\)", "$1(#)"),
             (r"(AuthRevision:|revision) \d+", "$1 #"),
             (r"\b[0-9a-f]{12,16}\b", "<id>"),
-            // Members are sorted by their ids, which are left to chance.
+            // Members are sorted by their IDs, which are random.
             (r#"(ETCD_INITIAL_CLUSTER=|"members":).*"#, "$1#"),
             (r"^Member +[0-9a-f]+", "Member #"),
-            // Columns are as wide as their times.
+            // Column widths depend on the measured durations.
             (r"─+", "─"),
             (r" {2,}", " "),
             (r"(127\.0\.0\.1:70)\d\d\b", "$1#"),
-            // What stands in the way of a connection is told by ours alone.
+            // Only reevectl appends the connection error.
             (r"(deadline exceeded) \([^)]*\)", "$1"),
-            // etcdctl shows the answer itself, with places in its memory.
+            // etcdctl prints the response struct, including memory addresses.
             (r"(marshal unsupported for type \S+) \(.*", "$1"),
         ];
         let compiled = patterns.map(|(pattern, shown)| (Regex::new(pattern).unwrap(), shown));
@@ -130,22 +130,22 @@ impl Mask {
     }
 }
 
-/// What a program has said and how it has ended, without what may differ.
+/// A program's output and exit code, with variable parts masked.
 #[derive(Debug, PartialEq, Eq)]
-struct Shown {
+struct MaskedOutput {
     stdout: String,
     error: String,
     code: Option<i32>,
 }
 
-impl Shown {
-    fn new(answer: &Answer, mask: &Mask) -> Shown {
-        // etcdctl writes its log there, and how a command is used.
+impl MaskedOutput {
+    fn new(answer: &CommandOutput, mask: &Mask) -> MaskedOutput {
+        // etcdctl also writes its log and usage text to stderr.
         let is_log = |line: &&str| line.starts_with('{') || line.starts_with("stty: ");
         let mut lines = answer.stderr.lines().filter(|line| !is_log(line));
         let is_error = |line: &&str| line.starts_with("Error: ");
         let error = lines.clone().find(is_error).or_else(|| lines.next());
-        Shown {
+        MaskedOutput {
             stdout: mask.hide(&answer.stdout),
             error: mask.hide(error.unwrap_or_default()),
             code: answer.code,
@@ -153,7 +153,8 @@ impl Shown {
     }
 }
 
-/// Whether two messages are alike but for revisions and ids. These stand in what follows the header as well: only its length counts.
+/// Whether two messages are equal apart from revisions and IDs. These also occur after the header, so only that part's length is
+/// compared.
 fn are_alike(one: &[u8], other: &[u8]) -> bool {
     let (one, other) = (message(one), message(other));
     one.0 == other.0 && one.1.abs_diff(other.1) <= 4
@@ -174,19 +175,19 @@ struct Pair<'a> {
     server: &'a Server,
     etcdctl: &'a Path,
     mask: Mask,
-    /// The last id that was told, of a lease or of a member, and how it is found.
+    /// The last lease or member ID printed, and the pattern that finds it.
     id: String,
     ids: Regex,
     /// The last number that was used.
     number: u32,
-    /// The lines that a command which does not end by itself must print before it is stopped.
-    least_lines: usize,
+    /// The number of lines that a long-running command must print before it is stopped.
+    min_lines: usize,
 }
 
 impl Pair<'_> {
-    fn run(&mut self, program: &Path, words: &[String], case: &Case) -> Answer {
+    fn run(&mut self, program: &Path, words: &[String], case: &Case) -> CommandOutput {
         let mut command = command(program);
-        // Less work for Go's runtime, which has little to do.
+        // Reduces the overhead of Go's runtime for these short runs.
         command.env("GOGC", "off").env("GOMAXPROCS", "1");
         if !words.iter().any(|word| word.starts_with("--endpoints")) {
             command.arg(format!("--endpoints={}", self.server.client));
@@ -201,8 +202,8 @@ impl Pair<'_> {
             command.arg(word.replace("$id", &self.id));
         }
         let answer = match case.is_stopped {
-            true => stopped(command, self.least_lines),
-            false => answered(command, case.input.as_bytes()),
+            true => run_until_quiet(command, self.min_lines),
+            false => run_command(command, case.input.as_bytes()),
         };
         if let Some(found) = self.ids.captures(&answer.stdout) {
             found[1].clone_into(&mut self.id);
@@ -210,8 +211,8 @@ impl Pair<'_> {
         answer
     }
 
-    /// A step that is not compared.
-    fn prepare(&mut self, line: &str) -> Answer {
+    /// Runs a setup step, which is not compared.
+    fn prepare(&mut self, line: &str) -> CommandOutput {
         let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
         if line == "no leases" {
             let leases = self.server.run(&["lease", "list"]);
@@ -239,14 +240,15 @@ impl Pair<'_> {
     fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
         let all = [words(&case.words), words(format)].concat();
         let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
-        let run = |pair: &mut Self, program: &Path, least_lines: usize| {
+        let run = |pair: &mut Self, program: &Path, min_lines: usize| {
             for step in &case.before {
                 pair.prepare(step);
             }
-            pair.least_lines = least_lines;
+            pair.min_lines = min_lines;
             pair.run(program, &all, case)
         };
-        // On a busy machine a pause in the output is not its end: each program must get as far as the other one did.
+        // On a busy machine, a pause does not mean that the output is complete, so each client must print as many lines as the
+        // other.
         let etcdctl = self.etcdctl;
         let mut theirs = run(self, etcdctl, 0);
         let ours = run(self, own, line_count(&theirs.bytes));
@@ -257,8 +259,8 @@ impl Pair<'_> {
             return;
         }
         let (mut theirs_shown, mut ours_shown) = (
-            Shown::new(&theirs, &self.mask),
-            Shown::new(&ours, &self.mask),
+            MaskedOutput::new(&theirs, &self.mask),
+            MaskedOutput::new(&ours, &self.mask),
         );
         if format.contains("protobuf") && are_alike(&theirs.bytes, &ours.bytes) {
             (theirs_shown.stdout, ours_shown.stdout) = Default::default();
@@ -276,8 +278,8 @@ fn line_count(output: &[u8]) -> usize {
     output.split(|byte| *byte == b'\n').count() - 1
 }
 
-/// The output of a program that is terminated once it has printed `least_lines` lines and has fallen silent.
-fn stopped(mut command: std::process::Command, least_lines: usize) -> Answer {
+/// Runs a program, and terminates it once it has printed `min_lines` lines and gone quiet.
+fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> CommandOutput {
     let piped = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -291,12 +293,12 @@ fn stopped(mut command: std::process::Command, least_lines: usize) -> Answer {
             let _ = sender.send(buffer[..length].to_vec());
         }
     });
-    let mut bytes = pieces.recv_timeout(PATIENCE).unwrap_or_default();
+    let mut bytes = pieces.recv_timeout(TIMEOUT).unwrap_or_default();
     let wait = |bytes: &[u8]| {
-        if line_count(bytes) < least_lines {
-            PATIENCE
+        if line_count(bytes) < min_lines {
+            TIMEOUT
         } else {
-            SILENCE
+            QUIET_PERIOD
         }
     };
     while let Ok(piece) = pieces.recv_timeout(wait(&bytes)) {
@@ -308,7 +310,7 @@ fn stopped(mut command: std::process::Command, least_lines: usize) -> Answer {
     let output = process.wait_with_output().unwrap();
     reading.join().unwrap();
     bytes.extend(pieces.try_iter().flatten());
-    Answer {
+    CommandOutput {
         stdout: String::from_utf8_lossy(&bytes).into_owned(),
         bytes,
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -317,7 +319,7 @@ fn stopped(mut command: std::process::Command, least_lines: usize) -> Answer {
 }
 
 #[test]
-fn every_command_answers_as_etcdctl_does() {
+fn every_command_matches_etcdctl() {
     let Some(etcdctl) = oracle("etcdctl") else {
         return;
     };
@@ -332,7 +334,7 @@ fn every_command_answers_as_etcdctl_does() {
         id: String::new(),
         ids: Regex::new(r"^(?:lease|Member) +([0-9a-f]{8,16}) (?:granted|added)").unwrap(),
         number: 10,
-        least_lines: 0,
+        min_lines: 0,
     };
     let mut differences = Vec::new();
     for case in cases() {
@@ -341,7 +343,7 @@ fn every_command_answers_as_etcdctl_does() {
             assert_eq!(answer.code, Some(0), "{}: {answer:?}", case.words);
             continue;
         }
-        if ON_PURPOSE
+        if KNOWN_DIFFERENCES
             .iter()
             .any(|(words, _)| case.words.starts_with(words))
         {

@@ -1,4 +1,4 @@
-//! The members of the new cluster, by etcd's flags.
+//! The initial membership of a new cluster, from etcd's bootstrap flags.
 
 use crate::failure::Failure;
 use crate::options::Membership;
@@ -7,14 +7,14 @@ use reeve_engine::wal::Identity;
 use reeve_node::{RestoredMembers, identity};
 use std::collections::BTreeMap;
 
-/// Who begins, and which of them this member is.
+/// The initial members, and this member's identity.
 #[derive(Debug)]
-pub(crate) struct Founders {
+pub(crate) struct InitialCluster {
     members: RestoredMembers,
     identity: Identity,
 }
 
-impl Founders {
+impl InitialCluster {
     pub(crate) fn new(options: &Membership) -> Result<Self, Failure> {
         let refused = |what: String| Err(Failure::Members(what));
         let mut urls: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -24,11 +24,13 @@ impl Founders {
             .filter(|it| !it.is_empty())
         {
             let Some((name, url)) = part.split_once('=') else {
-                return refused(format!("--initial-cluster: {part:?} is no name=URL"));
+                return refused(format!(
+                    "--initial-cluster: expected name=URL, found {part:?}"
+                ));
             };
             urls.entry(name.trim()).or_default().push(peer_url(url)?);
         }
-        // Each member writes down the same, whichever of them the order was meant for.
+        // Sort the URLs, so that every member stores identical records.
         urls.values_mut().for_each(|urls| urls.sort_unstable());
         let name = options.name.as_str();
         let Some(own) = urls.get(name) else {
@@ -62,7 +64,7 @@ impl Founders {
             member_id: own.map_or(0, |own| own.id),
         };
         match RestoredMembers::new(records) {
-            Ok(members) => Ok(Founders { members, identity }),
+            Ok(members) => Ok(InitialCluster { members, identity }),
             Err(_) => refused("--initial-cluster has the same URLs twice".to_owned()),
         }
     }
@@ -76,7 +78,7 @@ impl Founders {
     }
 }
 
-/// A URL as members know each other by it.
+/// Validates and normalizes a peer URL.
 fn peer_url(text: &str) -> Result<String, Failure> {
     let text = text.trim().trim_end_matches('/');
     let address = text.strip_prefix("http://");
@@ -85,7 +87,7 @@ fn peer_url(text: &str) -> Result<String, Failure> {
     match port.map(str::parse::<u16>) {
         Some(Ok(_)) => Ok(text.to_owned()),
         _ => Err(Failure::Members(format!(
-            "{text:?} is no URL of a member, such as http://10.0.0.1:2380"
+            "invalid peer URL {text:?}: expected a URL such as http://10.0.0.1:2380"
         ))),
     }
 }
@@ -94,8 +96,8 @@ fn peer_url(text: &str) -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    fn founders(name: &str, cluster: &str, own: &str) -> Result<Founders, Failure> {
-        Founders::new(&Membership {
+    fn initial_cluster(name: &str, cluster: &str, own: &str) -> Result<InitialCluster, Failure> {
+        InitialCluster::new(&Membership {
             name: name.to_owned(),
             initial_cluster: cluster.to_owned(),
             initial_cluster_token: "etcd-cluster".to_owned(),
@@ -104,33 +106,34 @@ mod tests {
     }
 
     #[test]
-    fn members_have_the_ids_that_etcd_gives_them() {
+    fn ids_match_etcds() {
         let url = "http://localhost:2380";
-        let founders = founders("default", &format!("default={url}"), url).unwrap();
-        assert_eq!(founders.identity().member_id, 0x8e9e_05c5_2164_694d);
-        assert_eq!(founders.identity().cluster_id, 0xcdf8_1819_4e3a_8c32);
-        assert_eq!(founders.members().applied(), (1, 1));
+        let initial_cluster = initial_cluster("default", &format!("default={url}"), url).unwrap();
+        assert_eq!(initial_cluster.identity().member_id, 0x8e9e_05c5_2164_694d);
+        assert_eq!(initial_cluster.identity().cluster_id, 0xcdf8_1819_4e3a_8c32);
+        assert_eq!(initial_cluster.members().applied(), (1, 1));
     }
 
     #[test]
-    fn all_members_write_down_the_same() {
+    fn all_members_store_identical_records() {
         let cluster = "a=http://h:2,a=http://h:1,b=http://h:4,b=http://h:3";
         let members = |name, own| {
-            let founders = founders(name, cluster, own).unwrap();
-            format!("{:?}", founders.members())
+            let initial_cluster = initial_cluster(name, cluster, own).unwrap();
+            format!("{:?}", initial_cluster.members())
         };
         let a = members("a", "http://h:1,http://h:2");
         assert_eq!(a, members("b", "http://h:3,http://h:4"));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
-        let refusal = |name, cluster, own| founders(name, cluster, own).unwrap_err().to_string();
+    fn invalid_flags_are_rejected() {
+        let refusal =
+            |name, cluster, own| initial_cluster(name, cluster, own).unwrap_err().to_string();
         let a = "a=http://h:1,b=http://h:2";
         assert!(refusal("c", a, "http://h:1").contains("couldn't find local name"));
         assert!(refusal("a", a, "http://h:2").contains("a=http://h:1 but"));
-        assert!(refusal("a", "a", "http://h:2").contains("no name=URL"));
-        assert!(refusal("a", "a=h:2", "http://h:2").contains("is no URL"));
+        assert!(refusal("a", "a", "http://h:2").contains("expected name=URL"));
+        assert!(refusal("a", "a=h:2", "http://h:2").contains("invalid peer URL"));
         assert!(refusal("a", "a=http://h:1,b=http://h:1", "http://h:1").contains("twice"));
     }
 }
