@@ -68,7 +68,7 @@ fn unresponsive_server() -> (String, Arc<AtomicU32>) {
 #[tokio::test]
 async fn fails_over_after_a_timeout() {
     let both = [unresponsive_server(), unresponsive_server()];
-    let client = client(&both.each_ref().map(|it| it.0.clone()), false);
+    let client = client(&both.each_ref().map(|server| server.0.clone()), false);
     for _ in 0..2 {
         let status = ask(&client).await.unwrap_err();
         assert_eq!(status.code(), Code::DeadlineExceeded);
@@ -145,9 +145,10 @@ async fn logs_in_again_when_the_token_expires() {
             requests += 1;
             let token = head.find(FieldKind::Token).unwrap().value();
             // The first token is valid for one request.
-            match token == b"1" || requests == 1 {
-                true => Ok(Vec::new()),
-                false => Err((16, "etcdserver: invalid auth token")),
+            if token == b"1" || requests == 1 {
+                Ok(Vec::new())
+            } else {
+                Err((16, "etcdserver: invalid auth token"))
             }
         })
     });
@@ -180,16 +181,16 @@ fn authority_echo_server(path: &Path, tls: Option<ServerConfig>) {
 
 #[tokio::test]
 async fn socket_file_name_is_the_authority() {
-    let folder = tempfile::tempdir().unwrap();
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let cacert = folder.path().join("authority");
-    std::fs::write(&cacert, made.cert.pem()).unwrap();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let directory = tempfile::tempdir().unwrap();
+    let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let cacert = directory.path().join("authority");
+    std::fs::write(&cacert, created.cert.pem()).unwrap();
+    let key = PrivatePkcs8KeyDer::from(created.signing_key.serialize_der());
     let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key.into());
+        .with_single_cert(vec![created.cert.der().clone()], key.into());
     let mut tls = tls.unwrap();
     tls.alpn_protocols = vec![b"h2".to_vec()];
     for (scheme, name, tls) in [
@@ -198,7 +199,7 @@ async fn socket_file_name_is_the_authority() {
         // The certificate does not match this name.
         ("unixs", "elsewhere", Some(tls)),
     ] {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         authority_echo_server(&path, tls);
         let connection = Connection {
             cacert: Some(cacert.clone()),

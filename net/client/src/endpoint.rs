@@ -47,7 +47,7 @@ pub(crate) struct DialError {
 impl Endpoint {
     /// Accepts any form that [`Address`] parses.
     pub(crate) fn new(text: &str, connection: &Connection) -> Result<Self, ConnectError> {
-        let refused = |why: String| ConnectError::Settings(format!("{text}: {why}"));
+        let refused = |reason: String| ConnectError::Settings(format!("{text}: {reason}"));
         let unusable = |error: transport::Error| refused(root_cause(&error).to_string());
         let address = Address::read(text, connection.is_secure).map_err(refused)?;
         // The connector does the TLS handshake, so tonic sees `https` only as the scheme of requests.
@@ -85,9 +85,8 @@ impl Endpoint {
             let (socket, tls, preface_sender) =
                 (socket.clone(), tls.clone(), preface_sender.take());
             async move {
-                let dialled =
-                    PrefaceStream::new(uri, socket.as_deref(), tls, limit, preface_sender);
-                dialled.await.map(TokioIo::new)
+                let dial = PrefaceStream::new(uri, socket.as_deref(), tls, limit, preface_sender);
+                dial.await.map(TokioIo::new)
             }
         });
         let connected = self.settings.connect_with_connector(connect).await;
@@ -128,12 +127,12 @@ impl Endpoint {
                 None => break,
             }
         }
-        let why = match root_cause.downcast_ref::<io::Error>() {
+        let reason = match root_cause.downcast_ref::<io::Error>() {
             Some(error) => describe_io_error(error),
             None => root_cause.to_string(),
         };
         DialError {
-            text: format!("{}: {why}", self.name),
+            text: format!("{}: {reason}", self.name),
             is_retryable,
         }
     }

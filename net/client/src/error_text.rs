@@ -15,7 +15,7 @@ pub(crate) struct Unreachable(pub(crate) String);
 /// Replaces control characters other than newline and tab with U+FFFD, so that untrusted text cannot control a terminal.
 #[must_use]
 pub fn escape_controls(text: &str) -> String {
-    let is_unsafe = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
     text.replace(is_unsafe, "\u{fffd}")
 }
 
@@ -27,9 +27,11 @@ pub fn describe_io_error(error: &io::Error) -> String {
     }
     let text = error.to_string();
     let text = text.split(" (os error ").next().unwrap_or_default();
-    let mut letters = text.chars();
-    let first = letters.next().map(|it| it.to_ascii_lowercase());
-    first.into_iter().chain(letters).collect()
+    let mut characters = text.chars();
+    let first = characters
+        .next()
+        .map(|initial| initial.to_ascii_lowercase());
+    first.into_iter().chain(characters).collect()
 }
 
 /// Whether the request failed because the server was unreachable or unavailable.
@@ -56,8 +58,8 @@ pub fn describe_status(status: &Status) -> String {
         },
         // tonic's message omits the cause.
         code if text == "transport error" => {
-            let why = escape_controls(&root_cause(status).to_string());
-            format!("rpc error: code = {code:?} desc = {text}: {why}")
+            let reason = escape_controls(&root_cause(status).to_string());
+            format!("rpc error: code = {code:?} desc = {text}: {reason}")
         }
         code => format!("rpc error: code = {code:?} desc = {text}"),
     }

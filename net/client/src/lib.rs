@@ -84,7 +84,9 @@ impl Client {
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
         }
-        let all = endpoints.iter().map(|it| Endpoint::new(it, connection));
+        let all = endpoints
+            .iter()
+            .map(|endpoint| Endpoint::new(endpoint, connection));
         // As in etcd's client, a login needs both a name and a password, and a token takes precedence.
         let is_usable = |(name, password): &(String, String)| {
             !name.is_empty() && !password.is_empty() && connection.token.is_none()
@@ -132,9 +134,9 @@ impl Client {
         let request = AuthenticateRequest { name, password }.encode_to_vec();
         let path = auth_methods::AUTHENTICATE;
         match self.send(path, request.into(), self.largest_answer).await {
-            Ok(answer) => {
-                let answer = AuthenticateResponse::decode(answer).map_err(decode_error)?;
-                self.token.replace(Some(answer.token));
+            Ok(response) => {
+                let response = AuthenticateResponse::decode(response).map_err(decode_error)?;
+                self.token.replace(Some(response.token));
             }
             Err(status) if status.message().contains(NO_LOGIN_NEEDED) => {}
             Err(status) => return Err(status),
@@ -183,11 +185,11 @@ impl Client {
         &self,
         path: &'static str,
         request: &impl Message,
-        largest_answer: usize,
+        max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
         let end = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let outcome = self.call_up_to(path, request, largest_answer).await;
+            let outcome = self.call_up_to(path, request, max_response_bytes).await;
             match outcome {
                 Err(status)
                     if is_transient(&status)
@@ -205,7 +207,7 @@ impl Client {
         &self,
         path: &'static str,
         request: &impl Message,
-        largest_answer: usize,
+        max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
         let request = Bytes::from(request.encode_to_vec());
         if request.len() > self.largest_request {
@@ -216,34 +218,35 @@ impl Client {
             )));
         }
         self.log_in().await?;
-        let answer = self.send(path, request.clone(), largest_answer).await;
-        if self.login.is_none() || !answer.as_ref().is_err_and(needs_login) {
-            return answer;
+        let response = self.send(path, request.clone(), max_response_bytes).await;
+        if self.login.is_none() || !response.as_ref().is_err_and(needs_login) {
+            return response;
         }
         self.is_logged_in.set(false);
         self.log_in().await?;
-        self.send(path, request, largest_answer).await
+        self.send(path, request, max_response_bytes).await
     }
 
     async fn send(
         &self,
         path: &'static str,
         request: Bytes,
-        largest_answer: usize,
+        max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
         let end = Instant::now() + self.limit;
         let method = PathAndQuery::from_static(path);
         loop {
-            let (at, grpc) = self.ready().await?;
-            let mut grpc = grpc.max_decoding_message_size(largest_answer.min(self.largest_answer));
+            let (index, grpc) = self.ready().await?;
+            let mut grpc =
+                grpc.max_decoding_message_size(max_response_bytes.min(self.largest_answer));
             let exchange = grpc.unary(self.request(request.clone())?, method.clone(), Raw);
-            match self.await_response(at, end, exchange).await {
+            match self.await_response(index, end, exchange).await {
                 // Reconnecting failed, so the server has not seen the request.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
                 Err(status) => return Err(status),
-                Ok(answer) => {
+                Ok(response) => {
                     self.has_responded.set(true);
-                    return Ok(answer.into_inner());
+                    return Ok(response.into_inner());
                 }
             }
         }
@@ -272,43 +275,43 @@ impl Client {
     ) -> Result<Streaming<Bytes>, Status> {
         self.log_in().await?;
         let end = Instant::now() + self.limit;
-        let (at, mut grpc) = self.ready().await?;
+        let (index, mut grpc) = self.ready().await?;
         let request = self.request(requests)?;
         let opened = grpc.streaming(request, PathAndQuery::from_static(path), Raw);
-        let answer = self.await_response(at, end, opened).await;
-        if answer.as_ref().is_err_and(needs_login) {
+        let response = self.await_response(index, end, opened).await;
+        if response.as_ref().is_err_and(needs_login) {
             // The request stream is consumed and cannot be retried, but the next stream logs in again.
             self.is_logged_in.set(false);
         }
-        Ok(answer?.into_inner())
+        Ok(response?.into_inner())
     }
 
     /// Waits for a response until `end`. If the endpoint fails or times out, the next request goes to another one.
     async fn await_response<T>(
         &self,
-        at: usize,
+        index: usize,
         end: Instant,
         exchange: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let answer = timeout_at(end, exchange).await.unwrap_or_else(|_| {
+        let response = timeout_at(end, exchange).await.unwrap_or_else(|_| {
             let text = format!("no response within {:?}", self.limit);
             Err(Status::deadline_exceeded(text))
         });
-        if answer.as_ref().is_err_and(is_endpoint_failure) {
-            self.fail_over(at);
+        if response.as_ref().is_err_and(is_endpoint_failure) {
+            self.fail_over(index);
         }
-        answer
+        response
     }
 
     /// Waits until an endpoint is reachable and returns its index. Permanent failures, such as TLS errors, are not retried.
     async fn ready(&self) -> Result<(usize, Grpc<Channel>), Status> {
         let last = RefCell::new(String::new());
         let last = &last;
-        let attempt = |at: usize| async move {
-            match self.endpoints[at].grpc().await {
-                Ok(grpc) => Ok((at, grpc)),
+        let attempt = |index: usize| async move {
+            match self.endpoints[index].grpc().await {
+                Ok(grpc) => Ok((index, grpc)),
                 Err(failure) => {
-                    self.endpoints[at].disconnect();
+                    self.endpoints[index].disconnect();
                     last.replace(failure.text);
                     Err(failure.is_retryable)
                 }
@@ -317,7 +320,7 @@ impl Client {
         let reached = async {
             loop {
                 let (current, count) = (self.current.get(), self.endpoints.len());
-                let all = (current..current + count).map(|at| attempt(at % count));
+                let all = (current..current + count).map(|index| attempt(index % count));
                 match race::first(all).await {
                     Ok(reached) => return Some(reached),
                     Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
@@ -328,20 +331,20 @@ impl Client {
             }
         };
         match timeout(self.connect_timeout, reached).await {
-            Ok(Some((at, grpc))) => {
-                self.current.set(at);
+            Ok(Some((index, grpc))) => {
+                self.current.set(index);
                 let grpc = grpc
                     .max_decoding_message_size(self.largest_answer)
                     .max_encoding_message_size(usize::MAX);
-                Ok((at, grpc))
+                Ok((index, grpc))
             }
             Ok(None) => Err(Status::unavailable(last.take())),
             Err(_) => {
-                let mut why = last.take();
-                if why.is_empty() {
-                    why = format!("{}: i/o timeout", self.endpoints[self.current.get()].name);
+                let mut reason = last.take();
+                if reason.is_empty() {
+                    reason = format!("{}: i/o timeout", self.endpoints[self.current.get()].name);
                 }
-                let unreachable = Unreachable(why);
+                let unreachable = Unreachable(reason);
                 let mut status = Status::deadline_exceeded(unreachable.to_string());
                 status.set_source(Arc::new(unreachable));
                 Err(status)
@@ -350,10 +353,10 @@ impl Client {
     }
 
     /// Switches to the next endpoint, unless a concurrent request has already done so.
-    fn fail_over(&self, at: usize) {
-        if self.current.get() == at {
-            self.endpoints[at].disconnect();
-            self.current.set((at + 1) % self.endpoints.len());
+    fn fail_over(&self, index: usize) {
+        if self.current.get() == index {
+            self.endpoints[index].disconnect();
+            self.current.set((index + 1) % self.endpoints.len());
         }
     }
 
@@ -379,12 +382,12 @@ fn is_unsent(status: &Status) -> bool {
 }
 
 /// Whether the client must log in again, because its token expired or authentication was enabled in the meantime.
-fn needs_login(refusal: &Status) -> bool {
+fn needs_login(rejection: &Status) -> bool {
     let texts = [
         "etcdserver: user name is empty",
         "etcdserver: revision of auth store is old",
     ];
-    refusal.code() == Code::Unauthenticated || texts.contains(&refusal.message())
+    rejection.code() == Code::Unauthenticated || texts.contains(&rejection.message())
 }
 
 /// Whether the failure is caused by the endpoint rather than the request, so that another endpoint may succeed.

@@ -15,13 +15,13 @@ pub(crate) async fn first<A, T, E>(mut attempts: impl Iterator<Item = A>) -> Res
 where
     A: Future<Output = Result<T, E>>,
 {
-    let (mut begun, mut failures) = (Vec::new(), Vec::new());
+    let (mut started, mut failures) = (Vec::new(), Vec::new());
     loop {
-        begun.extend(attempts.next().map(Box::pin));
-        if begun.is_empty() {
+        started.extend(attempts.next().map(Box::pin));
+        if started.is_empty() {
             return Err(failures);
         }
-        match timeout(HEAD_START, next(&mut begun)).await {
+        match timeout(HEAD_START, next(&mut started)).await {
             Ok(Ok(success)) => return Ok(success),
             Ok(Err(failure)) => failures.push(failure),
             Err(_) => {}
@@ -32,15 +32,15 @@ where
 /// Waits for any of the futures to complete, and removes it.
 async fn next<F: Future + Unpin>(futures: &mut Vec<F>) -> F::Output {
     poll_fn(|context| {
-        let ended = futures.iter_mut().enumerate().find_map(|(at, future)| {
+        let ended = futures.iter_mut().enumerate().find_map(|(index, future)| {
             match Pin::new(future).poll(context) {
-                Poll::Ready(outcome) => Some((at, outcome)),
+                Poll::Ready(outcome) => Some((index, outcome)),
                 Poll::Pending => None,
             }
         });
         match ended {
-            Some((at, outcome)) => {
-                drop(futures.remove(at));
+            Some((index, outcome)) => {
+                drop(futures.remove(index));
                 Poll::Ready(outcome)
             }
             None => Poll::Pending,
@@ -57,12 +57,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_attempt_does_not_block_the_others() {
-        let begun = RefCell::new(Vec::new());
+        let started = RefCell::new(Vec::new());
         let attempts = |times: &'static [(u64, bool)]| {
             times.iter().map(|&(time, succeeds)| {
-                let begun = &begun;
+                let started = &started;
                 async move {
-                    begun.borrow_mut().push(time);
+                    started.borrow_mut().push(time);
                     sleep(Duration::from_millis(time)).await;
                     if succeeds { Ok(time) } else { Err(time) }
                 }
@@ -76,7 +76,7 @@ mod tests {
             (3, true),
         ]))
         .await;
-        assert_eq!((won, begun.take()), (Ok(2), vec![1, 60_000, 2]));
+        assert_eq!((won, started.take()), (Ok(2), vec![1, 60_000, 2]));
         let lost = first(attempts(&[(2, false), (1, false)])).await;
         assert_eq!(lost, Err(vec![2, 1]));
     }

@@ -12,7 +12,7 @@ pub(crate) fn serve(
     mut socket: impl Read + Write,
     mut respond: impl FnMut(&RequestHead) -> Reply,
 ) -> std::io::Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
     let (mut buffer, mut events, mut pending) = (vec![0; 1 << 16], Vec::new(), None);
     loop {
@@ -20,7 +20,7 @@ pub(crate) fn serve(
         if count == 0 {
             return Ok(());
         }
-        let received = connection.receive(begun.elapsed(), &buffer[..count], &mut events);
+        let received = connection.receive(started.elapsed(), &buffer[..count], &mut events);
         received.unwrap();
         for event in events.drain(..) {
             match event {

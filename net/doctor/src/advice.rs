@@ -47,11 +47,16 @@ const DAY: i64 = 86_400;
 #[must_use]
 pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(i64::MAX));
+    let now = now.map_or(0, |elapsed| {
+        i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
+    });
     let mut found = Findings(Vec::new());
     found.check_quorum(cluster);
     found.check_leader(cluster);
-    cluster.alarms.iter().for_each(|it| found.check_alarm(it));
+    cluster
+        .alarms
+        .iter()
+        .for_each(|alarm| found.check_alarm(alarm));
     for member in &cluster.members {
         found.check_member(cluster, member);
         let owner = member.display_name();
@@ -77,7 +82,7 @@ impl Findings {
     }
 
     fn check_quorum(&mut self, cluster: &ClusterState) {
-        let voters = || cluster.members.iter().filter(|it| !it.is_learner);
+        let voters = || cluster.members.iter().filter(|member| !member.is_learner);
         let all = voters().count();
         let reachable = voters()
             .filter(|voter| voter.status.is_ok() || voter.lacks_report)
@@ -116,8 +121,8 @@ impl Findings {
         let statuses = cluster
             .members
             .iter()
-            .filter_map(|it| it.status.as_ref().ok());
-        let leaders: BTreeSet<u64> = statuses.map(|it| it.leader).collect();
+            .filter_map(|member| member.status.as_ref().ok());
+        let leaders: BTreeSet<u64> = statuses.map(|status| status.leader).collect();
         if leaders.contains(&0) {
             let text = "a member has no leader".to_owned();
             let advice = "Check that the peer ports are reachable in both directions. An election takes about a second.";
@@ -187,7 +192,7 @@ impl Findings {
         self.check_space(member, status);
         self.check_disk(member);
         self.check_elections(member);
-        if let Some((_, Err(error))) = member.pages.iter().find(|it| it.0 == "metrics") {
+        if let Some((_, Err(error))) = member.pages.iter().find(|page| page.0 == "metrics") {
             let text = format!("cannot read the metrics of {name}: {error}");
             self.add(
                 Severity::Note,
@@ -233,9 +238,10 @@ impl Findings {
         if latency.count < MIN_FSYNC_SAMPLES || latency.p99 <= HEALTHY_FSYNC {
             return;
         }
-        let text = match latency.p99.is_finite() {
-            true => format!("up to {:.0} ms", latency.p99 * 1000.0),
-            false => "above the largest histogram bucket".to_owned(),
+        let text = if latency.p99.is_finite() {
+            format!("up to {:.0} ms", latency.p99 * 1000.0)
+        } else {
+            "above the largest histogram bucket".to_owned()
         };
         let text = format!(
             "the p99 WAL fsync latency of {} is {text}",
@@ -251,7 +257,7 @@ impl Findings {
     }
 
     fn check_elections(&mut self, member: &Member) {
-        let value = |name| member.metrics().and_then(|it| metrics::value(it, name));
+        let value = |name| member.metrics().and_then(|text| metrics::value(text, name));
         let (Some(changes), Some(started)) = (
             value("etcd_server_leader_changes_seen_total"),
             value("process_start_time_seconds"),
@@ -259,7 +265,7 @@ impl Findings {
             return;
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let hours = (now.map_or(0.0, |it| it.as_secs_f64()) - started).max(0.0) / 3600.0;
+        let hours = (now.map_or(0.0, |elapsed| elapsed.as_secs_f64()) - started).max(0.0) / 3600.0;
         if changes >= 5.0 && changes > hours {
             let name = member.display_name();
             let text = format!("{name} has seen {changes:.0} leader changes in {hours:.1} hours");
@@ -314,7 +320,7 @@ impl Findings {
     }
 
     fn check_clocks(&mut self, cluster: &ClusterState) {
-        let clocks = cluster.members.iter().filter_map(|it| it.clock);
+        let clocks = cluster.members.iter().filter_map(|member| member.clock);
         let (first, last) = clocks.fold((f64::MAX, f64::MIN), |(first, last), clock| {
             (first.min(clock), last.max(clock))
         });
@@ -362,7 +368,9 @@ mod tests {
         };
         change(&mut cluster);
         let found = findings(&cluster).into_iter();
-        found.map(|it| (it.severity, it.text)).collect()
+        found
+            .map(|finding| (finding.severity, finding.text))
+            .collect()
     }
 
     /// The only finding after a change to the second member.
@@ -383,26 +391,34 @@ mod tests {
 
     #[test]
     fn each_fault_has_a_finding() {
-        let behind = with_status(|it| it.raft_applied_index = 1000);
+        let behind = with_status(|status| status.raft_applied_index = 1000);
         assert_eq!(
             behind,
             (Severity::Warning, "m2 is 9000 entries behind".to_owned())
         );
         assert!(
-            with_status(|it| it.version = "3.6.0".to_owned())
+            with_status(|status| status.version = "3.6.0".to_owned())
                 .1
                 .contains("3.6.0 (m2)")
         );
         assert_eq!(
-            with_status(|it| it.db_size_in_use = 850).0,
+            with_status(|status| status.db_size_in_use = 850).0,
             Severity::Warning
         );
         assert_eq!(
-            with_status(|it| it.db_size_in_use = 960).0,
+            with_status(|status| status.db_size_in_use = 960).0,
             Severity::Problem
         );
-        assert!(with_status(|it| it.leader = 0).1.contains("no leader"));
-        assert!(one(|it| it.clock = Some(-3.0)).1.contains("3 s apart"));
+        assert!(
+            with_status(|status| status.leader = 0)
+                .1
+                .contains("no leader")
+        );
+        assert!(
+            one(|member| member.clock = Some(-3.0))
+                .1
+                .contains("3 s apart")
+        );
         let ends = |ends| {
             vec![Certificate {
                 subject: "CN=x".to_owned(),
@@ -411,13 +427,13 @@ mod tests {
             }]
         };
         assert!(
-            one(|it| it.certificates = ends(0))
+            one(|member| member.certificates = ends(0))
                 .1
                 .contains("days ago: CN=x")
         );
         let slow = "reeve_version 1\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"} 500\n\
                     etcd_disk_wal_fsync_duration_seconds_count 500";
-        let slow = one(|it| it.pages = vec![("metrics", Ok(slow.to_owned()))]);
+        let slow = one(|member| member.pages = vec![("metrics", Ok(slow.to_owned()))]);
         assert!(slow.1.contains("up to 512 ms"), "{slow:?}");
     }
 

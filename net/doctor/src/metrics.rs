@@ -21,9 +21,9 @@ pub fn lines<'a>(text: &'a str, name: &str) -> impl Iterator<Item = (&'a str, f6
 /// The value of one label among the labels of a sample.
 #[must_use]
 pub fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
-    let mut pairs = labels.split(['{', ',', '}']);
-    pairs.find_map(|pair| {
-        pair.strip_prefix(name)?
+    let mut kvs = labels.split(['{', ',', '}']);
+    kvs.find_map(|kv| {
+        kv.strip_prefix(name)?
             .strip_prefix("=\"")?
             .strip_suffix('"')
     })

@@ -43,7 +43,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     let mut total = 0_u64;
     while !rest.is_empty() {
-        let end = rest.find(|letter: char| letter != '.' && !letter.is_ascii_digit());
+        let end = rest.find(|character: char| character != '.' && !character.is_ascii_digit());
         let (number, after) = rest.split_at(end.ok_or_else(failed)?);
         let found = UNITS
             .iter()
@@ -61,7 +61,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// The error that Go's `time.ParseDuration` gives for a text that [`parse_duration`] rejects.
 pub fn describe_duration_error(text: &str) -> String {
-    let in_number = |letter: char| letter == '.' || letter.is_ascii_digit();
+    let in_number = |character: char| character == '.' || character.is_ascii_digit();
     let mut rest = text.trim_start_matches(['+', '-']);
     while rest.starts_with(in_number) {
         let after = rest.trim_start_matches(in_number);

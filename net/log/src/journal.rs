@@ -93,8 +93,8 @@ mod tests {
 
     #[test]
     fn lines_reach_a_journal() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
         assert!(Journal::connect(&path).is_err());
         let listener = UnixDatagram::bind(&path).unwrap();
         let journal = Journal::connect(&path).unwrap();

@@ -149,7 +149,13 @@ impl LogPath {
         let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
         let time_in_name = name.strip_prefix(&self.stem)?.strip_prefix('-')?;
         let time_in_name = time_in_name.strip_suffix(&self.extension)?;
-        let shape = |letter: char| if letter.is_ascii_digit() { '0' } else { letter };
+        let shape = |character: char| {
+            if character.is_ascii_digit() {
+                '0'
+            } else {
+                character
+            }
+        };
         let is_timestamp = time_in_name
             .chars()
             .map(shape)

@@ -63,14 +63,17 @@ mod tests {
 
     #[tokio::test]
     async fn plaintext_endpoints_need_insecure_discovery() {
-        let lookup: Lookup = |name| match name.contains("ssl") {
-            true => Err("no such host".to_owned()),
-            false => Ok(vec![Service {
-                target: "127.0.0.1".to_owned(),
-                port: 1,
-                priority: 0,
-                weight: 0,
-            }]),
+        let lookup: Lookup = |name| {
+            if name.contains("ssl") {
+                Err("no such host".to_owned())
+            } else {
+                Ok(vec![Service {
+                    target: "127.0.0.1".to_owned(),
+                    port: 1,
+                    priority: 0,
+                    weight: 0,
+                }])
+            }
         };
         for (insecure, count) in [(false, 0), (true, 1)] {
             let found = discover("example.org", "", insecure, lookup).await;

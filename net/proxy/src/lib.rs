@@ -97,8 +97,8 @@ fn print_usage(error: &clap::Error) -> ExitCode {
 }
 
 /// etcd ignores positional arguments silently. They are usually a value meant for a boolean flag, so warn about them.
-fn warn_about_positional_arguments(words: &[String]) {
-    if !words.is_empty() {
-        log::warn!("ignoring positional arguments", "words" => words);
+fn warn_about_positional_arguments(args: &[String]) {
+    if !args.is_empty() {
+        log::warn!("ignoring positional arguments", "words" => args);
     }
 }

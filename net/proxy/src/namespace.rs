@@ -65,9 +65,9 @@ impl Namespace {
         *key = key.slice(self.0.len().min(key.len())..);
     }
 
-    pub(crate) fn strip_from_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut KeyValue>) {
-        for pair in pairs {
-            self.strip(&mut pair.key);
+    pub(crate) fn strip_from_kvs<'a>(&self, kvs: impl IntoIterator<Item = &'a mut KeyValue>) {
+        for kv in kvs {
+            self.strip(&mut kv.key);
         }
     }
 
@@ -85,16 +85,16 @@ impl Namespace {
         }
         for RequestOp { request } in txn.success.iter_mut().chain(&mut txn.failure) {
             match request {
-                Some(Request::RequestRange(it)) => {
-                    self.add_to_request(&mut it.key, &mut it.range_end)?
+                Some(Request::RequestRange(range)) => {
+                    self.add_to_request(&mut range.key, &mut range.range_end)?
                 }
-                Some(Request::RequestPut(it)) => {
-                    self.add_to_request(&mut it.key, &mut Bytes::new())?
+                Some(Request::RequestPut(put)) => {
+                    self.add_to_request(&mut put.key, &mut Bytes::new())?
                 }
-                Some(Request::RequestDeleteRange(it)) => {
-                    self.add_to_request(&mut it.key, &mut it.range_end)?;
+                Some(Request::RequestDeleteRange(delete)) => {
+                    self.add_to_request(&mut delete.key, &mut delete.range_end)?;
                 }
-                Some(Request::RequestTxn(it)) => self.add_to_txn(it)?,
+                Some(Request::RequestTxn(nested)) => self.add_to_txn(nested)?,
                 None => {}
             }
         }
@@ -104,10 +104,12 @@ impl Namespace {
     pub(crate) fn strip_from_txn(&self, txn: &mut TxnResponse) {
         for ResponseOp { response } in &mut txn.responses {
             match response {
-                Some(Response::ResponseRange(it)) => self.strip_from_kvs(&mut it.kvs),
-                Some(Response::ResponsePut(it)) => self.strip_from_kvs(&mut it.prev_kv),
-                Some(Response::ResponseDeleteRange(it)) => self.strip_from_kvs(&mut it.prev_kvs),
-                Some(Response::ResponseTxn(it)) => self.strip_from_txn(it),
+                Some(Response::ResponseRange(range)) => self.strip_from_kvs(&mut range.kvs),
+                Some(Response::ResponsePut(put)) => self.strip_from_kvs(&mut put.prev_kv),
+                Some(Response::ResponseDeleteRange(delete)) => {
+                    self.strip_from_kvs(&mut delete.prev_kvs)
+                }
+                Some(Response::ResponseTxn(nested)) => self.strip_from_txn(nested),
                 None => {}
             }
         }

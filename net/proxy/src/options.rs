@@ -231,7 +231,10 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
                 .value_name("true|false")
                 .value_parser(parse_bool),
             ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
-                let is_unset = arg.get_default_values().iter().all(|it| it.is_empty());
+                let is_unset = arg
+                    .get_default_values()
+                    .iter()
+                    .all(|value| value.is_empty());
                 arg.allow_hyphen_values(true).hide_default_value(is_unset)
             }
             _ => arg,
@@ -240,29 +243,29 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
 }
 
 /// Parses a command line, including the program name.
-pub(crate) fn read(words: &[String]) -> Result<Options, clap::Error> {
+pub(crate) fn read(args: &[String]) -> Result<Options, clap::Error> {
     let program = with_go_conventions(Options::command());
-    let mut words = words.to_vec();
+    let mut args = args.to_vec();
     // Go's cobra also accepts the flags of `start` in front of it.
-    if let Some(index) = find_start(&program, &words) {
-        words[2..=index].rotate_right(1);
+    if let Some(index) = find_start(&program, &args) {
+        args[2..=index].rotate_right(1);
     }
-    Options::from_arg_matches(&program.try_get_matches_from(words)?)
+    Options::from_arg_matches(&program.try_get_matches_from(args)?)
 }
 
 /// The index of the subcommand `start`, if only flags and their values precede it.
-fn find_start(program: &clap::Command, words: &[String]) -> Option<usize> {
+fn find_start(program: &clap::Command, args: &[String]) -> Option<usize> {
     let start = program
-        .find_subcommand(words.get(1)?)?
+        .find_subcommand(args.get(1)?)?
         .find_subcommand("start")?;
     let mut index = 2;
-    while let Some(name) = words.get(index)?.strip_prefix("--") {
+    while let Some(name) = args.get(index)?.strip_prefix("--") {
         let mut flags = start.get_arguments();
         let takes_next =
             flags.any(|flag| flag.get_long() == Some(name) && !flag.is_require_equals_set());
         index += 1 + usize::from(takes_next);
     }
-    (words[index] == "start").then_some(index)
+    (args[index] == "start").then_some(index)
 }
 
 /// Formats a usage error as one line in etcd's wording. Returns `None` if help was requested.
@@ -296,9 +299,9 @@ pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn read_words(words: &str) -> Result<Options, clap::Error> {
-        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        read(&words)
+    fn read_words(args: &str) -> Result<Options, clap::Error> {
+        let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+        read(&args)
     }
 
     fn grpc_proxy(flags: &str) -> GrpcProxy {
@@ -346,14 +349,14 @@ mod tests {
                 "grpc-proxy start --namespace start --debug --endpoints a:1",
             ),
         ] {
-            let read = |words| format!("{:?}", read_words(&format!("reeve {words}")).unwrap());
+            let read = |args| format!("{:?}", read_words(&format!("reeve {args}")).unwrap());
             assert_eq!(read(before), read(after));
         }
     }
 
     #[test]
     fn usage_errors_are_one_line() {
-        for (words, reason) in [
+        for (args, reason) in [
             ("gateway start --nonsense=5", "unknown flag: --nonsense"),
             (
                 "gateway start --listen-addr",
@@ -373,11 +376,11 @@ mod tests {
                 "invalid argument \"5\" for \"--retry-delay\" flag: time: missing unit in duration \"5\"",
             ),
         ] {
-            let error = read_words(&format!("reeve {words}")).unwrap_err();
+            let error = read_words(&format!("reeve {args}")).unwrap_err();
             assert_eq!(usage_error(&error).as_deref(), Some(reason));
         }
-        for words in ["gateway", "grpc-proxy start --help"] {
-            let error = read_words(&format!("reeve {words}")).unwrap_err();
+        for args in ["gateway", "grpc-proxy start --help"] {
+            let error = read_words(&format!("reeve {args}")).unwrap_err();
             assert_eq!(usage_error(&error), None);
         }
     }

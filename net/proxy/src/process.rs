@@ -38,7 +38,7 @@ pub(crate) async fn listen(address: &str) -> Result<TcpListener, String> {
     if address.starts_with(':')
         && bound
             .as_ref()
-            .is_err_and(|it| it.kind() != io::ErrorKind::AddrInUse)
+            .is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse)
     {
         // The machine may not have IPv6.
         bound = TcpListener::bind(format!("0.0.0.0{address}")).await;
@@ -48,9 +48,10 @@ pub(crate) async fn listen(address: &str) -> Result<TcpListener, String> {
 
 /// Completes `:port` with the wildcard address.
 pub(crate) fn with_host(address: &str) -> String {
-    match address.starts_with(':') {
-        true => format!("[::]{address}"),
-        false => address.to_owned(),
+    if address.starts_with(':') {
+        format!("[::]{address}")
+    } else {
+        address.to_owned()
     }
 }
 

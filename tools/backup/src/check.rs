@@ -70,9 +70,10 @@ pub(crate) fn check(path: &Path) -> Result<Summary, BackupError> {
             }
         }
     }
-    match has_history {
-        true => Ok(summary),
-        false => Err(corrupt("it has no key bucket")),
+    if has_history {
+        Ok(summary)
+    } else {
+        Err(corrupt("it has no key bucket"))
     }
 }
 

@@ -16,7 +16,7 @@ impl Destination {
     /// A backup's path or URL, for messages.
     pub(crate) fn path(&self, name: &Name) -> String {
         match self {
-            Destination::Folder(folder) => folder.path(name),
+            Destination::Folder(directory) => directory.path(name),
             Destination::Bucket(bucket) => bucket.path(name),
         }
     }
@@ -24,7 +24,7 @@ impl Destination {
     /// All backups, oldest first.
     pub(crate) async fn names(&self) -> Result<Vec<Name>, BackupError> {
         let mut names = match self {
-            Destination::Folder(folder) => folder.names()?,
+            Destination::Folder(directory) => directory.names()?,
             Destination::Bucket(bucket) => bucket.names().await?,
         };
         names.sort_unstable();
@@ -34,14 +34,14 @@ impl Destination {
     /// Stores a file as a backup. The file may be moved.
     pub(crate) async fn store_backup(&self, file: &Path, name: &Name) -> Result<(), BackupError> {
         match self {
-            Destination::Folder(folder) => folder.store_backup(file, name),
+            Destination::Folder(directory) => directory.store_backup(file, name),
             Destination::Bucket(bucket) => bucket.store_backup(file, name).await,
         }
     }
 
     pub(crate) async fn remove(&self, name: &Name) -> Result<(), BackupError> {
         match self {
-            Destination::Folder(folder) => folder.remove(name),
+            Destination::Folder(directory) => directory.remove(name),
             Destination::Bucket(bucket) => bucket.remove(name).await,
         }
     }

@@ -71,12 +71,12 @@ pub async fn run(
     let _lock = lock(&work)?;
     let unfinished = work.join(UNFINISHED);
     let backup = async || {
-        let made = take_backup(&place, &unfinished, &fetch).await;
+        let created = take_backup(&place, &unfinished, &fetch).await;
         // After a success, the file may already be gone.
         let _ = fs::remove_file(&unfinished);
-        let made = made?;
+        let created = created?;
         // The backup succeeded, so a failed cleanup must not trigger a retry.
-        if let Err(error) = prune(&place, options.keep, &made).await {
+        if let Err(error) = prune(&place, options.keep, &created).await {
             print_stderr(&format!("Warning: failed to delete old backups: {error}"));
         }
         Ok::<_, BackupError>(())
@@ -97,9 +97,9 @@ pub async fn run(
         while let Some(delay) = until_due(latest, every, OffsetDateTime::now_utc()) {
             tokio::time::sleep(delay).await;
         }
-        let began = OffsetDateTime::now_utc();
+        let started = OffsetDateTime::now_utc();
         match backup().await {
-            Ok(()) => (latest, failures) = (Some(began), 0),
+            Ok(()) => (latest, failures) = (Some(started), 0),
             Err(error) => {
                 failures += 1;
                 let delay = retry_delay(failures, every);
@@ -124,9 +124,9 @@ fn latest(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
 
 /// Opens the destination and returns it with the staging directory.
 async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> {
-    let made = |folder: PathBuf| match fs::create_dir_all(&folder) {
-        Ok(()) => Ok(folder),
-        Err(error) => Err(BackupError::file(&folder, error)),
+    let made = |directory: PathBuf| match fs::create_dir_all(&directory) {
+        Ok(()) => Ok(directory),
+        Err(error) => Err(BackupError::file(&directory, error)),
     };
     let place = &*options.place;
     if let Some(bucket) = place.strip_prefix("s3://") {
@@ -141,7 +141,7 @@ async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> 
         );
         let bucket = Bucket::open(bucket, &settings).await?;
         let work = match &options.work_dir {
-            Some(folder) => made(folder.clone())?,
+            Some(directory) => made(directory.clone())?,
             None => private_directory()?,
         };
         return Ok((Destination::Bucket(Box::new(bucket)), work));
@@ -150,27 +150,27 @@ async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> 
         let text = format!("{place:?} is neither a directory nor s3://BUCKET/PREFIX");
         return Err(BackupError::Settings(text));
     }
-    let folder = made(PathBuf::from(place))?;
-    Ok((Destination::Folder(Folder(folder.clone())), folder))
+    let directory = made(PathBuf::from(place))?;
+    Ok((Destination::Folder(Folder(directory.clone())), directory))
 }
 
 /// Creates a private staging directory, where other users can neither read nor replace a snapshot.
 fn private_directory() -> Result<PathBuf, BackupError> {
     let user = rustix::process::geteuid().as_raw();
-    let folder = std::env::temp_dir().join(format!("reeve-backup-{user}"));
-    if let Err(error) = DirBuilder::new().mode(0o700).create(&folder)
+    let directory = std::env::temp_dir().join(format!("reeve-backup-{user}"));
+    if let Err(error) = DirBuilder::new().mode(0o700).create(&directory)
         && error.kind() != ErrorKind::AlreadyExists
     {
-        return Err(BackupError::file(&folder, error));
+        return Err(BackupError::file(&directory, error));
     }
-    let found = fs::symlink_metadata(&folder);
-    let found = found.map_err(|error| BackupError::file(&folder, error))?;
+    let found = fs::symlink_metadata(&directory);
+    let found = found.map_err(|error| BackupError::file(&directory, error))?;
     if found.is_dir() && found.uid() == user && found.mode() & 0o077 == 0 {
-        return Ok(folder);
+        return Ok(directory);
     }
     let text = format!(
         "{} is accessible to other users: set --work-dir to another directory",
-        folder.display()
+        directory.display()
     );
     Err(BackupError::Settings(text))
 }
@@ -220,11 +220,11 @@ async fn take_backup(
 }
 
 /// Deletes the oldest backups beyond the retention count.
-async fn prune(place: &Destination, keep: Option<u32>, made: &Name) -> Result<(), BackupError> {
+async fn prune(place: &Destination, keep: Option<u32>, created: &Name) -> Result<(), BackupError> {
     let Some(keep) = keep else {
         return Ok(());
     };
-    for name in retention::expired(place.names().await?, keep, made) {
+    for name in retention::expired(place.names().await?, keep, created) {
         place.remove(&name).await?;
     }
     Ok(())

@@ -78,8 +78,9 @@ mod tests {
 
     #[test]
     fn backoff_is_capped_by_the_interval() {
-        let delays =
-            |every| [1, 2, 20].map(|it| retry_delay(it, Duration::from_secs(every)).as_secs());
+        let delays = |every| {
+            [1, 2, 20].map(|failures| retry_delay(failures, Duration::from_secs(every)).as_secs())
+        };
         assert_eq!(delays(86_400), [10, 20, 3600]);
         assert_eq!(delays(15), [10, 15, 15]);
     }

@@ -27,9 +27,9 @@ fn snapshot(revision: i64) -> Vec<u8> {
     bytes
 }
 
-fn options(folder: &Path) -> Options {
+fn options(directory: &Path) -> Options {
     Options {
-        place: folder.to_str().unwrap().to_owned(),
+        place: directory.to_str().unwrap().to_owned(),
         every: None,
         keep: None,
         s3_endpoint: None,
@@ -45,8 +45,8 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     runtime.unwrap().block_on(work)
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(folder).unwrap();
+fn names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> = names.filter(|name| !name.ends_with(".lock")).collect();
     names.sort();
@@ -55,8 +55,8 @@ fn names(folder: &Path) -> Vec<String> {
 
 #[test]
 fn a_snapshot_that_cannot_be_restored_leaves_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let place = folder.path().join("made/for/it");
+    let directory = tempfile::tempdir().unwrap();
+    let place = directory.path().join("made/for/it");
     let good = snapshot(5);
     let mut cut = good.clone();
     cut.truncate(cut.len() - 512);
@@ -82,20 +82,20 @@ fn a_snapshot_that_cannot_be_restored_leaves_nothing() {
 
 #[test]
 fn backups_follow_the_schedule_and_retention() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("backup-mine.db"), "").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("backup-mine.db"), "").unwrap();
     let count = Cell::new(0);
     let fetch = async |path: &Path| {
         count.set(count.get() + 1);
         // A second process cannot take the lock.
-        let other = Box::pin(run(options(folder.path()), async |_: &Path| Ok(()))).await;
+        let other = Box::pin(run(options(directory.path()), async |_: &Path| Ok(()))).await;
         assert!(matches!(other, Err(BackupError::Busy(_))), "{other:?}");
         std::fs::write(path, snapshot(count.get())).map_err(|error| error.to_string())
     };
     let options = Options {
         every: Some(Duration::from_secs(1)),
         keep: Some(2),
-        ..options(folder.path())
+        ..options(directory.path())
     };
     let all = block_on(async {
         let enough = async {
@@ -105,7 +105,7 @@ fn backups_follow_the_schedule_and_retention() {
         };
         tokio::select! {
             ended = run(options, fetch) => panic!("{ended:?}"),
-            () = enough => names(folder.path()),
+            () = enough => names(directory.path()),
         }
     });
     assert!(all.contains(&"backup-mine.db".to_owned()), "{all:?}");

@@ -34,8 +34,8 @@ impl AtomicFile {
             .mode(0o600)
             .open(&part);
         let file = opened.map_err(|error| {
-            let (part, why) = (part.display(), describe_io_error(&error));
-            format!("could not open {part} (open {part}: {why})")
+            let (part, reason) = (part.display(), describe_io_error(&error));
+            format!("could not open {part} (open {part}: {reason})")
         })?;
         Ok(AtomicFile {
             file: BufWriter::new(SyncingFile { file, pending: 0 }),
@@ -118,14 +118,14 @@ mod tests {
 
     #[test]
     fn syncs_periodically_and_appears_only_when_finished() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
         let mut file = AtomicFile::create(&path).unwrap();
         let bytes: Vec<u8> = (0..3 * SYNC_INTERVAL_BYTES + 5)
             .map(|at| (at / 7) as u8)
             .collect();
-        for piece in bytes.chunks(SYNC_INTERVAL_BYTES + SYNC_INTERVAL_BYTES / 3) {
-            file.write_all(piece).unwrap();
+        for chunk in bytes.chunks(SYNC_INTERVAL_BYTES + SYNC_INTERVAL_BYTES / 3) {
+            file.write_all(chunk).unwrap();
             assert!(file.file.get_ref().pending < SYNC_INTERVAL_BYTES);
         }
         assert!(!path.exists(), "the file must not appear before finish");

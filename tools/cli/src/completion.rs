@@ -48,9 +48,9 @@ mod tests {
     #[test]
     fn bash_completes_commands_and_flags() {
         let script = completion(&program(), Shell::Bash);
-        let complete = |words: &[&str]| {
-            let (line, last) = (words.join(" "), words.len() - 1);
-            let (current, previous) = (words[last], words[last - 1]);
+        let complete = |args: &[&str]| {
+            let (line, last) = (args.join(" "), args.len() - 1);
+            let (current, previous) = (args[last], args[last - 1]);
             let script = format!(
                 "{script}\nCOMP_WORDS=({line})\nCOMP_CWORD={last}\n_tool tool {current} {previous}\necho ${{COMPREPLY[*]}}"
             );

@@ -6,17 +6,22 @@ use std::task::Poll;
 
 /// Waits for all futures and returns their outputs in the input order.
 pub async fn join_all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
-    let waiting = futures.into_iter().map(|it| (Some(Box::pin(it)), None));
+    let waiting = futures
+        .into_iter()
+        .map(|future| (Some(Box::pin(future)), None));
     let mut waiting: Vec<(Option<Pin<Box<_>>>, Option<T>)> = waiting.collect();
     poll_fn(|context| {
         for (future, output) in &mut waiting {
-            if let Some(Poll::Ready(found)) = future.as_mut().map(|it| it.as_mut().poll(context)) {
+            if let Some(Poll::Ready(found)) =
+                future.as_mut().map(|future| future.as_mut().poll(context))
+            {
                 (*future, *output) = (None, Some(found));
             }
         }
-        match waiting.iter().all(|(future, _)| future.is_none()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if waiting.iter().all(|(future, _)| future.is_none()) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     })
     .await;

@@ -108,11 +108,11 @@ impl Client {
         &self,
         path: &'static str,
         request: &impl Message,
-        largest_answer: usize,
+        max_response_bytes: usize,
     ) -> Result<RawResponse, Status> {
         let bytes = self
             .0
-            .call_with_retry(path, request, largest_answer)
+            .call_with_retry(path, request, max_response_bytes)
             .await?;
         Ok(RawResponse { path, bytes })
     }
@@ -141,10 +141,15 @@ fn connection(globals: &Globals) -> Result<Connection, Failure> {
         keepalive_time: globals.keepalive_time.0,
         keepalive_timeout: globals.keepalive_timeout.0,
         waits_for_server: defaults.waits_for_server,
-        limit: globals.command_timeout.map_or(defaults.limit, |it| it.0),
+        limit: globals
+            .command_timeout
+            .map_or(defaults.limit, |timeout| timeout.0),
         largest_request: or(globals.max_request_bytes, defaults.largest_request),
         largest_answer: or(globals.max_recv_bytes, defaults.largest_answer),
-        token: globals.auth_jwt_token.clone().filter(|it| !it.is_empty()),
+        token: globals
+            .auth_jwt_token
+            .clone()
+            .filter(|token| !token.is_empty()),
         login: globals.login()?,
     })
 }

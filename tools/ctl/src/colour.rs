@@ -17,8 +17,8 @@ pub(crate) struct Paint(bool);
 impl Paint {
     pub(crate) fn new() -> Self {
         // Any non-empty value disables colour; see <https://no-color.org>.
-        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty());
-        let is_dumb = std::env::var_os("TERM").is_some_and(|it| it == "dumb");
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Paint(std::io::stdout().is_terminal() && !is_disabled && !is_dumb)
     }
 
@@ -33,9 +33,10 @@ impl Paint {
             Colour::Green => 32,
             Colour::Yellow => 33,
         };
-        match self.0 {
-            true => format!("\x1b[{code}m{text}\x1b[0m"),
-            false => text.to_owned(),
+        if self.0 {
+            format!("\x1b[{code}m{text}\x1b[0m")
+        } else {
+            text.to_owned()
         }
     }
 }

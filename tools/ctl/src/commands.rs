@@ -40,7 +40,7 @@ const ETCDCTL_VERSION: &str = "3.7.3";
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let mut globals = options.globals;
     // As in Go, an empty flag value is an empty list.
-    globals.endpoints.retain(|it| !it.is_empty());
+    globals.endpoints.retain(|endpoint| !endpoint.is_empty());
     if globals.debug {
         globals
             .settings()
@@ -78,15 +78,15 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Elect { listen, words } => session::elect(context, listen, &words).await,
         Command::MakeMirror(mirror) => mirror::mirror(context, mirror).await,
         Command::Check { command } => check::run(context, command).await,
-        Command::Export(it) => export::export(context, &it).await,
-        Command::Import(it) => import::import(context, &it).await,
-        Command::Du(it) => usage::usage(context, &it).await,
-        Command::Top(it) => rates::rates(context, &it).await,
+        Command::Export(options) => export::export(context, &options).await,
+        Command::Import(options) => import::import(context, &options).await,
+        Command::Du(options) => usage::usage(context, &options).await,
+        Command::Top(options) => rates::rates(context, &options).await,
         Command::History { words } => history::history(context, &words).await,
-        Command::Doctor(it) => crate::doctor::doctor(context, &it).await,
+        Command::Doctor(options) => crate::doctor::doctor(context, &options).await,
         Command::Console(options) => crate::console::serve(context, &options).await,
-        Command::Cp(it) => copy::copy(context, it).await,
-        Command::Mv(it) => copy::rename(context, it).await,
+        Command::Cp(options) => copy::copy(context, options).await,
+        Command::Mv(options) => copy::rename(context, options).await,
         Command::Completion { shell } => {
             let script = reeve_cli::completion(&program(), shell);
             print(script.trim_end());
@@ -135,16 +135,16 @@ pub(crate) fn lease_id(text: &str) -> Result<i64, String> {
 }
 
 /// Returns the single argument, or fails with `message`.
-pub(crate) fn only<'a>(words: &'a [String], message: &str) -> Result<&'a str, Failure> {
-    match words {
+pub(crate) fn only<'a>(args: &'a [String], message: &str) -> Result<&'a str, Failure> {
+    match args {
         [word] => Ok(word),
         _ => Err(Failure::arguments(message)),
     }
 }
 
 /// Fails with `message` if there are any arguments.
-pub(crate) fn none(words: &[String], message: &str) -> Result<(), Failure> {
-    match words {
+pub(crate) fn none(args: &[String], message: &str) -> Result<(), Failure> {
+    match args {
         [] => Ok(()),
         _ => Err(Failure::arguments(message)),
     }

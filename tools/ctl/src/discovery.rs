@@ -47,8 +47,8 @@ mod tests {
             }])
         };
         let found = |flags: &[&str]| {
-            let words = ["reevectl", "version"].iter().chain(flags);
-            let options = read::<Options>(words.map(|word| (*word).to_owned())).unwrap();
+            let args = ["reevectl", "version"].iter().chain(flags);
+            let options = read::<Options>(args.map(|word| (*word).to_owned())).unwrap();
             endpoints(&options.globals, lookup)
         };
         let domain = "--discovery-srv=example.org";

@@ -45,9 +45,13 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
             path.display()
         ));
     }
-    match findings.iter().any(|it| it.severity == Severity::Problem) {
-        true => Err(Failure::silent(1)),
-        false => Ok(()),
+    if findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Problem)
+    {
+        Err(Failure::silent(1))
+    } else {
+        Ok(())
     }
 }
 
@@ -65,17 +69,17 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
     let behind = status.and_then(|status| cluster_state.behind(status));
     let fsync = member
         .wal_fsync_latency()
-        .map(|it| format!("{:.0} ms", it.p99 * 1000.0));
+        .map(|latency| format!("{:.0} ms", latency.p99 * 1000.0));
     [
         format!("{:x}", member.id),
         role.to_owned(),
-        status.map_or_else(unknown, |it| it.version.clone()),
-        status.map_or_else(unknown, |it| bytes(it.db_size_in_use)),
-        status.map_or_else(unknown, |it| match it.db_size_quota {
+        status.map_or_else(unknown, |status| status.version.clone()),
+        status.map_or_else(unknown, |status| bytes(status.db_size_in_use)),
+        status.map_or_else(unknown, |status| match status.db_size_quota {
             ..=0 => "none".to_owned(),
             quota => bytes(quota),
         }),
-        behind.map_or_else(unknown, |it| it.to_string()),
+        behind.map_or_else(unknown, |entries| entries.to_string()),
         member.clock.map_or_else(unknown, clock),
         fsync.unwrap_or_else(unknown),
         member.display_name(),
@@ -111,7 +115,9 @@ fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> T
             text.line(format!("        {}", finding.advice));
         }
     }
-    let is_healthy = findings.iter().all(|it| it.severity == Severity::Note);
+    let is_healthy = findings
+        .iter()
+        .all(|finding| finding.severity == Severity::Note);
     if is_healthy {
         let well = paint.paint(Colour::Green, "No problems found.");
         text.line(well);
@@ -121,7 +127,8 @@ fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> T
 
 fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
     let text = |text: &str| escaped(&text.into());
-    let number = |number: Option<f64>| number.map_or("null".to_owned(), |it| format!("{it:.3}"));
+    let number =
+        |number: Option<f64>| number.map_or("null".to_owned(), |value| format!("{value:.3}"));
     let list = |parts: Vec<String>| format!("[{}]", parts.join(","));
     let member = |member: &Member| {
         let object = OrderedObject::default()
@@ -132,12 +139,12 @@ fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
             .with("clock_difference_s", number(member.clock))
             .with(
                 "log_flush_p99_s",
-                number(member.wal_fsync_latency().map(|it| it.p99)),
+                number(member.wal_fsync_latency().map(|latency| latency.p99)),
             );
         match &member.status {
             Err(error) => object.with("error", text(error)),
             Ok(status) => {
-                let errors = status.errors.iter().map(|it| text(it)).collect();
+                let errors = status.errors.iter().map(|error| text(error)).collect();
                 object
                     .with("version", text(&status.version))
                     .with("leader", text(&format!("{:x}", status.leader)))

@@ -145,7 +145,7 @@ fn fields(object: &Value, schema: &'static Message) -> Vec<String> {
         let value = object.get(field.name)?;
         let text = match (field.kind, value) {
             (Kind::Message(schema), Value::Array(list)) => {
-                let list: Vec<String> = list.iter().map(|it| text(it, schema)).collect();
+                let list: Vec<String> = list.iter().map(|element| text(element, schema)).collect();
                 format!("[{}]", list.join(","))
             }
             (Kind::Message(schema), value) => text(value, schema),

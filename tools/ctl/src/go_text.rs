@@ -4,7 +4,10 @@
 pub(crate) fn quoted(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|it| escape(it, &mut out));
+        chunk
+            .valid()
+            .chars()
+            .for_each(|character| escape(character, &mut out));
         for byte in chunk.invalid() {
             out.push_str(&format!("\\x{byte:02x}"));
         }
@@ -16,7 +19,7 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
 /// Returns printable text unchanged and anything else [`quoted`], so that stored data cannot control the terminal.
 pub(crate) fn readable(bytes: &[u8]) -> String {
     let plain = std::str::from_utf8(bytes).ok();
-    let plain = plain.filter(|it| !it.is_empty() && is_printable(it));
+    let plain = plain.filter(|text| !text.is_empty() && is_printable(text));
     plain.map_or_else(|| quoted(bytes), str::to_owned)
 }
 

@@ -39,10 +39,10 @@ fn main() -> ExitCode {
         word.into_string().map_err(refused)
     });
     let environment = |name: &str| std::env::var(name).ok();
-    let words = arguments
+    let args = arguments
         .collect::<Result<_, Failure>>()
         .and_then(|arguments| options::with_environment(arguments, environment));
-    let outcome = words.and_then(|words| match read(words) {
+    let outcome = args.and_then(|args| match read(args) {
         Ok(options) => run(options),
         Err(error) => {
             if let Some(text) = options::usage_error(&error) {

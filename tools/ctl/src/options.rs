@@ -142,7 +142,7 @@ impl Globals {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let time = |time: GoDuration| reeve_duration::format_duration(time.0);
         let secret = |text: &Option<String>| text.as_ref().map_or("", |_| "***").to_owned();
-        let user = self.user.as_deref().and_then(|it| it.split(':').next());
+        let user = self.user.as_deref().and_then(|user| user.split(':').next());
         let limit = self.command_timeout.unwrap_or(COMMAND_TIMEOUT);
         let settings = [
             ("AUTH_JWT_TOKEN", secret(&self.auth_jwt_token)),
@@ -224,7 +224,7 @@ impl Globals {
 
     /// With secure SRV discovery, server certificates must match the discovery domain.
     pub(crate) fn server_name(&self) -> Option<String> {
-        let domain = Some(&self.discovery_srv).filter(|it| !it.is_empty());
+        let domain = Some(&self.discovery_srv).filter(|domain| !domain.is_empty());
         domain.filter(|_| !self.insecure_discovery).cloned()
     }
 
@@ -251,7 +251,7 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
             let is_on = arg
                 .get_default_values()
                 .first()
-                .is_some_and(|it| it == "true");
+                .is_some_and(|value| value == "true");
             arg.action(ArgAction::Set)
                 .num_args(0..=1)
                 .require_equals(true)
@@ -284,9 +284,9 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 
 /// Parses a command line, including the program name.
 pub(crate) fn read<T: CommandFactory + FromArgMatches>(
-    words: impl IntoIterator<Item = String>,
+    args: impl IntoIterator<Item = String>,
 ) -> Result<T, clap::Error> {
-    let matches = hide_globals(customize(T::command())).try_get_matches_from(words)?;
+    let matches = hide_globals(customize(T::command())).try_get_matches_from(args)?;
     T::from_arg_matches(&matches)
 }
 
@@ -300,7 +300,7 @@ fn hide_globals(program: clap::Command) -> clap::Command {
     let is_global = |arg: &clap::Arg| {
         globals
             .get_arguments()
-            .any(|it| it.get_id() == arg.get_id())
+            .any(|global| global.get_id() == arg.get_id())
     };
     program.mut_args(|arg| {
         let is_hidden = arg.is_hide_set() || is_global(&arg);
@@ -363,10 +363,10 @@ pub(crate) fn with_environment(
 fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
     const FLAG: &str = "--endpoints";
     let (mut endpoints, mut others) = (Vec::new(), Vec::new());
-    let mut words = arguments.into_iter();
-    while let Some(word) = words.next() {
+    let mut args = arguments.into_iter();
+    while let Some(word) = args.next() {
         match word.strip_prefix(FLAG) {
-            Some("") => endpoints.extend(words.next()),
+            Some("") => endpoints.extend(args.next()),
             Some(value) if value.starts_with('=') => endpoints.push(value[1..].to_owned()),
             _ if word == "--" => {
                 others.push(word);
@@ -375,7 +375,7 @@ fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
             _ => others.push(word),
         }
     }
-    others.extend(words);
+    others.extend(args);
     if !endpoints.is_empty() && !others.is_empty() {
         others.insert(1, format!("{FLAG}={}", endpoints.join(",")));
     }
@@ -386,9 +386,9 @@ fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn options(words: &[&str]) -> Options {
-        let words = ["reevectl"].iter().chain(words);
-        read(words.map(|word| (*word).to_owned())).unwrap()
+    fn options(args: &[&str]) -> Options {
+        let args = ["reevectl"].iter().chain(args);
+        read(args.map(|word| (*word).to_owned())).unwrap()
     }
 
     #[test]
@@ -423,5 +423,15 @@ mod tests {
         assert_eq!(twice, ["reevectl", "--endpoints=h:3,h:4", "get", "a"]);
         let both = words(&["reevectl", "--endpoints=h:3", "get", "a"]);
         assert!(with_environment(both, environment).is_err());
+    }
+
+    #[test]
+    fn completion_scripts_cover_nested_commands() {
+        for shell in reeve_cli::Shell::value_variants() {
+            let script = reeve_cli::completion(&program(), *shell);
+            for word in ["doctor", "dry-run", "replace", "peer-urls"] {
+                assert!(script.contains(word), "{shell:?} {word}");
+            }
+        }
     }
 }

@@ -87,9 +87,12 @@ pub(crate) fn columns<const N: usize>(names: [&str; N], rows: &[[String; N]]) ->
     let max_width = max_width.unwrap_or(usize::MAX);
     let mut text = Text::default();
     for row in all() {
-        let cell = |(column, cell): (usize, &String)| match column + 1 == N {
-            true => cell.clone(),
-            false => format!("{cell:>width$}", width = widths[column]),
+        let cell = |(column, cell): (usize, &String)| {
+            if column + 1 == N {
+                cell.clone()
+            } else {
+                format!("{cell:>width$}", width = widths[column])
+            }
         };
         let cells: Vec<String> = row.iter().enumerate().map(cell).collect();
         text.line(truncate(&cells.join("  "), max_width));
@@ -134,23 +137,23 @@ impl Display {
     }
 
     /// Prints a response in any format except `table`.
-    pub(crate) fn show<T: Simple + Fields>(&self, answer: &RawResponse) -> Result<(), Failure> {
+    pub(crate) fn show<T: Simple + Fields>(&self, response: &RawResponse) -> Result<(), Failure> {
         match self.format {
             Format::Fields => self.render(|text| {
-                answer.read::<T>()?.fields(self, text);
+                response.read::<T>()?.fields(self, text);
                 Ok(())
             }),
-            _ => self.show_without_fields::<T>(answer),
+            _ => self.show_without_fields::<T>(response),
         }
     }
 
     /// Prints a response that has no `fields` format in etcdctl.
     pub(crate) fn show_without_fields<T: Simple>(
         &self,
-        answer: &RawResponse,
+        response: &RawResponse,
     ) -> Result<(), Failure> {
-        self.show_as(answer, |text| {
-            answer.read::<T>()?.simple(self, text);
+        self.show_as(response, |text| {
+            response.read::<T>()?.simple(self, text);
             Ok(())
         })
     }
@@ -158,25 +161,25 @@ impl Display {
     /// Prints a response whose `simple` format is the confirmation `done`.
     pub(crate) fn show_message<T: Fields>(
         &self,
-        answer: &RawResponse,
+        response: &RawResponse,
         done: &str,
     ) -> Result<(), Failure> {
         match self.format {
             Format::Fields => self.render(|text| {
-                answer.read::<T>()?.fields(self, text);
+                response.read::<T>()?.fields(self, text);
                 Ok(())
             }),
-            _ => self.show_message_without_fields(answer, done),
+            _ => self.show_message_without_fields(response, done),
         }
     }
 
     /// Like [`Display::show_message`], for a response without a `fields` format.
     pub(crate) fn show_message_without_fields(
         &self,
-        answer: &RawResponse,
+        response: &RawResponse,
         done: &str,
     ) -> Result<(), Failure> {
-        self.show_as(answer, |text| {
+        self.show_as(response, |text| {
             text.line(done);
             Ok(())
         })
@@ -184,25 +187,25 @@ impl Display {
 
     fn show_as(
         &self,
-        answer: &RawResponse,
+        response: &RawResponse,
         simple: impl FnOnce(&mut Text) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.render(|text| {
             match self.format {
                 Format::Simple => simple(text)?,
-                Format::Json => text.line(self.json(answer)?),
+                Format::Json => text.line(self.json(response)?),
                 Format::Protobuf => text
                     .0
-                    .extend(go_json::in_order(answer.path, &answer.bytes)?),
+                    .extend(go_json::in_order(response.path, &response.bytes)?),
                 Format::Fields | Format::Table => return Err(self.unsupported()),
             }
             Ok(())
         })
     }
 
-    fn json(&self, answer: &RawResponse) -> Result<String, Failure> {
-        let object = go_json::decode_response(answer.path, &answer.bytes)?;
-        let schema = reeve_api::schema::method(answer.path).map(|method| method.response);
+    fn json(&self, response: &RawResponse) -> Result<String, Failure> {
+        let object = go_json::decode_response(response.path, &response.bytes)?;
+        let schema = reeve_api::schema::method(response.path).map(|method| method.response);
         let schema = schema.ok_or_else(|| self.unsupported())?;
         Ok(go_json::text(&object, schema))
     }

@@ -6,14 +6,14 @@ use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Output};
 
-fn run(words: &[&str]) -> Output {
+fn run(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
-    command.args(words).output().unwrap()
+    command.args(args).output().unwrap()
 }
 
 #[test]
 fn invalid_arguments_exit_with_etcdctls_codes() {
-    for (words, code, text) in [
+    for (args, code, text) in [
         (&["get"][..], 128, "get command needs one argument"),
         (&["get", "a", "--order=x"], 4, "bad sort order x"),
         (&["--order", "x", "get", "a"], 4, "bad sort order x"),
@@ -34,10 +34,10 @@ fn invalid_arguments_exit_with_etcdctls_codes() {
         (&["get", "a", "--nonsense"], 1, "--nonsense"),
         (&["nonsense"], 1, "nonsense"),
     ] {
-        let output = run(words);
-        assert_eq!(output.status.code(), Some(code), "{words:?}");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains(text), "{words:?}: {said}");
+        let output = run(args);
+        assert_eq!(output.status.code(), Some(code), "{args:?}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(message.contains(text), "{args:?}: {message}");
     }
     let version = run(&["version"]);
     assert!(
@@ -53,8 +53,8 @@ fn non_utf8_arguments_are_rejected() {
     let output = command.arg("del").arg(OsStr::from_bytes(b"a\xff")).output();
     let output = output.unwrap();
     assert_eq!(output.status.code(), Some(128));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("is not valid UTF-8"), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(message.contains("is not valid UTF-8"), "{message}");
 }
 
 #[test]
@@ -63,9 +63,9 @@ fn snapshot_save_honors_the_command_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let file = std::env::temp_dir().join(format!("reevectl-{}", std::process::id()));
-    let words = ["--command-timeout=100ms", "--endpoints", &address];
+    let args = ["--command-timeout=100ms", "--endpoints", &address];
     let save = ["snapshot", "save", file.to_str().unwrap()];
-    let output = run(&[&words[..], &save].concat());
+    let output = run(&[&args[..], &save].concat());
     assert_eq!(output.status.code(), Some(5));
     assert!(!file.exists() && !file.with_extension("part").exists());
 }
@@ -74,9 +74,9 @@ fn snapshot_save_honors_the_command_timeout() {
 fn the_first_endpoint_is_chosen_at_random() {
     // Neither listener responds, and the command times out before it tries the other endpoint.
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = listeners.each_ref().map(|it| {
-        it.set_nonblocking(true).unwrap();
-        it.local_addr().unwrap().to_string()
+    let addresses = listeners.each_ref().map(|listener| {
+        listener.set_nonblocking(true).unwrap();
+        listener.local_addr().unwrap().to_string()
     });
     let endpoints = format!("--endpoints={}", addresses.join(","));
     let mut was_dialed = [false; 2];
@@ -94,8 +94,8 @@ fn the_first_endpoint_is_chosen_at_random() {
 
 #[test]
 fn man_pages_and_completion_cover_all_commands() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let pages = folder.path().join("man1");
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let pages = directory.path().join("man1");
     let written = run(&["man-pages", pages.to_str().unwrap()]);
     assert!(written.status.success(), "{written:?}");
     let page = std::fs::read_to_string(pages.join("reevectl-member-replace.1")).unwrap();

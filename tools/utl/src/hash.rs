@@ -23,10 +23,10 @@ pub(crate) fn hash(path: &Path, wanted: i64) -> Result<HistoryHash, Failure> {
     let compacted = Compactions::read(&file)?.asked_for;
     let mut current = compacted.max(1);
     let mut newest: HashMap<Vec<u8>, RevisionKey> = HashMap::new();
-    each_change(&file, |revision, _, pair| {
+    each_change(&file, |revision, _, kv| {
         current = current.max(revision.main);
         if wanted == 0 || revision.main <= wanted {
-            newest.insert(pair.key.to_vec(), revision);
+            newest.insert(kv.key.to_vec(), revision);
         }
         Ok(())
     })?;
@@ -44,8 +44,8 @@ pub(crate) fn hash(path: &Path, wanted: i64) -> Result<HistoryHash, Failure> {
     let has_keys = newest.values().any(|revision| !revision.is_tombstone);
     let mut crc = 0;
     crc = crc32c_append(crc, b"key");
-    each_change(&file, |revision, value, pair| {
-        let is_newest = || newest.get(pair.key) == Some(&revision) && !revision.is_tombstone;
+    each_change(&file, |revision, value, kv| {
+        let is_newest = || newest.get(kv.key) == Some(&revision) && !revision.is_tombstone;
         let counts = match revision.main {
             main if main > up_to => false,
             main if main > compacted => true,

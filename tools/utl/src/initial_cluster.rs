@@ -21,7 +21,7 @@ impl InitialCluster {
         for part in options
             .initial_cluster
             .split(',')
-            .filter(|it| !it.is_empty())
+            .filter(|part| !part.is_empty())
         {
             let Some((name, url)) = part.split_once('=') else {
                 return refused(format!(
@@ -83,7 +83,9 @@ fn peer_url(text: &str) -> Result<String, Failure> {
     let text = text.trim().trim_end_matches('/');
     let address = text.strip_prefix("http://");
     let address = address.or_else(|| text.strip_prefix("https://"));
-    let port = address.and_then(|it| it.rsplit_once(':')).map(|it| it.1);
+    let port = address
+        .and_then(|address| address.rsplit_once(':'))
+        .map(|parts| parts.1);
     match port.map(str::parse::<u16>) {
         Some(Ok(_)) => Ok(text.to_owned()),
         _ => Err(Failure::Members(format!(

@@ -47,12 +47,11 @@ impl NewDirectory {
         }
         if let Some(wal) = wal.filter(|wal| wal.exists()) {
             // The WAL directory is renamed before the member directory, so a crash in between leaves only it.
-            let what = match member[0].exists() {
-                true => {
-                    "wal-dir exists. If an earlier attempt created it and was killed just before finishing, remove it and run the command \
+            let what = if member[0].exists() {
+                "wal-dir exists. If an earlier attempt created it and was killed just before finishing, remove it and run the command \
                      again"
-                }
-                false => "wal-dir exists",
+            } else {
+                "wal-dir exists"
             };
             return Err(Failure::at(wal, what));
         }
@@ -164,8 +163,8 @@ impl NewDirectory {
 }
 
 fn make_directory(path: &Path) -> Result<(), Failure> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| Failure::at(path, error))
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| Failure::at(path, error))
 }
 
 pub(crate) fn sync(directory: &Path) -> io::Result<()> {

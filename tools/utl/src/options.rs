@@ -357,3 +357,17 @@ pub(crate) fn only<'a>(files: &'a [PathBuf], command: &str) -> Result<&'a Path, 
         ))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn completion_scripts_cover_nested_commands() {
+        for shell in Shell::value_variants() {
+            let script = reeve_cli::completion(&Options::command(), *shell);
+            assert!(script.contains("skip-hash-check"), "{shell:?}");
+        }
+    }
+}

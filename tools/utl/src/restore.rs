@@ -94,8 +94,8 @@ fn complete(
     fill: impl FnOnce() -> Result<String, Failure>,
 ) -> Result<String, Failure> {
     directory.remove();
-    let made = directory.make().and_then(|()| fill());
-    let outcome = made.and_then(|outcome| directory.commit().map(|()| outcome));
+    let created = directory.make().and_then(|()| fill());
+    let outcome = created.and_then(|outcome| directory.commit().map(|()| outcome));
     if outcome.is_err() {
         directory.remove();
     }

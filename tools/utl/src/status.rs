@@ -36,12 +36,12 @@ pub(crate) fn status(path: &Path) -> Result<Status, Failure> {
     }
     let mut keys = HashSet::new();
     let mut last = 0;
-    each_change(&file, |revision, _, pair| {
+    each_change(&file, |revision, _, kv| {
         last = revision.main;
         if revision.is_tombstone {
-            keys.remove(pair.key);
+            keys.remove(kv.key);
         } else {
-            keys.insert(pair.key.to_vec());
+            keys.insert(kv.key.to_vec());
         }
         Ok(())
     })?;

@@ -51,8 +51,8 @@ impl Endpoint {
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
-        let dialled = TcpStream::connect((&*self.service.target, self.service.port));
-        let stream = timeout(DIAL_TIMEOUT, dialled).await;
+        let dial = TcpStream::connect((&*self.service.target, self.service.port));
+        let stream = timeout(DIAL_TIMEOUT, dial).await;
         stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -115,12 +115,12 @@ impl Endpoints {
         };
         let mut keyed: Vec<_> = order
             .drain(..)
-            .map(|it| {
+            .map(|endpoint| {
                 (
-                    it.failed.load(Ordering::Relaxed),
-                    it.service.priority,
-                    -drawn(it),
-                    it,
+                    endpoint.failed.load(Ordering::Relaxed),
+                    endpoint.service.priority,
+                    -drawn(endpoint),
+                    endpoint,
                 )
             })
             .collect();
@@ -141,7 +141,7 @@ impl Endpoints {
             let failed = self
                 .all
                 .iter()
-                .filter(|it| it.failed.load(Ordering::Relaxed));
+                .filter(|endpoint| endpoint.failed.load(Ordering::Relaxed));
             for endpoint in failed {
                 match endpoint.dial().await {
                     Ok(_) => {
@@ -177,12 +177,12 @@ mod tests {
     }
 
     fn ports(order: &[&Endpoint]) -> Vec<u16> {
-        order.iter().map(|it| it.service.port).collect()
+        order.iter().map(|endpoint| endpoint.service.port).collect()
     }
 
     #[test]
     fn parses_addresses_with_and_without_a_scheme() {
-        let read = |text| Endpoint::read(text).map(|it| it.name());
+        let read = |text| Endpoint::read(text).map(|endpoint| endpoint.name());
         assert_eq!(read("127.0.0.1:1").unwrap(), "127.0.0.1:1");
         assert_eq!(read("http://a.example:2379/").unwrap(), "a.example:2379");
         assert_eq!(read("[::1]:5").unwrap(), "[::1]:5");

@@ -32,16 +32,15 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
         lookup,
     );
     let found = found.await?;
-    let endpoints = match found.is_empty() {
-        true => {
-            let named = members.endpoints.iter().filter(|text| !text.is_empty());
-            let read = named.map(|text| Endpoint::read(text));
-            read.collect::<Result<Vec<_>, _>>()?
-        }
-        false => found
+    let endpoints = if found.is_empty() {
+        let named = members.endpoints.iter().filter(|text| !text.is_empty());
+        let read = named.map(|text| Endpoint::read(text));
+        read.collect::<Result<Vec<_>, _>>()?
+    } else {
+        found
             .into_iter()
-            .map(|it| Endpoint::new(it.service))
-            .collect(),
+            .map(|member| Endpoint::new(member.service))
+            .collect()
     };
     if endpoints.is_empty() {
         return Err("no endpoints found".to_owned());

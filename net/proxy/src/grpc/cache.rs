@@ -55,9 +55,10 @@ impl Interval {
     }
 
     fn overlaps(&self, other: &Self) -> bool {
-        match self.0 <= other.0 {
-            true => self.extends_to(&other.0),
-            false => other.extends_to(&self.0),
+        if self.0 <= other.0 {
+            self.extends_to(&other.0)
+        } else {
+            other.extends_to(&self.0)
         }
     }
 }
@@ -197,20 +198,17 @@ impl Cache {
 
     /// Removes the entries that overlap `interval`.
     pub(super) fn invalidate(&mut self, interval: &Interval) {
-        let mut numbers: Vec<u64> = match interval.is_point() {
-            true => self
-                .points
+        let mut numbers: Vec<u64> = if interval.is_point() {
+            self.points
                 .get(&interval.0)
                 .into_iter()
                 .flatten()
                 .copied()
-                .collect(),
-            false => {
-                let points = self.points.iter();
-                let touched =
-                    points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
-                touched.flat_map(|(_, numbers)| numbers).copied().collect()
-            }
+                .collect()
+        } else {
+            let points = self.points.iter();
+            let touched = points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
+            touched.flat_map(|(_, numbers)| numbers).copied().collect()
         };
         numbers.extend(self.spans.iter().filter(|number| {
             let entry = self.entries.get(*number);
@@ -300,11 +298,11 @@ mod tests {
                     hits += 1;
                     let cached: i64 = std::str::from_utf8(&response).unwrap().parse().unwrap();
                     let asked = interval(key, end);
-                    let newer = writes.iter().rev().take_while(|(at, _)| *at > cached);
+                    let newer = writes.iter().rev().take_while(|(index, _)| *index > cached);
                     for (_, written) in newer {
                         let differs = keys.iter().any(|key| {
                             let key = Bytes::from(*key);
-                            let holds = |it: &Interval| key >= it.0 && it.extends_to(&key);
+                            let holds = |range: &Interval| key >= range.0 && range.extends_to(&key);
                             holds(written) && holds(&asked)
                         });
                         assert!(!differs, "{asked:?} at {cached} after {written:?}");

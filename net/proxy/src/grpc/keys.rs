@@ -24,8 +24,8 @@ struct HeaderOnly {
     header: Option<ResponseHeader>,
 }
 
-fn revision_of(answer: &Bytes) -> i64 {
-    let read = HeaderOnly::decode(answer.clone()).unwrap_or_default();
+fn revision_of(response: &Bytes) -> i64 {
+    let read = HeaderOnly::decode(response.clone()).unwrap_or_default();
     read.header.map_or(0, |header| header.revision)
 }
 
@@ -80,9 +80,9 @@ impl Proxy {
             let cached = is_serializable.then(|| cache.get(&cache_key, Instant::now()));
             (cache.epoch(), cached.flatten())
         };
-        if let Some(answer) = cached.filter(|answer| self.is_in_order(answer)) {
+        if let Some(response) = cached.filter(|response| self.is_in_order(response)) {
             self.metrics.cache_hits.add(1);
-            return Ok(answer);
+            return Ok(response);
         }
         if is_serializable {
             self.metrics.cache_misses.add(1);
@@ -93,39 +93,40 @@ impl Proxy {
         self.namespace
             .add_to_request(&mut request.key, &mut request.range_end)?;
         let call = Call::new(method.path, metadata).retryable();
-        let mut answer = self
+        let mut response = self
             .cluster
             .unary(&call, request.encode_to_vec().into())
             .await?;
-        let mut revision = revision_of(&answer);
+        let mut revision = revision_of(&response);
         if self.monotonic_reads {
             if is_serializable && revision < self.newest_revision.load(Ordering::Relaxed) {
                 request.serializable = false;
-                answer = self
+                response = self
                     .cluster
                     .unary(&call, request.encode_to_vec().into())
                     .await?;
-                revision = revision_of(&answer);
+                revision = revision_of(&response);
             }
             self.newest_revision.fetch_max(revision, Ordering::Relaxed);
         }
         if !self.namespace.is_empty() {
-            answer = modify(answer, |it: &mut RangeResponse| {
-                self.namespace.strip_from_kvs(&mut it.kvs)
+            response = modify(response, |range: &mut RangeResponse| {
+                self.namespace.strip_from_kvs(&mut range.kvs)
             })?;
         }
-        let cached = (revision, answer.clone());
+        let cached = (revision, response.clone());
         self.with_cache(|cache| {
             if cache.epoch() == epoch {
                 cache.add(cache_key, interval, is_past, cached, Instant::now());
             }
         });
-        Ok(answer)
+        Ok(response)
     }
 
     /// Whether a cached response is recent enough for `--experimental-serializable-ordering`.
-    fn is_in_order(&self, answer: &Bytes) -> bool {
-        !self.monotonic_reads || revision_of(answer) >= self.newest_revision.load(Ordering::Relaxed)
+    fn is_in_order(&self, response: &Bytes) -> bool {
+        !self.monotonic_reads
+            || revision_of(response) >= self.newest_revision.load(Ordering::Relaxed)
     }
 
     pub(super) async fn put(
@@ -136,20 +137,19 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: PutRequest = read(message.clone())?;
         let written = [Interval(request.key.clone(), Bytes::new())];
-        let message = match self.namespace.is_empty() {
-            true => message,
-            false => {
-                self.namespace
-                    .add_to_request(&mut request.key, &mut Bytes::new())?;
-                request.encode_to_vec().into()
-            }
+        let message = if self.namespace.is_empty() {
+            message
+        } else {
+            self.namespace
+                .add_to_request(&mut request.key, &mut Bytes::new())?;
+            request.encode_to_vec().into()
         };
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        modify(answer, |it: &mut PutResponse| {
-            self.namespace.strip_from_kvs(&mut it.prev_kv)
+        modify(response, |put: &mut PutResponse| {
+            self.namespace.strip_from_kvs(&mut put.prev_kv)
         })
     }
 
@@ -164,12 +164,12 @@ impl Proxy {
         self.namespace
             .add_to_request(&mut request.key, &mut request.range_end)?;
         let message = request.encode_to_vec().into();
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        modify(answer, |it: &mut DeleteRangeResponse| {
-            self.namespace.strip_from_kvs(&mut it.prev_kvs)
+        modify(response, |delete: &mut DeleteRangeResponse| {
+            self.namespace.strip_from_kvs(&mut delete.prev_kvs)
         })
     }
 
@@ -182,19 +182,18 @@ impl Proxy {
         let mut request: TxnRequest = read(message.clone())?;
         let mut written = Vec::new();
         collect_written_ranges(&request, &mut written);
-        let message = match self.namespace.is_empty() {
-            true => message,
-            false => {
-                self.namespace.add_to_txn(&mut request)?;
-                request.encode_to_vec().into()
-            }
+        let message = if self.namespace.is_empty() {
+            message
+        } else {
+            self.namespace.add_to_txn(&mut request)?;
+            request.encode_to_vec().into()
         };
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        modify(answer, |it: &mut TxnResponse| {
-            self.namespace.strip_from_txn(it)
+        modify(response, |txn: &mut TxnResponse| {
+            self.namespace.strip_from_txn(txn)
         })
     }
 
@@ -205,26 +204,26 @@ impl Proxy {
         message: Bytes,
         written: &[Interval],
     ) -> Result<Bytes, Status> {
-        let answer = self
+        let response = self
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await;
         if self.monotonic_reads
-            && let Ok(answer) = &answer
+            && let Ok(response) = &response
         {
             self.newest_revision
-                .fetch_max(revision_of(answer), Ordering::Relaxed);
+                .fetch_max(revision_of(response), Ordering::Relaxed);
         }
         self.with_cache(|cache| {
             for interval in written {
-                match &answer {
-                    Ok(answer) => cache.record_write(interval, revision_of(answer)),
+                match &response {
+                    Ok(response) => cache.record_write(interval, revision_of(response)),
                     // The write may have been applied, or may still be.
                     Err(_) => cache.invalidate(interval),
                 }
             }
         });
-        answer
+        response
     }
 
     pub(super) async fn compact(
@@ -234,13 +233,13 @@ impl Proxy {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         read::<CompactionRequest>(message.clone())?;
-        let answer = self
+        let response = self
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await?;
         // Cached reads of past revisions may now be compacted.
         self.clear_cache();
-        Ok(answer)
+        Ok(response)
     }
 
     /// Revokes a lease. The proxy does not know its keys, so the whole cache is cleared.
@@ -251,9 +250,9 @@ impl Proxy {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         let call = Call::new(method.path, metadata).retryable();
-        let answer = self.cluster.unary(&call, message).await;
+        let response = self.cluster.unary(&call, message).await;
         self.clear_cache();
-        answer
+        response
     }
 
     pub(super) async fn time_to_live(
@@ -263,12 +262,12 @@ impl Proxy {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         let call = Call::new(method.path, metadata).retryable();
-        let answer = self.cluster.unary(&call, message).await?;
+        let response = self.cluster.unary(&call, message).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        modify(answer, |it: &mut LeaseTimeToLiveResponse| {
-            self.namespace.filter_and_strip(&mut it.keys)
+        modify(response, |lease: &mut LeaseTimeToLiveResponse| {
+            self.namespace.filter_and_strip(&mut lease.keys)
         })
     }
 
@@ -285,9 +284,9 @@ impl Proxy {
 
     /// Strips the namespace from one `RangeStream` response.
     pub(super) fn strip_range_stream(&self, message: Bytes) -> Result<Bytes, Status> {
-        modify(message, |it: &mut RangeStreamResponse| {
-            if let Some(answer) = &mut it.range_response {
-                self.namespace.strip_from_kvs(&mut answer.kvs);
+        modify(message, |chunk: &mut RangeStreamResponse| {
+            if let Some(response) = &mut chunk.range_response {
+                self.namespace.strip_from_kvs(&mut response.kvs);
             }
         })
     }
@@ -297,14 +296,14 @@ impl Proxy {
 /// that a cached response is stale.
 fn collect_written_ranges(txn: &TxnRequest, into: &mut Vec<Interval>) {
     let compared = txn.compare.iter();
-    into.extend(compared.map(|it| Interval(it.key.clone(), it.range_end.clone())));
+    into.extend(compared.map(|compare| Interval(compare.key.clone(), compare.range_end.clone())));
     for RequestOp { request } in txn.success.iter().chain(&txn.failure) {
         match request {
-            Some(Request::RequestPut(it)) => into.push(Interval(it.key.clone(), Bytes::new())),
-            Some(Request::RequestDeleteRange(it)) => {
-                into.push(Interval(it.key.clone(), it.range_end.clone()));
+            Some(Request::RequestPut(put)) => into.push(Interval(put.key.clone(), Bytes::new())),
+            Some(Request::RequestDeleteRange(delete)) => {
+                into.push(Interval(delete.key.clone(), delete.range_end.clone()));
             }
-            Some(Request::RequestTxn(it)) => collect_written_ranges(it, into),
+            Some(Request::RequestTxn(nested)) => collect_written_ranges(nested, into),
             Some(Request::RequestRange(_)) | None => {}
         }
     }

@@ -56,13 +56,13 @@ impl Renewals {
         metadata: MetadataMap,
         mut requests: Streaming<Message>,
     ) -> ReceiverStream<Result<Message, Status>> {
-        let (answers, receiver) = mpsc::channel(MAX_IN_FLIGHT);
+        let (responses, receiver) = mpsc::channel(MAX_IN_FLIGHT);
         tokio::spawn(async move {
             let served = async {
                 while let Some(message) = requests.message().await? {
                     let request: LeaseKeepAliveRequest = read(message.into_bytes())?;
                     // Reserving fails only if the client has disconnected.
-                    let Ok(slot) = answers.clone().reserve_owned().await else {
+                    let Ok(slot) = responses.clone().reserve_owned().await else {
                         break;
                     };
                     self.renew(&metadata, request.id, slot).await;
@@ -71,10 +71,10 @@ impl Renewals {
             };
             let served: Result<(), Status> = tokio::select! {
                 served = served => served,
-                () = answers.closed() => Ok(()),
+                () = responses.closed() => Ok(()),
             };
             if let Err(status) = served {
-                let _ = answers.send(Err(status)).await;
+                let _ = responses.send(Err(status)).await;
             }
         });
         ReceiverStream::new(receiver)
@@ -82,14 +82,14 @@ impl Renewals {
 
     /// Renews the proxy's own lease. Returns its TTL in seconds, or 0 if it has expired.
     pub(super) async fn renew_once(self: &Arc<Self>, lease: i64) -> Result<i64, Status> {
-        let (answers, mut receiver) = mpsc::channel(1);
+        let (responses, mut receiver) = mpsc::channel(1);
         let gone = || Status::unavailable("the proxy is shutting down");
-        let slot = answers.reserve_owned().await.map_err(|_| gone())?;
+        let slot = responses.reserve_owned().await.map_err(|_| gone())?;
         self.renew(&MetadataMap::new(), lease, slot).await;
-        let answer = receiver.recv().await.ok_or_else(gone)??;
-        let answer = LeaseKeepAliveResponse::decode(answer.into_bytes());
-        answer
-            .map(|answer| answer.ttl)
+        let response = receiver.recv().await.ok_or_else(gone)??;
+        let response = LeaseKeepAliveResponse::decode(response.into_bytes());
+        response
+            .map(|response| response.ttl)
             .map_err(|error| Status::internal(error.to_string()))
     }
 
@@ -185,7 +185,7 @@ impl Renewals {
         };
         waiting.keys().copied().for_each(send_renewal);
         let requested = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
-        let (member, mut answers) = match self.cluster.stream(call, requested).await {
+        let (member, mut responses) = match self.cluster.stream(call, requested).await {
             Ok(opened) => opened,
             Err(status) => return Ended::Failed(status, false),
         };
@@ -201,17 +201,17 @@ impl Renewals {
                 RESPONSE_TIMEOUT
             };
             tokio::select! {
-                answer = answers.message() => {
+                response = responses.message() => {
                     let ended = || Status::unavailable("the server ended the stream");
-                    let answer = match answer.and_then(|answer| answer.ok_or_else(ended)) {
-                        Ok(answer) => answer,
+                    let response = match response.and_then(|response| response.ok_or_else(ended)) {
+                        Ok(response) => response,
                         Err(status) => return failed(status, has_served),
                     };
                     (has_served, last_response) = (true, Instant::now());
-                    let read = LeaseKeepAliveResponse::decode(answer.clone().into_bytes());
+                    let read = LeaseKeepAliveResponse::decode(response.clone().into_bytes());
                     let lease = read.unwrap_or_default().id;
                     for slot in waiting.remove(&lease).unwrap_or_default() {
-                        slot.send(Ok(answer.clone()));
+                        slot.send(Ok(response.clone()));
                     }
                 }
                 next = renewals.recv() => match next {

@@ -52,9 +52,10 @@ impl Proxy {
                 .unary(&Call::new(method.path, metadata).retryable(), message)
                 .await;
         }
-        let mut members = match self.advertisement.prefix.is_empty() {
-            true => Vec::new(),
-            false => self.registered(metadata).await,
+        let mut members = if self.advertisement.prefix.is_empty() {
+            Vec::new()
+        } else {
+            self.registered(metadata).await
         };
         if members.is_empty() {
             members.push(Member {
@@ -63,11 +64,11 @@ impl Proxy {
                 ..Member::default()
             });
         }
-        let answer = MemberListResponse {
+        let response = MemberListResponse {
             members,
             ..MemberListResponse::default()
         };
-        Ok(answer.encode_to_vec().into())
+        Ok(response.encode_to_vec().into())
     }
 
     /// The registered proxies; empty if the read fails.
@@ -83,18 +84,15 @@ impl Proxy {
             ..RangeRequest::default()
         };
         let call = Call::new(kv_methods::RANGE, metadata).retryable();
-        let answer = self
+        let response = self
             .cluster
             .unary(&call, request.encode_to_vec().into())
             .await;
-        let answer = answer
+        let response = response
             .ok()
-            .and_then(|answer| RangeResponse::decode(answer).ok());
-        let pairs = answer.unwrap_or_default().kvs;
-        pairs
-            .iter()
-            .filter_map(|pair| member_of(&pair.value))
-            .collect()
+            .and_then(|response| RangeResponse::decode(response).ok());
+        let kvs = response.unwrap_or_default().kvs;
+        kvs.iter().filter_map(|kv| member_of(&kv.value)).collect()
     }
 }
 
@@ -188,13 +186,17 @@ pub(super) async fn auto_sync_endpoints(cluster: Arc<Cluster>, pause: Duration) 
         sleep(pause).await;
         let call = Call::own(cluster_methods::MEMBER_LIST).retryable();
         let request = MemberListRequest { linearizable: true };
-        let answer = cluster.unary(&call, request.encode_to_vec().into()).await;
-        let answer = answer.and_then(|answer| {
-            MemberListResponse::decode(answer).map_err(|error| Status::internal(error.to_string()))
+        let response = cluster.unary(&call, request.encode_to_vec().into()).await;
+        let response = response.and_then(|response| {
+            MemberListResponse::decode(response)
+                .map_err(|error| Status::internal(error.to_string()))
         });
-        match answer {
-            Ok(answer) => {
-                let voters = answer.members.into_iter().filter(|it| !it.is_learner);
+        match response {
+            Ok(response) => {
+                let voters = response
+                    .members
+                    .into_iter()
+                    .filter(|member| !member.is_learner);
                 let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
                 cluster.replace(&urls);
             }

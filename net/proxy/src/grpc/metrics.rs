@@ -137,17 +137,17 @@ impl Metrics {
             (
                 "msg_received_total",
                 "Total number of RPC stream messages received on the server.",
-                |it| it.received.get(),
+                |counters| counters.received.get(),
             ),
             (
                 "msg_sent_total",
                 "Total number of gRPC stream messages sent by the server.",
-                |it| it.sent.get(),
+                |counters| counters.sent.get(),
             ),
             (
                 "started_total",
                 "Total number of RPCs started on the server.",
-                |it| it.started.get(),
+                |counters| counters.started.get(),
             ),
         ];
         for (name, help, read) in families {

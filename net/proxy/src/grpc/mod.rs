@@ -153,10 +153,10 @@ async fn connect(options: &GrpcProxy, lookup: Lookup) -> Result<Cluster, String>
     };
     let keepalive_time = options
         .dial_keepalive_time
-        .map_or(DEFAULT_KEEPALIVE_TIME, |it| it.0);
+        .map_or(DEFAULT_KEEPALIVE_TIME, |time| time.0);
     let keepalive_timeout = options.dial_keepalive_timeout.0;
     let limit = |flag: i64, unset| {
-        let set = usize::try_from(flag).ok().filter(|it| *it > 0);
+        let set = usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
         set.unwrap_or(unset)
     };
     let cluster = Cluster::new(

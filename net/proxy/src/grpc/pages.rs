@@ -120,13 +120,13 @@ async fn check_watch(proxy: &Proxy) -> Result<(), String> {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
     let requests = tokio_stream::once(Message::encode(&request)).chain(tokio_stream::pending());
-    let begun = async {
+    let started = async {
         let call = Call::own(watch_methods::WATCH);
         let (_member, mut responses) = proxy.cluster.stream(&call, requests).await?;
         responses.message().await?;
         Ok::<_, Status>(())
     };
-    match timeout(WATCH_TIMEOUT, begun).await {
+    match timeout(WATCH_TIMEOUT, started).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(status)) => Err(format!("WATCH ERROR:{}", status.message())),
         Err(_) => Err("WATCH TIMEOUT".to_owned()),

@@ -30,7 +30,7 @@ pub(super) async fn handle(
     is_http_only: bool,
 ) -> http::Response<Body> {
     let content = request.headers().get(http::header::CONTENT_TYPE);
-    let is_grpc = content.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+    let is_grpc = content.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     if is_http_only || !is_grpc {
         return pages::handle(&proxy, &request.into_parts().0).await;
     }
@@ -57,9 +57,10 @@ pub(super) async fn handle(
                         meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, message) = request.into_parts();
                     meter.of(|counts| counts.received.add(1));
-                    let answer = unary(&meter.proxy, method, &metadata, message.into_bytes()).await;
-                    meter.record_outcome(answer.as_ref().map(|_| ()));
-                    answer.map(|answer| Response::new(Message::from(answer)))
+                    let response =
+                        unary(&meter.proxy, method, &metadata, message.into_bytes()).await;
+                    meter.record_outcome(response.as_ref().map(|_| ()));
+                    response.map(|response| Response::new(Message::from(response)))
                 }
             });
             grpc.unary(service, request).await
@@ -134,12 +135,12 @@ async fn unary(
         _ => {
             let mut call = Call::new(method.path, metadata);
             call.is_retryable = method.kind == Kind::Retryable;
-            let answer = proxy.cluster.unary(&call, message).await;
+            let response = proxy.cluster.unary(&call, message).await;
             if !call.is_retryable {
                 // Locks and elections write keys, and a user who lost a permission must no longer read cached responses.
                 proxy.clear_cache();
             }
-            answer
+            response
         }
     }
 }
@@ -155,17 +156,19 @@ async fn server_stream(
 ) -> Result<ResponseStream, Status> {
     let call = Call::new(method.path, metadata).retryable();
     let is_namespaced = method.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
-    let message = match is_namespaced {
-        true => proxy.prefix_range_stream(message)?,
-        false => message,
+    let message = if is_namespaced {
+        proxy.prefix_range_stream(message)?
+    } else {
+        message
     };
-    let pieces = proxy.cluster.server_stream(&call, message).await?;
+    let chunks = proxy.cluster.server_stream(&call, message).await?;
     let proxy = Arc::clone(proxy);
-    let passed = tokio_stream::StreamExt::map(pieces, move |piece| {
-        let piece = piece.map_err(|status| client_status(&status))?;
-        match is_namespaced {
-            true => Ok(proxy.strip_range_stream(piece.into_bytes())?.into()),
-            false => Ok(piece),
+    let passed = tokio_stream::StreamExt::map(chunks, move |chunk| {
+        let chunk = chunk.map_err(|status| client_status(&status))?;
+        if is_namespaced {
+            Ok(proxy.strip_range_stream(chunk.into_bytes())?.into())
+        } else {
+            Ok(chunk)
         }
     });
     Ok(Box::pin(passed))
@@ -238,20 +241,20 @@ impl Stream for MeteredStream {
     type Item = Result<Message, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut answer = self.responses.as_mut().poll_next(cx);
-        if answer.is_pending()
+        let mut response = self.responses.as_mut().poll_next(cx);
+        if response.is_pending()
             && let Some(shutdown) = &mut self.shutdown
             && shutdown.as_mut().poll(cx).is_ready()
         {
             self.shutdown = None;
-            answer = Poll::Ready(Some(Err(Status::unavailable("the proxy is shutting down"))));
+            response = Poll::Ready(Some(Err(Status::unavailable("the proxy is shutting down"))));
         }
-        let answer = ready!(answer);
-        match &answer {
+        let response = ready!(response);
+        match &response {
             Some(Ok(_)) => self.meter.of(|counts| counts.sent.add(1)),
             Some(Err(status)) => self.meter.code = status.code(),
             None => self.meter.code = Code::Ok,
         }
-        Poll::Ready(answer)
+        Poll::Ready(response)
     }
 }

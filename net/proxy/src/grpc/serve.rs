@@ -46,7 +46,7 @@ impl Server {
         let interval = options.grpc_keepalive_interval.0;
         let streams = match options.max_concurrent_streams {
             0 => u32::MAX,
-            most => most,
+            limit => limit,
         };
         let mut builder = Builder::new(TokioExecutor::new());
         builder

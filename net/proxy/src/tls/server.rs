@@ -181,9 +181,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity.pem");
         let issue = || {
-            let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-            std::fs::write(&path, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
-            made.cert.der().to_vec()
+            let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+            std::fs::write(
+                &path,
+                created.cert.pem() + &created.signing_key.serialize_pem(),
+            )
+            .unwrap();
+            created.cert.der().to_vec()
         };
         let first = issue();
         let server_tls = ServerTls::load(Settings {

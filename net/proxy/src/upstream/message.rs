@@ -56,8 +56,8 @@ impl Encoder for Raw {
     type Error = Status;
 
     fn encode(&mut self, item: Message, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        for piece in item.0 {
-            into.put(piece);
+        for chunk in item.0 {
+            into.put(chunk);
         }
         Ok(())
     }

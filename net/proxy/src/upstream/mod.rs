@@ -167,10 +167,10 @@ impl Cluster {
             let request = call.request(message.clone().into());
             async move {
                 ready(&mut grpc).await?;
-                let answer = grpc.unary(request, PathAndQuery::from_static(call.path), Raw);
-                answer
+                let response = grpc.unary(request, PathAndQuery::from_static(call.path), Raw);
+                response
                     .await
-                    .map(|answer| Message::into_bytes(answer.into_inner()))
+                    .map(|response| Message::into_bytes(response.into_inner()))
             }
         })
         .await
@@ -189,8 +189,8 @@ impl Cluster {
             async move {
                 ready(&mut grpc).await?;
                 let path = PathAndQuery::from_static(call.path);
-                let answer = grpc.server_streaming(request, path, Raw).await;
-                Ok(answer?.into_inner())
+                let response = grpc.server_streaming(request, path, Raw).await;
+                Ok(response?.into_inner())
             }
         })
         .await
@@ -208,14 +208,14 @@ impl Cluster {
         let member = Member { at, _slot };
         let (mut grpc, request) = (self.grpc(channel), call.request(requests));
         let path = PathAndQuery::from_static(call.path);
-        let answer = match ready(&mut grpc).await {
+        let response = match ready(&mut grpc).await {
             Ok(()) => grpc.streaming(request, path, Raw).await,
             Err(status) => Err(status),
         };
-        match answer {
-            Ok(answer) => {
+        match response {
+            Ok(response) => {
                 node.record_success();
-                Ok((member, answer.into_inner()))
+                Ok((member, response.into_inner()))
             }
             Err(status) => {
                 self.record_failure(&member, &status);
@@ -241,15 +241,15 @@ impl Cluster {
     }
 
     /// Switches to the next member. `why` is set, and logged, only if the member itself has failed.
-    fn fail_over(&self, at: usize, why: Option<&str>) {
+    fn fail_over(&self, index: usize, reason: Option<&str>) {
         let nodes = self.nodes();
-        if let (Some(why), Some(node)) = (why, nodes.get(at % nodes.len())) {
-            node.record_failure(why);
+        if let (Some(reason), Some(node)) = (reason, nodes.get(index % nodes.len())) {
+            node.record_failure(reason);
         }
         // A concurrent request may have failed over already.
         let _ = self.current.compare_exchange(
-            at,
-            at.wrapping_add(1),
+            index,
+            index.wrapping_add(1),
             Ordering::Relaxed,
             Ordering::Relaxed,
         );
@@ -275,13 +275,13 @@ impl Cluster {
                 since: Instant::now(),
                 has_response: false,
             };
-            let answer = send(node).await;
-            in_flight.has_response = !answer.as_ref().is_err_and(is_timeout);
+            let response = send(node).await;
+            in_flight.has_response = !response.as_ref().is_err_and(is_timeout);
             drop(in_flight);
-            let status = match answer {
-                Ok(answer) => {
+            let status = match response {
+                Ok(response) => {
                     node.record_success();
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(status) => status,
             };
@@ -306,8 +306,8 @@ impl Cluster {
 
     /// Sends an HTTP GET request to the current member and returns the body.
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, String> {
-        let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
-        let node = nodes.get(at % nodes.len()).ok_or("no member is known")?;
+        let (index, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
+        let node = nodes.get(index % nodes.len()).ok_or("no member is known")?;
         node.get(path, &self.dialling).await
     }
 
@@ -385,7 +385,7 @@ mod tests {
     fn cluster(listeners: &[TcpListener]) -> Cluster {
         let addresses = listeners
             .iter()
-            .map(|it| it.local_addr().unwrap().to_string());
+            .map(|listener| listener.local_addr().unwrap().to_string());
         Cluster::new(&addresses.collect::<Vec<_>>(), DialOptions::for_tests()).unwrap()
     }
 

@@ -59,8 +59,8 @@ impl DialOptions {
     /// The settings without any flags.
     pub(super) fn for_tests() -> Self {
         use crate::options::{Command, GrpcProxyCommand, read};
-        let words = ["reeve", "grpc-proxy", "start"].map(str::to_owned);
-        let Command::GrpcProxy(GrpcProxyCommand::Start(options)) = read(&words).unwrap().command
+        let args = ["reeve", "grpc-proxy", "start"].map(str::to_owned);
+        let Command::GrpcProxy(GrpcProxyCommand::Start(options)) = read(&args).unwrap().command
         else {
             panic!("another command");
         };
@@ -96,7 +96,7 @@ struct Address {
 
 impl Address {
     fn read(text: &str, is_secure: bool) -> Result<Self, String> {
-        let refused = |why: &str| format!("endpoint {text:?}: {why}");
+        let refused = |reason: &str| format!("endpoint {text:?}: {reason}");
         let (is_secure, rest) = match text.split_once("://") {
             Some(("https", rest)) => (true, rest),
             Some(("http", rest)) => (false, rest),
@@ -120,7 +120,7 @@ impl Address {
     }
 
     async fn dial(&self, tls: &Arc<rustls::ClientConfig>) -> io::Result<Stream> {
-        let dialled = async {
+        let dial = async {
             let stream = TcpStream::connect((&*self.host, self.port)).await?;
             stream.set_nodelay(true)?;
             // Detect a powered-off host, so that the proxy can fail over.
@@ -134,9 +134,9 @@ impl Address {
             let stream = connector.connect(name, stream).await?;
             Ok::<_, io::Error>(Stream::Secure(Box::new(stream)))
         };
-        let dialled = timeout(DIAL_TIMEOUT, dialled).await;
-        let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        dialled.map_err(|error: io::Error| {
+        let dial = timeout(DIAL_TIMEOUT, dial).await;
+        let dial = dial.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        dial.map_err(|error: io::Error| {
             let text = format!(
                 "dial tcp {}: {}",
                 authority(&self.host, self.port),
@@ -148,20 +148,20 @@ impl Address {
 }
 
 impl Node {
-    pub(super) fn new(endpoint: &str, dialling: &Arc<DialOptions>) -> Result<Self, String> {
-        let address = Address::read(endpoint.trim(), dialling.is_secure)?;
+    pub(super) fn new(endpoint: &str, dial_options: &Arc<DialOptions>) -> Result<Self, String> {
+        let address = Address::read(endpoint.trim(), dial_options.is_secure)?;
         Ok(Node {
             endpoint: endpoint.to_owned(),
-            channel: channel(&address, dialling)?,
+            channel: channel(&address, dial_options)?,
             streams: Arc::default(),
             has_failed: Arc::default(),
             address,
         })
     }
 
-    pub(super) fn record_failure(&self, why: &str) {
+    pub(super) fn record_failure(&self, reason: &str) {
         if !self.has_failed.swap(true, Ordering::Relaxed) {
-            log::warn!("lost the connection to a member", "endpoint" => self.endpoint, "error" => why);
+            log::warn!("lost the connection to a member", "endpoint" => self.endpoint, "error" => reason);
         }
     }
 
@@ -173,34 +173,45 @@ impl Node {
     }
 
     /// Returns a new, unshared connection.
-    pub(super) fn new_channel(&self, dialling: &Arc<DialOptions>) -> Channel {
+    pub(super) fn new_channel(&self, dial_options: &Arc<DialOptions>) -> Channel {
         // This cannot fail, because the same address was accepted before.
-        channel(&self.address, dialling).unwrap_or_else(|_| self.channel.clone())
+        channel(&self.address, dial_options).unwrap_or_else(|_| self.channel.clone())
     }
 
     /// Returns a connection with a free slot for a long-lived stream.
-    pub(super) fn channel_for_stream(&self, dialling: &Arc<DialOptions>) -> (Channel, StreamSlot) {
+    pub(super) fn channel_for_stream(
+        &self,
+        dial_options: &Arc<DialOptions>,
+    ) -> (Channel, StreamSlot) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         // Earlier connections are filled first, so that later ones drain and can be closed.
-        while streams.len() > 1 && streams.last().is_some_and(|(_, it)| slots_in_use(it) == 0) {
+        while streams.len() > 1
+            && streams
+                .last()
+                .is_some_and(|(_, slots)| slots_in_use(slots) == 0)
+        {
             streams.pop();
         }
         let free = streams
             .iter()
             .find(|(_, slots)| slots_in_use(slots) < MAX_STREAMS);
         free.cloned().unwrap_or_else(|| {
-            let added = (self.new_channel(dialling), StreamSlot::default());
+            let added = (self.new_channel(dial_options), StreamSlot::default());
             streams.push(added.clone());
             added
         })
     }
 
     /// Sends an HTTP/1.1 GET request and returns the body.
-    pub(super) async fn get(&self, path: &str, dialling: &DialOptions) -> Result<Bytes, String> {
+    pub(super) async fn get(
+        &self,
+        path: &str,
+        dial_options: &DialOptions,
+    ) -> Result<Bytes, String> {
         let request = async {
             let stream = self
                 .address
-                .dial(&dialling.tls.pages)
+                .dial(&dial_options.tls.pages)
                 .await
                 .map_err(|error| error.to_string())?;
             let host = authority(&self.address.host, self.address.port);
@@ -210,8 +221,8 @@ impl Node {
                 status => Err(format!("unexpected HTTP status {status}")),
             }
         };
-        let answer = timeout(HTTP_TIMEOUT, request).await;
-        answer.unwrap_or_else(|_| Err("the server is not responding".to_owned()))
+        let reply = timeout(HTTP_TIMEOUT, request).await;
+        reply.unwrap_or_else(|_| Err("the server is not responding".to_owned()))
     }
 }
 
@@ -220,7 +231,7 @@ fn slots_in_use(slots: &StreamSlot) -> usize {
     Arc::strong_count(slots) - 1
 }
 
-fn channel(address: &Address, dialling: &Arc<DialOptions>) -> Result<Channel, String> {
+fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel, String> {
     let authority = authority(&address.host, address.port);
     let refused = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
     let scheme = if address.is_secure { "https" } else { "http" };
@@ -233,17 +244,22 @@ fn channel(address: &Address, dialling: &Arc<DialOptions>) -> Result<Channel, St
         .initial_connection_window_size(WINDOWS.1)
         // Any number of late responses to cancelled requests may arrive.
         .http2_max_local_error_reset_streams(None);
-    if let Some((interval, keepalive_timeout)) = dialling.keepalive {
+    if let Some((interval, keepalive_timeout)) = dial_options.keepalive {
         endpoint = endpoint
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(keepalive_timeout)
-            .keep_alive_while_idle(dialling.keepalive_while_idle);
+            .keep_alive_while_idle(dial_options.keepalive_while_idle);
     }
-    let (address, dialling) = (address.clone(), Arc::clone(dialling));
+    let (address, dial_options) = (address.clone(), Arc::clone(dial_options));
     Ok(
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, dialling) = (address.clone(), Arc::clone(&dialling));
-            async move { address.dial(&dialling.tls.requests).await.map(TokioIo::new) }
+            let (address, dial_options) = (address.clone(), Arc::clone(&dial_options));
+            async move {
+                address
+                    .dial(&dial_options.tls.requests)
+                    .await
+                    .map(TokioIo::new)
+            }
         })),
     )
 }
@@ -303,10 +319,10 @@ mod tests {
 
     #[tokio::test]
     async fn many_streams_are_spread_over_connections() {
-        let dialling = Arc::new(DialOptions::for_tests());
-        let node = Node::new("127.0.0.1:1", &dialling).unwrap();
+        let dial_options = Arc::new(DialOptions::for_tests());
+        let node = Node::new("127.0.0.1:1", &dial_options).unwrap();
         let count = || node.streams.lock().unwrap().len();
-        let open = || node.channel_for_stream(&dialling).1;
+        let open = || node.channel_for_stream(&dial_options).1;
         let mut slots: Vec<StreamSlot> = (0..=2 * MAX_STREAMS).map(|_| open()).collect();
         assert_eq!(count(), 3);
         slots.truncate(MAX_STREAMS);
@@ -318,7 +334,8 @@ mod tests {
     #[test]
     fn addresses_have_a_host_and_a_port() {
         let read = |text, is_secure| {
-            Address::read(text, is_secure).map(|it| (it.host, it.port, it.is_secure))
+            Address::read(text, is_secure)
+                .map(|address| (address.host, address.port, address.is_secure))
         };
         assert_eq!(read("a:1", false), Ok(("a".to_owned(), 1, false)));
         assert_eq!(read("a:1", true), Ok(("a".to_owned(), 1, true)));

@@ -58,7 +58,8 @@ impl EncodedEvents {
         }
         let last = self.fragments.len() - 1;
         let fragments = self.fragments.iter().enumerate();
-        let messages = fragments.map(|(at, chunk)| Message(vec![encode(at < last), chunk.clone()]));
+        let messages =
+            fragments.map(|(index, chunk)| Message(vec![encode(index < last), chunk.clone()]));
         messages.collect()
     }
 }
@@ -83,7 +84,7 @@ mod tests {
     fn read(messages: Vec<Message>) -> Vec<WatchResponse> {
         let read = messages
             .into_iter()
-            .map(|it| WatchResponse::decode(it.into_bytes()).unwrap());
+            .map(|message| WatchResponse::decode(message.into_bytes()).unwrap());
         read.collect()
     }
 
@@ -108,9 +109,12 @@ mod tests {
         );
         assert_eq!(whole[0].events, events);
         let fragments = read(block.messages(&head, true));
-        let more: Vec<bool> = fragments.iter().map(|it| it.fragment).collect();
+        let more: Vec<bool> = fragments.iter().map(|fragment| fragment.fragment).collect();
         assert_eq!(more, [true, true, true, false]);
-        let together: Vec<Event> = fragments.into_iter().flat_map(|it| it.events).collect();
+        let together: Vec<Event> = fragments
+            .into_iter()
+            .flat_map(|fragment| fragment.events)
+            .collect();
         assert_eq!(together, events);
     }
 }

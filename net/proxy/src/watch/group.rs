@@ -138,7 +138,7 @@ impl Group {
         let feed = feeds.iter_mut().find(|feed| feed.number == number)?;
         let call = Arc::clone(&feed.watchers.first()?.call);
         // Skip revisions that all watchers have seen; they may be compacted by now.
-        let expected = feed.watchers.iter().map(|it| it.next).min()?;
+        let expected = feed.watchers.iter().map(|watcher| watcher.next).min()?;
         feed.next = feed.next.max(expected);
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LENGTH);
         let create = WatchCreateRequest {
@@ -159,10 +159,10 @@ impl Group {
     /// Delivers an upstream response. Also returns the number of additional watchers that shared it.
     pub(super) fn deliver(&self, number: u64, response: WatchResponse) -> (NextStep, usize) {
         let mut feeds = self.feeds();
-        let Some(at) = feeds.iter().position(|feed| feed.number == number) else {
+        let Some(index) = feeds.iter().position(|feed| feed.number == number) else {
             return (NextStep::End, 0);
         };
-        let Some(feed) = feeds.get_mut(at) else {
+        let Some(feed) = feeds.get_mut(index) else {
             return (NextStep::End, 0);
         };
         if let Some(header) = response.header {
@@ -185,23 +185,24 @@ impl Group {
             on_events(feed, response);
         }
         if feed.watchers.is_empty() {
-            feeds.remove(at);
+            feeds.remove(index);
             return (NextStep::End, coalesced);
         }
         if !feed.is_live {
             return (NextStep::Reopen, coalesced);
         }
-        match join_older(&mut feeds, at) {
-            true => (NextStep::End, coalesced),
-            false => (NextStep::Continue, coalesced),
+        if join_older(&mut feeds, index) {
+            (NextStep::End, coalesced)
+        } else {
+            (NextStep::Continue, coalesced)
         }
     }
 
     /// Ends the streams of all clients that have a watcher on this feed.
     pub(super) fn fail(&self, number: u64, status: &Status) {
         let mut feeds = self.feeds();
-        if let Some(at) = feeds.iter().position(|feed| feed.number == number) {
-            for watcher in feeds.remove(at).watchers {
+        if let Some(index) = feeds.iter().position(|feed| feed.number == number) {
+            for watcher in feeds.remove(index).watchers {
                 watcher.client.end(status.clone());
             }
         }
@@ -210,16 +211,19 @@ impl Group {
     /// Removes a watcher. Returns its feed's latest header, and whether the client has received the `created` response.
     pub(super) fn remove(&self, client: &Arc<Client>, id: i64) -> Option<(ResponseHeader, bool)> {
         let mut feeds = self.feeds();
-        let position = feeds.iter().enumerate().find_map(|(at, feed)| {
-            let position = feed.watchers.iter().position(|it| it.is(client, id));
-            position.map(|position| (at, position))
+        let position = feeds.iter().enumerate().find_map(|(index, feed)| {
+            let position = feed
+                .watchers
+                .iter()
+                .position(|watcher| watcher.is(client, id));
+            position.map(|position| (index, position))
         });
-        let (at, position) = position?;
-        let feed = feeds.get_mut(at)?;
+        let (index, position) = position?;
+        let feed = feeds.get_mut(index)?;
         let is_created = feed.watchers.swap_remove(position).is_created;
         let header = feed.header;
         if feed.watchers.is_empty() {
-            feeds.remove(at).task.abort();
+            feeds.remove(index).task.abort();
         }
         Some((header, is_created))
     }
@@ -255,7 +259,7 @@ fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
     let Some(identity) = feed
         .watchers
         .first()
-        .map(|it| Identity::of(&it.call.metadata))
+        .map(|watcher| Identity::of(&watcher.call.metadata))
     else {
         return;
     };
@@ -312,7 +316,7 @@ fn on_created(feed: &mut Feed, response: &WatchResponse) {
     }
     feed.is_synced = feed.next >= after;
     // A progress request sent on an earlier stream was lost.
-    if feed.watchers.iter().any(|it| it.awaits_progress) {
+    if feed.watchers.iter().any(|watcher| watcher.awaits_progress) {
         feed.request_progress();
     }
     for watcher in &mut feed.watchers {
@@ -333,9 +337,10 @@ fn on_progress(feed: &mut Feed, response: &WatchResponse) {
         return;
     };
     let is_requested = response.watch_id == -1;
-    let seen = match is_requested {
-        true => feed.record_progress(header.revision),
-        false => header.revision,
+    let seen = if is_requested {
+        feed.record_progress(header.revision)
+    } else {
+        header.revision
     };
     feed.next = feed.next.max(seen + 1);
     feed.is_synced = true;
@@ -366,27 +371,29 @@ fn on_events(feed: &mut Feed, mut response: WatchResponse) {
         .header
         .is_some_and(|header| header.revision == last);
     let mut unsynced = Vec::new();
-    for (at, watcher) in feed.watchers.iter_mut().enumerate() {
+    for (index, watcher) in feed.watchers.iter_mut().enumerate() {
         if watcher.next > last {
             continue;
         }
-        let own = match watcher.next > block.first {
-            true => &EncodedEvents::new(
+        let own = if watcher.next > block.first {
+            &EncodedEvents::new(
                 events
                     .iter()
                     .filter(|event| revision_of(event) >= watcher.next),
-            ),
-            false => &block,
+            )
+        } else {
+            &block
         };
         response.watch_id = watcher.id;
         let messages = own.messages(&response, watcher.accepts_fragments);
-        match watcher.client.offer(messages) {
-            true => watcher.next = last + 1,
-            false => unsynced.push(at),
+        if watcher.client.offer(messages) {
+            watcher.next = last + 1
+        } else {
+            unsynced.push(index)
         }
     }
-    for at in unsynced.into_iter().rev() {
-        let watcher = feed.watchers.swap_remove(at);
+    for index in unsynced.into_iter().rev() {
+        let watcher = feed.watchers.swap_remove(index);
         let client = Arc::clone(&watcher.client);
         client.mark_unsynced(watcher);
     }
@@ -397,19 +404,19 @@ pub(super) fn revision_of(event: &reeve_api::mvccpb::Event) -> i64 {
 }
 
 /// Moves a feed's watchers to an older feed that will deliver every revision they expect.
-fn join_older(feeds: &mut Vec<Feed>, at: usize) -> bool {
-    let Some(next) = feeds.get(at).map(|feed| feed.next) else {
+fn join_older(feeds: &mut Vec<Feed>, index: usize) -> bool {
+    let Some(next) = feeds.get(index).map(|feed| feed.next) else {
         return false;
     };
     // Feeds are ordered oldest first.
     let older = feeds
         .iter()
-        .take(at)
-        .position(|it| it.is_live && it.is_synced && it.next <= next);
+        .take(index)
+        .position(|other| other.is_live && other.is_synced && other.next <= next);
     let Some(older) = older else {
         return false;
     };
-    let joining = feeds.remove(at).watchers;
+    let joining = feeds.remove(index).watchers;
     if let Some(feed) = feeds.get_mut(older) {
         let is_awaited = joining.iter().any(|watcher| watcher.awaits_progress);
         feed.watchers.extend(joining);

@@ -224,7 +224,7 @@ impl Watches {
             needs_leader: call
                 .metadata
                 .get("hasleader")
-                .is_some_and(|it| it == "true"),
+                .is_some_and(|value| value == "true"),
         };
         let watcher = Watcher {
             client: Arc::clone(client),

@@ -60,23 +60,23 @@ impl Both {
         request: &(impl Message + Debug),
         has_revision: bool,
     ) {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for client in &self.clients {
-            let mut answer = client.call::<T>(path, request).await;
-            if let Ok(answer) = &mut answer {
-                let header = answer.header();
-                let revision = header.map_or(0, |it| it.revision);
+            let mut response = client.call::<T>(path, request).await;
+            if let Ok(response) = &mut response {
+                let header = response.header();
+                let revision = header.map_or(0, |header| header.revision);
                 *header = Some(ResponseHeader {
                     revision: if has_revision { revision } else { 0 },
                     ..ResponseHeader::default()
                 });
             }
-            answers.push(answer);
+            responses.push(response);
         }
-        match (&answers[0], &answers[1]) {
+        match (&responses[0], &responses[1]) {
             (Ok(ours), Ok(etcds)) => assert_eq!(ours, etcds, "{path} {request:?}"),
             (Err(ours), Err(etcds)) => is_same(ours, etcds, &format!("{path} {request:?}")),
-            _ => panic!("{path} {request:?}: {answers:?}"),
+            _ => panic!("{path} {request:?}: {responses:?}"),
         }
     }
 
@@ -108,9 +108,10 @@ fn key(random: &mut Rng) -> Bytes {
 fn interval(random: &mut Rng) -> (Bytes, Bytes) {
     let key = key(random);
     let end = Bytes::from(["", "", "c", "cc", "e"][random.usize(..5)]);
-    match end > key {
-        true => (key, end),
-        false => (key, Bytes::new()),
+    if end > key {
+        (key, end)
+    } else {
+        (key, Bytes::new())
     }
 }
 
@@ -212,11 +213,11 @@ async fn random_requests(both: &Both, random: &mut Rng, count: usize, nests: boo
             key: "a".into(),
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = both.clients[0]
+        let response: RangeResponse = both.clients[0]
             .call(kv_methods::RANGE, &asked)
             .await
             .unwrap();
-        let revision = answer.header.unwrap().revision;
+        let revision = response.header.unwrap().revision;
         match random.u8(..20) {
             0..8 => {
                 let mut request = range(random, revision);
@@ -277,13 +278,13 @@ async fn leases(both: &Both) {
             id: LEASE,
             keys: true,
         };
-        let mut answer: LeaseTimeToLiveResponse = client
+        let mut response: LeaseTimeToLiveResponse = client
             .call(lease_methods::LEASE_TIME_TO_LIVE, &request)
             .await
             .unwrap();
-        answer.keys.sort();
+        response.keys.sort();
         assert_eq!(
-            (answer.granted_ttl, answer.keys),
+            (response.granted_ttl, response.keys),
             (500, vec!["l1".into(), "l2".into()])
         );
     }
@@ -358,9 +359,9 @@ async fn refusals(both: &Both) {
 #[test]
 fn responses_match_etcds_proxy() {
     let Some(program) = etcd("etcd") else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (ours, theirs) = std::thread::scope(|scope| {
-        let start = || Etcd::start(folder.path(), &[]).unwrap();
+        let start = || Etcd::start(directory.path(), &[]).unwrap();
         let ours = scope.spawn(start);
         (start(), ours.join().unwrap())
     });
@@ -371,14 +372,14 @@ fn responses_match_etcds_proxy() {
     for namespace in ["", "ns/"] {
         let endpoints = |etcd: &Etcd| format!("--endpoints={}", etcd.address);
         let namespace = format!("--namespace={namespace}");
-        let (_ours, our_address) = grpc_proxy(folder.path(), &[&endpoints(&ours), &namespace]);
+        let (_ours, our_address) = grpc_proxy(directory.path(), &[&endpoints(&ours), &namespace]);
         let their_address = format!("127.0.0.1:{}", port());
         let mut command = Command::new(&program);
         command
             .args(["grpc-proxy", "start", &endpoints(&theirs), &namespace])
             .arg(format!("--listen-addr={their_address}"))
             .arg(format!("--advertise-client-url={their_address}"));
-        let mut their_proxy = Process::start(command, folder.path());
+        let mut their_proxy = Process::start(command, directory.path());
         their_proxy.wait_for_log("started gRPC proxy");
         wait_for("etcd's proxy", || {
             std::net::TcpStream::connect(&their_address).ok()

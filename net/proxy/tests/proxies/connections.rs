@@ -32,20 +32,20 @@ fn round_trip(address: &str, length: usize) -> String {
         .unwrap();
     stream.write_all(&vec![7; length]).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
 fn a_dead_member_fails_no_client() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (address, dead) = (format!("127.0.0.1:{}", port()), port());
     let endpoints = format!(
         "--endpoints=http://127.0.0.1:{dead},127.0.0.1:{}",
         counting_server()
     );
-    let ready = folder.path().join("ready");
+    let ready = directory.path().join("ready");
     let manager = UnixDatagram::bind(&ready).unwrap();
     let listens = format!("--listen-addr={address}");
     let mut command = proxy(&[
@@ -56,10 +56,10 @@ fn a_dead_member_fails_no_client() {
         "--retry-delay=50ms",
     ]);
     command.env("NOTIFY_SOCKET", &ready);
-    let mut gateway = Process::start(command, folder.path());
-    let mut told = [0; 16];
-    let length = manager.recv(&mut told).unwrap();
-    assert_eq!(&told[..length], b"READY=1");
+    let mut gateway = Process::start(command, directory.path());
+    let mut output = [0; 16];
+    let length = manager.recv(&mut output).unwrap();
+    assert_eq!(&output[..length], b"READY=1");
     // One direction continues after the other has closed.
     for length in [0, 1, 100_000, 3_000_000] {
         assert_eq!(round_trip(&address, length), length.to_string());
@@ -80,9 +80,9 @@ fn a_dead_member_fails_no_client() {
                 stream.write_all(b"x").unwrap();
             }
             stream.shutdown(Shutdown::Write).unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).unwrap();
-            answer
+            let mut response = String::new();
+            stream.read_to_string(&mut response).unwrap();
+            response
         }
     });
     thread::sleep(Duration::from_millis(100));
@@ -93,19 +93,19 @@ fn a_dead_member_fails_no_client() {
 
 #[test]
 fn discovers_members_through_srv_records() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", port());
     let listens = format!("--listen-addr={address}");
-    let words = [
+    let args = [
         "gateway",
         "start",
         &listens,
         "--discovery-srv=example.org",
         "--insecure-discovery",
     ];
-    let mut command = proxy(&words);
+    let mut command = proxy(&args);
     command.env("RECORDED_PORT", counting_server().to_string());
-    let mut gateway = Process::start(command, folder.path());
+    let mut gateway = Process::start(command, directory.path());
     gateway.wait_for_log("ready to proxy client requests");
     assert_eq!(round_trip(&address, 5), "5");
 }

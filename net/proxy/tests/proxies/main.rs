@@ -28,11 +28,11 @@ const RECORDS: Lookup = |name| {
 /// Not a test: the entry point through which the test binary runs itself as the proxy.
 #[test]
 fn program() {
-    let Ok(words) = std::env::var("PROXY_WORDS") else {
+    let Ok(args) = std::env::var("PROXY_WORDS") else {
         return;
     };
-    let words: Vec<String> = words.lines().map(str::to_owned).collect();
-    assert!(reeve_proxy::is_proxy_command(&words));
-    let code = reeve_proxy::run(&words, RECORDS);
+    let args: Vec<String> = args.lines().map(str::to_owned).collect();
+    assert!(reeve_proxy::is_proxy_command(&args));
+    let code = reeve_proxy::run(&args, RECORDS);
     std::process::exit(i32::from(code != std::process::ExitCode::SUCCESS));
 }

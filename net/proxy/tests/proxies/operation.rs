@@ -26,11 +26,11 @@ fn write(key: &'static str, value: &'static str) -> PutRequest {
     }
 }
 
-fn etcdctl(address: &str, words: &[&str]) -> Output {
+fn etcdctl(address: &str, args: &[&str]) -> Output {
     let mut command = Command::new(etcd("etcdctl").unwrap());
     command
         .arg(format!("--endpoints={address}"))
-        .args(words)
+        .args(args)
         .output()
         .unwrap()
 }
@@ -44,11 +44,14 @@ fn stdout(output: &Output) -> String {
 #[test]
 #[allow(clippy::too_many_lines, reason = "one scenario")]
 fn the_cache_respects_permissions() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (_proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     run(async {
         let client = Client::new(&address);
         client
@@ -91,18 +94,18 @@ fn the_cache_respects_permissions() {
                 name: name.to_owned(),
                 password: "p".to_owned(),
             };
-            let answer: AuthenticateResponse = client
+            let response: AuthenticateResponse = client
                 .call(auth_methods::AUTHENTICATE, &login)
                 .await
                 .unwrap();
-            users.push(client.with_token(&answer.token));
+            users.push(client.with_token(&response.token));
         }
         for _ in 0..2 {
-            let answer: RangeResponse = users[0]
+            let response: RangeResponse = users[0]
                 .call(kv_methods::RANGE, &read("secret"))
                 .await
                 .unwrap();
-            assert_eq!(answer.kvs[0].value, "x");
+            assert_eq!(response.kvs[0].value, "x");
             let refused = users[1]
                 .call::<RangeResponse>(kv_methods::RANGE, &read("secret"))
                 .await;
@@ -128,8 +131,8 @@ fn the_cache_respects_permissions() {
 
 #[test]
 fn proxies_register_and_deregister_on_shutdown() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
     let dead = format!("127.0.0.1:{}", port());
@@ -140,19 +143,19 @@ fn proxies_register_and_deregister_on_shutdown() {
         "--resolver-ttl=60",
         "--namespace=ns/",
     ];
-    let (first, address) = grpc_proxy(folder.path(), &flags);
-    let (mut second, other) = grpc_proxy(folder.path(), &flags);
+    let (first, address) = grpc_proxy(directory.path(), &flags);
+    let (mut second, other) = grpc_proxy(directory.path(), &flags);
     let members = || {
         run(async {
             let client = Client::new(&address);
-            let answer: MemberListResponse = client
+            let response: MemberListResponse = client
                 .call(cluster_methods::MEMBER_LIST, &MemberListRequest::default())
                 .await
                 .unwrap();
-            let mut urls: Vec<String> = answer
+            let mut urls: Vec<String> = response
                 .members
                 .into_iter()
-                .flat_map(|it| it.client_ur_ls)
+                .flat_map(|member| member.client_ur_ls)
                 .collect();
             urls.sort();
             urls
@@ -168,7 +171,7 @@ fn proxies_register_and_deregister_on_shutdown() {
     ));
     assert!(
         both.iter()
-            .all(|it| keys.contains(&format!("ns/proxies/{it}\n"))),
+            .all(|address| keys.contains(&format!("ns/proxies/{address}\n"))),
         "{keys}"
     );
     second.terminate();
@@ -179,11 +182,14 @@ fn proxies_register_and_deregister_on_shutdown() {
 
 #[test]
 fn etcds_client_works_through_the_proxy() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     assert_eq!(stdout(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
     assert_eq!(
         stdout(&etcdctl(&address, &["get", "a", "--print-value-only"])),
@@ -208,7 +214,7 @@ fn etcds_client_works_through_the_proxy() {
         stdout(&etcdctl(&address, &["lock", "l", "echo", "held"])),
         "held\n"
     );
-    let file = folder.path().join("snapshot");
+    let file = directory.path().join("snapshot");
     stdout(&etcdctl(
         &address,
         &["snapshot", "save", file.to_str().unwrap()],
@@ -239,12 +245,12 @@ fn etcds_client_works_through_the_proxy() {
 }
 
 /// Generates a CA and certificates signed by it.
-fn certificates(folder: &Path) -> impl Fn(&str) -> String {
+fn certificates(directory: &Path) -> impl Fn(&str) -> String {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let own = authority.self_signed(&authority_key).unwrap();
-    std::fs::write(folder.join("ca.pem"), own.pem()).unwrap();
+    std::fs::write(directory.join("ca.pem"), own.pem()).unwrap();
     let issuer = rcgen::Issuer::new(authority, authority_key);
     for name in ["", "somebody"] {
         let key = rcgen::KeyPair::generate().unwrap();
@@ -256,17 +262,21 @@ fn certificates(folder: &Path) -> impl Fn(&str) -> String {
                 .push(rcgen::DnType::CommonName, name);
         }
         let certificate = parameters.signed_by(&key, &issuer).unwrap();
-        std::fs::write(folder.join(format!("{name}cert.pem")), certificate.pem()).unwrap();
-        std::fs::write(folder.join(format!("{name}key.pem")), key.serialize_pem()).unwrap();
+        std::fs::write(directory.join(format!("{name}cert.pem")), certificate.pem()).unwrap();
+        std::fs::write(
+            directory.join(format!("{name}key.pem")),
+            key.serialize_pem(),
+        )
+        .unwrap();
     }
-    let folder = folder.to_owned();
-    move |name| folder.join(name).to_str().unwrap().to_owned()
+    let directory = directory.to_owned();
+    move |name| directory.join(name).to_str().unwrap().to_owned()
 }
 
 #[test]
 fn mutual_tls_works_on_both_sides() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = certificates(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let path = certificates(directory.path());
     let flag = |name: &str, file: &str| format!("--{name}={}", path(file));
     let files = [
         flag("cert-file", "cert.pem"),
@@ -274,7 +284,7 @@ fn mutual_tls_works_on_both_sides() {
         flag("trusted-ca-file", "ca.pem"),
     ];
     let server = [&*files[0], &files[1], &files[2], "--client-cert-auth"];
-    let Some(etcd) = Etcd::start(folder.path(), &server) else {
+    let Some(etcd) = Etcd::start(directory.path(), &server) else {
         return;
     };
     let endpoints = format!("--endpoints={}", etcd.address);
@@ -292,7 +302,7 @@ fn mutual_tls_works_on_both_sides() {
         &files[1],
         &files[2],
     ];
-    let (_proxy, address) = grpc_proxy(folder.path(), &flags);
+    let (_proxy, address) = grpc_proxy(directory.path(), &flags);
     let url = format!("https://{address}");
     assert_eq!(
         stdout(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),

@@ -62,8 +62,8 @@ pub struct Process {
 
 impl Process {
     /// Starts a program with stderr redirected to a file in the given directory.
-    pub fn start(mut command: Command, folder: &Path) -> Self {
-        let log = folder.join(format!("log-{}", port()));
+    pub fn start(mut command: Command, directory: &Path) -> Self {
+        let log = directory.join(format!("log-{}", port()));
         let child = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -102,20 +102,20 @@ impl Drop for Process {
 }
 
 /// A command that runs the proxy with these arguments.
-pub fn proxy(words: &[&str]) -> Command {
+pub fn proxy(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "program", "--nocapture"]);
-    command.env("PROXY_WORDS", [&["reeve"][..], words].concat().join("\n"));
+    command.env("PROXY_WORDS", [&["reeve"][..], args].concat().join("\n"));
     command
 }
 
 /// Starts `reeve grpc-proxy start` and waits until it is ready. Returns the process and its address.
-pub fn grpc_proxy(folder: &Path, flags: &[&str]) -> (Process, String) {
+pub fn grpc_proxy(directory: &Path, flags: &[&str]) -> (Process, String) {
     let address = format!("127.0.0.1:{}", port());
     let listens = format!("--listen-addr={address}");
     let advertises = format!("--advertise-client-url={address}");
-    let words = [&["grpc-proxy", "start", &listens, &advertises][..], flags].concat();
-    let mut process = Process::start(proxy(&words), folder);
+    let args = [&["grpc-proxy", "start", &listens, &advertises][..], flags].concat();
+    let mut process = Process::start(proxy(&args), directory);
     process.wait_for_log("started gRPC proxy");
     (process, address)
 }
@@ -133,9 +133,10 @@ impl Etcd {
         let program = etcd("etcd")?;
         let address = format!("127.0.0.1:{}", port());
         let peers = format!("http://127.0.0.1:{}", port());
-        let scheme = match flags.iter().any(|flag| flag.starts_with("--cert-file")) {
-            true => "https",
-            false => "http",
+        let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) {
+            "https"
+        } else {
+            "http"
         };
         let url = format!("{scheme}://{address}");
         let data = folder.join(format!("data-{}", port()));
@@ -253,12 +254,12 @@ impl Client {
         request: &impl Message,
     ) -> Result<T, Status> {
         let request = self.request(request.encode_to_vec().into());
-        let answer = self
+        let response = self
             .grpc()
             .await
             .unary(request, PathAndQuery::from_static(path), Plain)
             .await;
-        Ok(T::decode(answer?.into_inner()).unwrap())
+        Ok(T::decode(response?.into_inner()).unwrap())
     }
 
     pub async fn stream(
@@ -267,12 +268,12 @@ impl Client {
         requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
         let request = self.request(requests);
-        let answer = self
+        let response = self
             .grpc()
             .await
             .streaming(request, PathAndQuery::from_static(path), Plain)
             .await;
-        Ok(answer?.into_inner())
+        Ok(response?.into_inner())
     }
 }
 
@@ -290,8 +291,8 @@ pub fn page(address: &str, path: &str) -> (String, String) {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.lines().next().unwrap().to_owned(), body.to_owned())
 }

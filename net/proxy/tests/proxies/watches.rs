@@ -65,7 +65,7 @@ impl WatchStream {
                 response
                     .events
                     .iter()
-                    .map(|it| it.kv.as_ref().unwrap().mod_revision),
+                    .map(|event| event.kv.as_ref().unwrap().mod_revision),
             );
         }
         revisions
@@ -86,8 +86,8 @@ async fn put(client: &Client, key: &str, length: usize) -> i64 {
         value: vec![b'v'; length].into(),
         ..PutRequest::default()
     };
-    let answer: PutResponse = client.call(kv_methods::PUT, &request).await.unwrap();
-    answer.header.unwrap().revision
+    let response: PutResponse = client.call(kv_methods::PUT, &request).await.unwrap();
+    response.header.unwrap().revision
 }
 
 /// Waits for a condition without blocking the runtime.
@@ -114,11 +114,14 @@ fn metric(address: &str, page_of: &str, name: &str) -> u64 {
 
 #[test]
 fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(mut etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(mut etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     run(async {
         // Bypass the proxy, whose upstream connection breaks later.
         let direct = Client::new(&etcd.address);
@@ -191,11 +194,14 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story")]
 fn rejections_cancellations_and_progress_match_the_server() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (_proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     run(async {
         let (direct, client) = (Client::new(&etcd.address), Client::new(&address));
         for _ in 0..20 {
@@ -209,7 +215,7 @@ fn rejections_cancellations_and_progress_match_the_server() {
             .call::<CompactionResponse>(kv_methods::COMPACT, &compact)
             .await
             .unwrap();
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for client in [&client, &direct] {
             let past = WatchCreateRequest {
                 start_revision: 4,
@@ -217,8 +223,8 @@ fn rejections_cancellations_and_progress_match_the_server() {
                 ..all()
             };
             let (mut compacted, created) = WatchStream::begin(client, past).await;
-            told.push(created);
-            told.push(compacted.next().await);
+            output.push(created);
+            output.push(compacted.next().await);
             // Use a new stream, because etcd no longer reports progress on the first one.
             let quiet = WatchCreateRequest {
                 watch_id: 5,
@@ -227,7 +233,7 @@ fn rejections_cancellations_and_progress_match_the_server() {
                 ..all()
             };
             let (mut watching, created) = WatchStream::begin(client, quiet).await;
-            told.push(created);
+            output.push(created);
             let create = |request| watching.send(RequestUnion::CreateRequest(request));
             create(WatchCreateRequest {
                 watch_id: 5,
@@ -247,20 +253,20 @@ fn rejections_cancellations_and_progress_match_the_server() {
             for _ in 0..4 {
                 created.push(watching.next().await);
             }
-            created.sort_by_key(|it| (it.watch_id, it.cancel_reason.clone()));
-            told.append(&mut created);
+            created.sort_by_key(|response| (response.watch_id, response.cancel_reason.clone()));
+            output.append(&mut created);
             watching.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-            told.push(watching.next().await);
+            output.push(watching.next().await);
             for id in [5, 77, 0] {
                 watching.send(RequestUnion::CancelRequest(WatchCancelRequest {
                     watch_id: id,
                 }));
             }
-            told.push(watching.next().await);
-            told.push(watching.next().await);
+            output.push(watching.next().await);
+            output.push(watching.next().await);
         }
-        let theirs = told.split_off(told.len() / 2);
-        for (ours, theirs) in told.iter().zip(&theirs) {
+        let theirs = output.split_off(output.len() / 2);
+        for (ours, theirs) in output.iter().zip(&theirs) {
             // The header of a rejection is unspecified.
             let is_refusal = theirs.created && theirs.canceled;
             let header = if is_refusal {
@@ -285,11 +291,14 @@ fn rejections_cancellations_and_progress_match_the_server() {
 
 #[test]
 fn a_slow_client_loses_no_events_and_blocks_no_other_client() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (_proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     run(async {
         let (direct, client) = (Client::new(&etcd.address), Client::new(&address));
         // Use separate connections, because a client that does not read fills its connection's window.

@@ -48,8 +48,8 @@ impl Mock {
 
     /// With TLS. Also returns the certificate in PEM.
     pub(super) fn start_tls() -> (Mock, String) {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        let key = rustls::pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+        let created = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let key = rustls::pki_types::PrivatePkcs8KeyDer::from(created.signing_key.serialize_der());
         let config = rustls::ServerConfig::builder_with_provider(
             rustls::crypto::ring::default_provider().into(),
         );
@@ -57,8 +57,11 @@ impl Mock {
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth();
-        let config = config.with_single_cert(vec![made.cert.der().clone()], key.into());
-        (Mock::listen(Some(config.unwrap().into())), made.cert.pem())
+        let config = config.with_single_cert(vec![created.cert.der().clone()], key.into());
+        (
+            Mock::listen(Some(config.unwrap().into())),
+            created.cert.pem(),
+        )
     }
 
     fn listen(tls: Option<Arc<rustls::ServerConfig>>) -> Mock {
@@ -98,8 +101,8 @@ fn exchange(mut stream: impl Read + Write, state: &Mutex<State>) {
     };
     let mut state = state.lock().unwrap();
     state.requests.push(request.clone());
-    let refusal = check(&request).or_else(|| state.fault.as_mut()?(&mut request));
-    let (status, body) = refusal.unwrap_or_else(|| serve(&mut state, &request));
+    let rejection = check(&request).or_else(|| state.fault.as_mut()?(&mut request));
+    let (status, body) = rejection.unwrap_or_else(|| serve(&mut state, &request));
     drop(state);
     let head = format!(
         "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"tag\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\

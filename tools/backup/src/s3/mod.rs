@@ -53,8 +53,9 @@ fn failed(error: &impl ToString) -> BackupError {
 impl Bucket {
     /// Opens `BUCKET` or `BUCKET/PREFIX`.
     pub(crate) async fn open(place: &str, settings: &Settings) -> Result<Self, BackupError> {
-        let invalid =
-            |why: &str| BackupError::Settings(format!("invalid location s3://{place}: {why}"));
+        let invalid = |reason: &str| {
+            BackupError::Settings(format!("invalid location s3://{place}: {reason}"))
+        };
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         if !settings::is_name(name) {
             return Err(invalid("expected s3://BUCKET or s3://BUCKET/PREFIX"));

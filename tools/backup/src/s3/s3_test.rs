@@ -232,10 +232,10 @@ async fn an_instance_role_is_used_without_keys() {
 #[tokio::test]
 async fn a_web_identity_is_exchanged_over_verified_tls() {
     let (mock, certificate) = Mock::start_tls();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [bundle, token] = [("ca.pem", &*certificate), ("token", "jwt")].map(|(name, text)| {
-        std::fs::write(folder.path().join(name), text).unwrap();
-        folder.path().join(name).display().to_string()
+        std::fs::write(directory.path().join(name), text).unwrap();
+        directory.path().join(name).display().to_string()
     });
     let variables = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),

@@ -15,7 +15,7 @@ pub fn login(
     let Some(user) = user.filter(|user| !user.is_empty()) else {
         return Ok(None);
     };
-    if let Some(password) = password.filter(|it| !it.is_empty()) {
+    if let Some(password) = password.filter(|text| !text.is_empty()) {
         return Ok(Some((user.to_owned(), password.to_owned())));
     }
     if let Some((name, password)) = user.split_once(':') {
@@ -92,9 +92,9 @@ impl Drop for RawMode {
     }
 }
 
-fn stty(words: &[&str]) -> Option<String> {
+fn stty(args: &[&str]) -> Option<String> {
     let mut stty = Command::new("stty");
-    let output = stty.args(words).stdin(Stdio::inherit()).output().ok()?;
+    let output = stty.args(args).stdin(Stdio::inherit()).output().ok()?;
     let text = String::from_utf8(output.stdout).ok();
     text.filter(|_| output.status.success())
 }

@@ -23,7 +23,11 @@ pub async fn save_snapshot(
     let chunks = client.stream(maintenance_methods::SNAPSHOT, requests).await;
     let mut chunks = chunks.map_err(|status| describe_status(&status))?;
     let (mut bytes, mut version) = (0_u64, String::new());
-    while let Some(chunk) = chunks.message().await.map_err(|it| describe_status(&it))? {
+    while let Some(chunk) = chunks
+        .message()
+        .await
+        .map_err(|status| describe_status(&status))?
+    {
         let chunk = SnapshotResponse::decode(chunk).map_err(|error| error.to_string())?;
         let written = file.write_all(&chunk.blob);
         written.map_err(|error| file.named(&error))?;

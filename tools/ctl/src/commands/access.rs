@@ -34,8 +34,8 @@ pub(super) async fn auth(context: &Context, command: AuthCommand) -> Result<(), 
             accepts_none(&words, "status")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthStatusRequest::default();
-            let answer = client.call(auth_methods::AUTH_STATUS, &request).await?;
-            display.show_without_fields::<pb::AuthStatusResponse>(&answer)?;
+            let response = client.call(auth_methods::AUTH_STATUS, &request).await?;
+            display.show_without_fields::<pb::AuthStatusResponse>(&response)?;
         }
     }
     Ok(())
@@ -78,17 +78,17 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let request = pb::AuthUserDeleteRequest {
                 name: name.to_owned(),
             };
-            let answer = client.call(auth_methods::USER_DELETE, &request).await?;
+            let response = client.call(auth_methods::USER_DELETE, &request).await?;
             let done = format!("User {name} deleted");
-            display.show_message::<pb::AuthUserDeleteResponse>(&answer, &done)
+            display.show_message::<pb::AuthUserDeleteResponse>(&response, &done)
         }
         UserCommand::Get { detail, words } => get_user(context, detail, &words).await,
         UserCommand::List { words } => {
             none(&words, "user list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthUserListRequest {};
-            let answer = client.call(auth_methods::USER_LIST, &request).await?;
-            display.show_without_fields::<pb::AuthUserListResponse>(&answer)
+            let response = client.call(auth_methods::USER_LIST, &request).await?;
+            display.show_without_fields::<pb::AuthUserListResponse>(&response)
         }
         UserCommand::Passwd { interactive, words } => {
             let name = only(
@@ -101,10 +101,11 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
                 ..Default::default()
             };
             let (client, display) = context.connect().await?;
-            let answer = client
+            let response = client
                 .call(auth_methods::USER_CHANGE_PASSWORD, &request)
                 .await?;
-            display.show_message::<pb::AuthUserChangePasswordResponse>(&answer, "Password updated")
+            display
+                .show_message::<pb::AuthUserChangePasswordResponse>(&response, "Password updated")
         }
         UserCommand::GrantRole { words } => {
             let text = "user grant command requires user name and role name as its argument";
@@ -112,8 +113,8 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is granted to user {user}");
             let request = pb::AuthUserGrantRoleRequest { user, role };
-            let answer = client.call(auth_methods::USER_GRANT_ROLE, &request).await?;
-            display.show_message::<pb::AuthUserGrantRoleResponse>(&answer, &done)
+            let response = client.call(auth_methods::USER_GRANT_ROLE, &request).await?;
+            display.show_message::<pb::AuthUserGrantRoleResponse>(&response, &done)
         }
         UserCommand::RevokeRole { words } => {
             let text = "user revoke-role requires user name and role name as its argument";
@@ -121,17 +122,17 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is revoked from user {name}");
             let request = pb::AuthUserRevokeRoleRequest { name, role };
-            let answer = client
+            let response = client
                 .call(auth_methods::USER_REVOKE_ROLE, &request)
                 .await?;
-            display.show_message::<pb::AuthUserRevokeRoleResponse>(&answer, &done)
+            display.show_message::<pb::AuthUserRevokeRoleResponse>(&response, &done)
         }
     }
 }
 
-fn two(words: &[String], message: &str) -> Result<[String; 2], Failure> {
-    let words = <[String; 2]>::try_from(words.to_vec());
-    words.map_err(|_| Failure::arguments(message))
+fn two(args: &[String], message: &str) -> Result<[String; 2], Failure> {
+    let args = <[String; 2]>::try_from(args.to_vec());
+    args.map_err(|_| Failure::arguments(message))
 }
 
 fn read_password(name: &str, interactive: bool) -> Result<String, Failure> {
@@ -143,9 +144,10 @@ fn read_password(name: &str, interactive: bool) -> Result<String, Failure> {
         return Err(Failure::arguments("empty password"));
     }
     let prompt = format!("Type password of {name} again for confirmation: ");
-    match ask_password(&prompt)? == first {
-        true => Ok(first),
-        false => Err(Failure::arguments("given passwords are different")),
+    if ask_password(&prompt)? == first {
+        Ok(first)
+    } else {
+        Err(Failure::arguments("given passwords are different"))
     }
 }
 
@@ -166,9 +168,9 @@ async fn add_user(
     interactive: bool,
     given: String,
     no_password: bool,
-    words: &[String],
+    args: &[String],
 ) -> Result<(), Failure> {
-    let word = only(words, "user add command requires user name as its argument")?;
+    let word = only(args, "user add command requires user name as its argument")?;
     let (name, password) = match word.split_once(':') {
         _ if no_password => (word, String::new()),
         _ if !given.is_empty() => (word, given),
@@ -183,22 +185,22 @@ async fn add_user(
         ..Default::default()
     };
     let (client, display) = context.connect().await?;
-    let answer = client.call(auth_methods::USER_ADD, &request).await?;
-    display.show_message::<pb::AuthUserAddResponse>(&answer, &format!("User {name} created"))
+    let response = client.call(auth_methods::USER_ADD, &request).await?;
+    display.show_message::<pb::AuthUserAddResponse>(&response, &format!("User {name} created"))
 }
 
-async fn get_user(context: &Context, detail: bool, words: &[String]) -> Result<(), Failure> {
-    let name = only(words, "user get command requires user name as its argument")?;
+async fn get_user(context: &Context, detail: bool, args: &[String]) -> Result<(), Failure> {
+    let name = only(args, "user get command requires user name as its argument")?;
     let (client, display) = context.connect().await?;
     let request = pb::AuthUserGetRequest {
         name: name.to_owned(),
     };
-    let answer = client.call(auth_methods::USER_GET, &request).await?;
-    let roles = answer.read::<pb::AuthUserGetResponse>()?.roles;
+    let response = client.call(auth_methods::USER_GET, &request).await?;
+    let roles = response.read::<pb::AuthUserGetResponse>()?.roles;
     if !detail {
         let roles: Vec<String> = roles.iter().map(|role| format!(" {role}")).collect();
         let done = format!("User: {name}\nRoles:{}", roles.concat());
-        return display.show_message_without_fields(&answer, &done);
+        return display.show_message_without_fields(&response, &done);
     }
     print(format!("User: {name}"));
     for role in roles {
@@ -214,15 +216,15 @@ async fn show_role(
     role: String,
 ) -> Result<(), Failure> {
     let request = pb::AuthRoleGetRequest { role };
-    let answer = client.call(auth_methods::ROLE_GET, &request).await?;
-    let found: pb::AuthRoleGetResponse = answer.read()?;
+    let response = client.call(auth_methods::ROLE_GET, &request).await?;
+    let found: pb::AuthRoleGetResponse = response.read()?;
     if display.format == Format::Simple {
         let mut text = Text::default();
         write_role(&request.role, &found, &mut text);
         text.print();
         return Ok(());
     }
-    display.show_message::<pb::AuthRoleGetResponse>(&answer, "")
+    display.show_message::<pb::AuthRoleGetResponse>(&response, "")
 }
 
 pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
@@ -236,9 +238,9 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             let request = pb::AuthRoleAddRequest {
                 name: name.to_owned(),
             };
-            let answer = client.call(auth_methods::ROLE_ADD, &request).await?;
+            let response = client.call(auth_methods::ROLE_ADD, &request).await?;
             display
-                .show_message::<pb::AuthRoleAddResponse>(&answer, &format!("Role {name} created"))
+                .show_message::<pb::AuthRoleAddResponse>(&response, &format!("Role {name} created"))
         }
         RoleCommand::Delete { words } => {
             let role = only(
@@ -249,9 +251,9 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             let request = pb::AuthRoleDeleteRequest {
                 role: role.to_owned(),
             };
-            let answer = client.call(auth_methods::ROLE_DELETE, &request).await?;
+            let response = client.call(auth_methods::ROLE_DELETE, &request).await?;
             let done = format!("Role {role} deleted");
-            display.show_message::<pb::AuthRoleDeleteResponse>(&answer, &done)
+            display.show_message::<pb::AuthRoleDeleteResponse>(&response, &done)
         }
         RoleCommand::Get { words } => {
             let name = only(
@@ -265,8 +267,8 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             none(&words, "role list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthRoleListRequest {};
-            let answer = client.call(auth_methods::ROLE_LIST, &request).await?;
-            display.show::<pb::AuthRoleListResponse>(&answer)
+            let response = client.call(auth_methods::ROLE_LIST, &request).await?;
+            display.show::<pb::AuthRoleListResponse>(&response)
         }
         RoleCommand::GrantPermission {
             prefix,
@@ -283,11 +285,11 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
 
 async fn grant(
     context: &Context,
-    words: &[String],
+    args: &[String],
     prefix: bool,
     from_key: bool,
 ) -> Result<(), Failure> {
-    let [name, kind, range @ ..] = words else {
+    let [name, kind, range @ ..] = args else {
         return Err(Failure::arguments(GRANT_USAGE));
     };
     if range.is_empty() {
@@ -306,11 +308,11 @@ async fn grant(
         }),
     };
     let (client, display) = context.connect().await?;
-    let answer = client
+    let response = client
         .call(auth_methods::ROLE_GRANT_PERMISSION, &request)
         .await?;
     let done = format!("Role {name} updated");
-    display.show_message::<pb::AuthRoleGrantPermissionResponse>(&answer, &done)
+    display.show_message::<pb::AuthRoleGrantPermissionResponse>(&response, &done)
 }
 
 const GRANT_USAGE: &str =
@@ -318,12 +320,12 @@ const GRANT_USAGE: &str =
 
 async fn revoke(
     context: &Context,
-    words: &[String],
+    args: &[String],
     prefix: bool,
     from_key: bool,
 ) -> Result<(), Failure> {
     let text = "role revoke-permission command requires role name and key [endkey] as its argument";
-    let [role, range @ ..] = words else {
+    let [role, range @ ..] = args else {
         return Err(Failure::arguments(text));
     };
     let shown = range.first().ok_or_else(|| Failure::arguments(text))?;
@@ -335,7 +337,7 @@ async fn revoke(
         range_end,
     };
     let (client, display) = context.connect().await?;
-    let answer = client
+    let response = client
         .call(auth_methods::ROLE_REVOKE_PERMISSION, &request)
         .await?;
     let done = match end.as_str() {
@@ -343,12 +345,12 @@ async fn revoke(
         "\0" => format!("Permission of range [{shown}, <open ended> is revoked from role {role}"),
         end => format!("Permission of range [{shown}, {end}) is revoked from role {role}"),
     };
-    display.show_message::<pb::AuthRoleRevokePermissionResponse>(&answer, &done)
+    display.show_message::<pb::AuthRoleRevokePermissionResponse>(&response, &done)
 }
 
 /// The key range of a permission.
 fn permission_range(
-    words: &[String],
+    args: &[String],
     prefix: bool,
     from_key: bool,
 ) -> Result<(Bytes, Bytes), Failure> {
@@ -356,15 +358,15 @@ fn permission_range(
         let text = "--from-key and --prefix flags are mutually exclusive";
         return Err(Failure::arguments(text));
     }
-    let key = words.first().map_or("", String::as_str);
+    let key = args.first().map_or("", String::as_str);
     let (first, mut range_end) = interval(key, prefix, from_key);
     if key.is_empty() {
         return Ok((Bytes::from_static(&[0]), range_end));
     }
-    if let Some(end) = words.get(1) {
+    if let Some(end) = args.get(1) {
         if let Some(flag) = [(prefix, "--prefix"), (from_key, "--from-key")]
             .iter()
-            .find(|it| it.0)
+            .find(|flag| flag.0)
         {
             let text = format!("unexpected endkey argument with {} flag", flag.1);
             return Err(Failure::arguments(text));

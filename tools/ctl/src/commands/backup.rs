@@ -18,6 +18,6 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failu
             .await
             .map(drop)
     };
-    let made = reeve_backup::run(options, fetch).await;
-    made.map_err(|error| Failure::error(error.to_string()))
+    let created = reeve_backup::run(options, fetch).await;
+    created.map_err(|error| Failure::error(error.to_string()))
 }

@@ -52,9 +52,10 @@ pub(super) async fn run(context: &Context, command: CheckCommand) -> Result<(), 
             clean(context, &client, &check).await?;
             let (lines, passed) = evaluate(&outcome?, rate);
             lines.iter().for_each(print);
-            match passed {
-                true => Ok(()),
-                false => Err(Failure::silent(1)),
+            if passed {
+                Ok(())
+            } else {
+                Err(Failure::silent(1))
             }
         }
         CheckCommand::Datascale(check) => {
@@ -152,22 +153,22 @@ async fn run_writers(
                 value: vec![0; value_size].into(),
                 ..pb::PutRequest::default()
             };
-            let begun = Instant::now();
-            let answer = client.call(kv_methods::PUT, &request).await;
+            let started = Instant::now();
+            let response = client.call(kv_methods::PUT, &request).await;
             let mut outcome = outcome.borrow_mut();
-            match answer {
-                Ok(_) => outcome.times.push(begun.elapsed().as_secs_f64()),
+            match response {
+                Ok(_) => outcome.times.push(started.elapsed().as_secs_f64()),
                 Err(failure) => *outcome.errors.entry(failure.text).or_default() += 1,
             }
         }
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut stop_signal = super::session::stop_signal()?;
     tokio::select! {
         _ = join_all((0..clients).map(|_| write())) => {}
         _ = &mut stop_signal => {}
     }
-    let took = begun.elapsed();
+    let took = started.elapsed();
     Ok(Outcome {
         took,
         ..outcome.into_inner()
@@ -190,14 +191,14 @@ async fn measure_throughput(
     rate: u32,
     duration: Duration,
 ) -> Result<Outcome, Failure> {
-    let begun = Instant::now();
-    let due = Cell::new(begun);
+    let started = Instant::now();
+    let due = Cell::new(started);
     let progress = Progress::new("Writing", Unit::Seconds, Some(duration.as_secs()));
     let next = || {
         let next = due.get().max(Instant::now());
         due.set(next + Duration::from_secs(1) / rate);
-        progress.set(begun.elapsed().as_secs());
-        (next < begun + duration).then_some(next)
+        progress.set(started.elapsed().as_secs());
+        (next < started + duration).then_some(next)
     };
     run_writers(client, check, clients, (256, 1024), &next).await
 }
@@ -255,12 +256,12 @@ async fn measure_memory(
         let name = "process_resident_memory_bytes";
         let page = http.get("/metrics").await;
         let found = page.map(|page| metric(&page.body, name));
-        let failed = |why: &str| {
-            let text = format!("Could not read {name} {when} the put operations{why}.");
+        let failed = |reason: &str| {
+            let text = format!("Could not read {name} {when} the put operations{reason}.");
             Failure::error(text)
         };
         found
-            .map_err(|why| failed(&format!(" ({why})")))?
+            .map_err(|reason| failed(&format!(" ({reason})")))?
             .ok_or_else(|| failed(""))
     };
     let before = resident("before").await?;

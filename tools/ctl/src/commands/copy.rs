@@ -122,8 +122,8 @@ fn check(copy: &Copy) -> Result<(), Failure> {
 fn batches(mut page: &[KeyValue]) -> impl Iterator<Item = &[KeyValue]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
-        let fits = |pair: &&KeyValue| {
-            bytes += size(pair);
+        let fits = |kv: &&KeyValue| {
+            bytes += size(kv);
             bytes <= BATCH_BYTES
         };
         let fitting = page.iter().take(BATCH_KEYS).take_while(fits).count();
@@ -189,19 +189,19 @@ impl Transfer<'_> {
         }
     }
 
-    async fn batch(&self, pairs: &[KeyValue]) -> Result<(), Failure> {
-        let keys: Vec<Bytes> = pairs.iter().map(|pair| pair.key.clone()).collect();
+    async fn batch(&self, kvs: &[KeyValue]) -> Result<(), Failure> {
+        let keys: Vec<Bytes> = kvs.iter().map(|kv| kv.key.clone()).collect();
         if self.copy.dry_run {
             let found = self.read_keys(&keys).await?;
             self.show(&found);
             return Ok(());
         }
         // Assume at first that the destination keys do not exist.
-        let free = |pair: &KeyValue| KeyState {
-            old: pair.clone(),
+        let free = |kv: &KeyValue| KeyState {
+            old: kv.clone(),
             new: None,
         };
-        let mut found: Vec<KeyState> = pairs.iter().map(free).collect();
+        let mut found: Vec<KeyState> = kvs.iter().map(free).collect();
         for _ in 0..MAX_ATTEMPTS {
             if self.try_commit(&found).await? {
                 return Ok(());
@@ -226,16 +226,19 @@ impl Transfer<'_> {
             success: keys.iter().flat_map(both).collect(),
             ..pb::TxnRequest::default()
         };
-        let answer = self
+        let response = self
             .client
             .call_with_retry(kv_methods::TXN, &request, usize::MAX);
-        let answer: pb::TxnResponse = answer.await?.read()?;
-        let pairs = answer.responses.into_iter().map(|it| match it.response {
-            Some(Response::ResponseRange(found)) => found.kvs.into_iter().next(),
-            _ => None,
-        });
-        let pairs: Vec<Option<KeyValue>> = pairs.collect();
-        let found = pairs.chunks(2).filter_map(|both| {
+        let response: pb::TxnResponse = response.await?.read()?;
+        let kvs = response
+            .responses
+            .into_iter()
+            .map(|operation| match operation.response {
+                Some(Response::ResponseRange(found)) => found.kvs.into_iter().next(),
+                _ => None,
+            });
+        let kvs: Vec<Option<KeyValue>> = kvs.collect();
+        let found = kvs.chunks(2).filter_map(|both| {
             Some(KeyState {
                 old: both.first()?.clone()?,
                 new: both.get(1).cloned().flatten(),
@@ -248,34 +251,34 @@ impl Transfer<'_> {
     async fn try_commit(&self, found: &[KeyState]) -> Result<bool, Failure> {
         let (mut compare, mut success) = (Vec::new(), Vec::new());
         let (mut conflicts, mut same) = (Vec::new(), 0);
-        for pair in found {
-            let new = self.renamed(&pair.old.key);
-            let step = self.step(pair);
+        for kv in found {
+            let new = self.renamed(&kv.old.key);
+            let step = self.step(kv);
             match step {
                 Step::Nothing => {
                     same += 1;
                     continue;
                 }
                 Step::Conflict => {
-                    conflicts.push(pair.old.key.clone());
+                    conflicts.push(kv.old.key.clone());
                     continue;
                 }
                 Step::Put | Step::OnlyRemove => {}
             }
-            compare.push(unchanged(&pair.old.key, pair.old.mod_revision));
-            let revision = pair.new.as_ref().map_or(0, |new| new.mod_revision);
+            compare.push(unchanged(&kv.old.key, kv.old.mod_revision));
+            let revision = kv.new.as_ref().map_or(0, |new| new.mod_revision);
             compare.push(unchanged(&new, revision));
             if step == Step::Put {
                 success.push(Request::RequestPut(pb::PutRequest {
                     key: new,
-                    value: pair.old.value.clone(),
-                    lease: pair.old.lease,
+                    value: kv.old.value.clone(),
+                    lease: kv.old.lease,
                     ..pb::PutRequest::default()
                 }));
             }
             if self.is_move {
                 success.push(Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                    key: pair.old.key.clone(),
+                    key: kv.old.key.clone(),
                     ..pb::DeleteRangeRequest::default()
                 }));
             }
@@ -290,10 +293,10 @@ impl Transfer<'_> {
                 success: success.into_iter().map(operation).collect(),
                 ..pb::TxnRequest::default()
             };
-            let answer = self
+            let response = self
                 .client
                 .call_with_retry(kv_methods::TXN, &request, usize::MAX);
-            if !answer.await?.read::<pb::TxnResponse>()?.succeeded {
+            if !response.await?.read::<pb::TxnResponse>()?.succeeded {
                 return Ok(false);
             }
         }
@@ -309,11 +312,11 @@ impl Transfer<'_> {
     fn show(&self, found: &[KeyState]) {
         let mut text = Text::default();
         let mut counts = self.counts.borrow_mut();
-        for pair in found {
-            let (old, new) = (&pair.old.key, self.renamed(&pair.old.key));
+        for kv in found {
+            let (old, new) = (&kv.old.key, self.renamed(&kv.old.key));
             let (old, new) = (readable(old), readable(&new));
-            match self.step(pair) {
-                Step::Put if pair.new.is_some() => text.line(format!("{old} -> {new} (replaced)")),
+            match self.step(kv) {
+                Step::Put if kv.new.is_some() => text.line(format!("{old} -> {new} (replaced)")),
                 Step::Put => text.line(format!("{old} -> {new}")),
                 Step::OnlyRemove => text.line(format!("{old} -> {new} (already copied)")),
                 Step::Nothing => {
@@ -386,7 +389,7 @@ mod tests {
             ..KeyValue::default()
         };
         let sizes = |bytes: &[usize]| {
-            let page: Vec<KeyValue> = bytes.iter().map(|it| pair(*it)).collect();
+            let page: Vec<KeyValue> = bytes.iter().map(|length| pair(*length)).collect();
             batches(&page).map(<[KeyValue]>::len).collect::<Vec<_>>()
         };
         assert_eq!(sizes(&[1; 130]), [64, 64, 2]);

@@ -50,12 +50,12 @@ async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Fail
     }
     let (client, _) = context.connect().await?;
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let answer = answer.map_err(|failure| {
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
+    let response = response.map_err(|failure| {
         let text = "failed to fetch endpoints from etcd cluster member list";
         Failure::error(format!("{text}: {}", failure.text))
     })?;
-    let list: pb::MemberListResponse = answer.read()?;
+    let list: pb::MemberListResponse = response.read()?;
     let members = list.members.into_iter();
     Ok(members.flat_map(|member| member.client_ur_ls).collect())
 }
@@ -76,28 +76,36 @@ struct Health {
 async fn health(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let endpoints = endpoints(context, cluster).await?;
-    let all = join_all(endpoints.into_iter().map(|it| check_health(context, it))).await;
+    let all = join_all(
+        endpoints
+            .into_iter()
+            .map(|endpoint| check_health(context, endpoint)),
+    )
+    .await;
     display.render(|text| {
         write_health(display.format, &all, text).map_err(|()| display.unsupported())
     })?;
-    match all.iter().any(|it| !it.error.is_empty()) {
-        true => Err(Failure::error("unhealthy cluster")),
-        false => Ok(()),
+    if all.iter().any(|health| !health.error.is_empty()) {
+        Err(Failure::error("unhealthy cluster"))
+    } else {
+        Ok(())
     }
 }
 
 async fn check_health(context: &Context, endpoint: String) -> Health {
-    let begun = Instant::now();
+    let started = Instant::now();
     let outcome = async {
-        let client = client(context, &endpoint).await.map_err(|it| it.text)?;
+        let client = client(context, &endpoint)
+            .await
+            .map_err(|failure| failure.text)?;
         let request = pb::RangeRequest {
             key: "health".into(),
             ..pb::RangeRequest::default()
         };
         // A permission error still proves that the endpoint responds.
-        let answer = client.try_call(kv_methods::RANGE, &request).await;
-        let took = reeve_duration::format_duration(begun.elapsed());
-        match answer {
+        let response = client.try_call(kv_methods::RANGE, &request).await;
+        let took = reeve_duration::format_duration(started.elapsed());
+        match response {
             Err(status) if status.code() != tonic::Code::PermissionDenied => {
                 return Ok((took, describe_status(&status)));
             }
@@ -105,7 +113,10 @@ async fn check_health(context: &Context, endpoint: String) -> Health {
         }
         let request = pb::AlarmRequest::default();
         let alarms = client.call(maintenance_methods::ALARM, &request);
-        let Ok(alarms) = alarms.await.and_then(|it| it.read::<pb::AlarmResponse>()) else {
+        let Ok(alarms) = alarms
+            .await
+            .and_then(|response| response.read::<pb::AlarmResponse>())
+        else {
             return Ok((took, "Unable to fetch the alarm list".to_owned()));
         };
         let name = |alarm: &pb::AlarmMember| match pb::AlarmType::try_from(alarm.alarm) {
@@ -114,9 +125,10 @@ async fn check_health(context: &Context, endpoint: String) -> Health {
             _ => "UNKNOWN ",
         };
         let names: Vec<&str> = alarms.alarms.iter().map(name).collect();
-        let error = match names.is_empty() {
-            true => String::new(),
-            false => format!("Active Alarm(s): {}", names.concat()),
+        let error = if names.is_empty() {
+            String::new()
+        } else {
+            format!("Active Alarm(s): {}", names.concat())
         };
         Ok((took, error))
     };
@@ -131,53 +143,59 @@ async fn check_health(context: &Context, endpoint: String) -> Health {
 }
 
 fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), ()> {
-    let is_healthy = |it: &Health| it.error.is_empty();
+    let is_healthy = |health: &Health| health.error.is_empty();
     match format {
         Format::Simple => {
-            for it in all {
-                let endpoint = &it.endpoint;
-                match is_healthy(it) {
-                    true => text.line(format!(
+            for health in all {
+                let endpoint = &health.endpoint;
+                if is_healthy(health) {
+                    text.line(format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {}",
-                        it.took
-                    )),
-                    false => print_stderr(&format!(
+                        health.took
+                    ))
+                } else {
+                    print_stderr(&format!(
                         "{endpoint} is unhealthy: failed to commit proposal: {}",
-                        it.error
-                    )),
+                        health.error
+                    ))
                 }
             }
         }
         Format::Fields => {
-            for it in all {
-                text.line(format!("\"Endpoint\" : {}", quoted(it.endpoint.as_bytes())));
-                text.line(format!("\"Health\" : {}", is_healthy(it)));
-                text.line(format!("\"Took\" : {}", it.took));
-                text.line(format!("\"Error\" : {}", it.error));
+            for health in all {
+                text.line(format!(
+                    "\"Endpoint\" : {}",
+                    quoted(health.endpoint.as_bytes())
+                ));
+                text.line(format!("\"Health\" : {}", is_healthy(health)));
+                text.line(format!("\"Took\" : {}", health.took));
+                text.line(format!("\"Error\" : {}", health.error));
                 text.line("");
             }
         }
         Format::Json => {
-            let json = |it: &Health| {
+            let json = |health: &Health| {
                 let object = OrderedObject::default()
-                    .with("endpoint", go_json::escaped(&it.endpoint.as_str().into()))
-                    .with("health", is_healthy(it))
-                    .with("took", go_json::escaped(&it.took.as_str().into()));
-                match is_healthy(it) {
-                    true => object.to_string(),
-                    false => {
-                        let error = go_json::escaped(&it.error.as_str().into());
-                        object.with("error", error).to_string()
-                    }
+                    .with(
+                        "endpoint",
+                        go_json::escaped(&health.endpoint.as_str().into()),
+                    )
+                    .with("health", is_healthy(health))
+                    .with("took", go_json::escaped(&health.took.as_str().into()));
+                if is_healthy(health) {
+                    object.to_string()
+                } else {
+                    let error = go_json::escaped(&health.error.as_str().into());
+                    object.with("error", error).to_string()
                 }
             };
             let objects: Vec<String> = all.iter().map(json).collect();
             text.line(format!("[{}]", objects.join(",")));
         }
         Format::Table => {
-            let row = |it: &Health| {
-                let parts = [it.endpoint.clone(), is_healthy(it).to_string()];
-                [&parts[..], &[it.took.clone(), it.error.clone()]].concat()
+            let row = |health: &Health| {
+                let parts = [health.endpoint.clone(), is_healthy(health).to_string()];
+                [&parts[..], &[health.took.clone(), health.error.clone()]].concat()
             };
             let rows: Vec<Vec<String>> = all.iter().map(row).collect();
             let header = ["endpoint", "health", "took", "error"];
@@ -207,15 +225,15 @@ async fn call_each(
     request: &impl prost::Message,
     what: &str,
 ) -> Result<(Vec<(String, RawResponse)>, Option<Failure>), Failure> {
-    let (mut answers, mut failed) = (Vec::new(), None);
+    let (mut responses, mut failed) = (Vec::new(), None);
     let endpoints = endpoints(context, cluster).await?;
     let calls = endpoints
         .iter()
         .map(|endpoint| call_endpoint(context, endpoint, path, request));
     let results = join_all(calls).await;
-    for (endpoint, answer) in endpoints.into_iter().zip(results) {
-        match answer? {
-            Ok(answer) => answers.push((endpoint, answer)),
+    for (endpoint, response) in endpoints.into_iter().zip(results) {
+        match response? {
+            Ok(response) => responses.push((endpoint, response)),
             Err(failure) => {
                 let text = &failure.text;
                 print_stderr(&format!(
@@ -225,15 +243,15 @@ async fn call_each(
             }
         }
     }
-    Ok((answers, failed))
+    Ok((responses, failed))
 }
 
 /// Formats the responses as a JSON array.
-fn json(answers: &[(String, RawResponse)], name: &str) -> Result<String, Failure> {
+fn json(responses: &[(String, RawResponse)], name: &str) -> Result<String, Failure> {
     let mut objects = Vec::new();
-    for (endpoint, answer) in answers {
-        let object = go_json::decode_response(answer.path, &answer.bytes)?;
-        let Some(method) = method(answer.path) else {
+    for (endpoint, response) in responses {
+        let object = go_json::decode_response(response.path, &response.bytes)?;
+        let Some(method) = method(response.path) else {
             continue;
         };
         let object = OrderedObject::default()
@@ -242,9 +260,10 @@ fn json(answers: &[(String, RawResponse)], name: &str) -> Result<String, Failure
         objects.push(object.to_string());
     }
     // Go encodes a nil slice as `null`.
-    Ok(match objects.is_empty() {
-        true => "null".to_owned(),
-        false => format!("[{}]", objects.join(",")),
+    Ok(if objects.is_empty() {
+        "null".to_owned()
+    } else {
+        format!("[{}]", objects.join(","))
     })
 }
 
@@ -252,10 +271,10 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let path = maintenance_methods::STATUS;
     let request = pb::StatusRequest::default();
-    let (answers, failed) = call_each(context, cluster, path, &request, "status").await?;
+    let (responses, failed) = call_each(context, cluster, path, &request, "status").await?;
     let mut rows = Vec::new();
-    for (endpoint, answer) in &answers {
-        rows.push((endpoint, answer.read::<pb::StatusResponse>()?));
+    for (endpoint, response) in &responses {
+        rows.push((endpoint, response.read::<pb::StatusResponse>()?));
     }
     let cells = || {
         rows.iter()
@@ -269,13 +288,13 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
                 text.0
                     .extend_from_slice(table(&STATUS_HEADER, &rows).as_bytes());
             }
-            Format::Json => text.line(json(&answers, "Status")?),
+            Format::Json => text.line(json(&responses, "Status")?),
             Format::Fields => {
                 for (endpoint, status) in &rows {
                     header(&display, &status.header, text);
                     status_fields(endpoint, status)
                         .iter()
-                        .for_each(|it| text.line(it));
+                        .for_each(|field| text.line(field));
                 }
             }
             Format::Protobuf => return Err(display.unsupported()),
@@ -339,10 +358,10 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
     let display = context.display()?;
     let path = maintenance_methods::HASH_KV;
     let request = pb::HashKvRequest { revision };
-    let (answers, failed) = call_each(context, cluster, path, &request, "hash").await?;
+    let (responses, failed) = call_each(context, cluster, path, &request, "hash").await?;
     let mut hashes = Vec::new();
-    for (endpoint, answer) in &answers {
-        hashes.push((endpoint, answer.read::<pb::HashKvResponse>()?));
+    for (endpoint, response) in &responses {
+        hashes.push((endpoint, response.read::<pb::HashKvResponse>()?));
     }
     let row = |(endpoint, hash): &(&String, pb::HashKvResponse)| {
         let numbers = [hash.hash.to_string(), hash.hash_revision.to_string()];
@@ -350,13 +369,15 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
     };
     display.render(|text| {
         match display.format {
-            Format::Simple => hashes.iter().for_each(|it| text.line(row(it).join(", "))),
+            Format::Simple => hashes
+                .iter()
+                .for_each(|hash| text.line(row(hash).join(", "))),
             Format::Table => {
                 let rows: Vec<_> = hashes.iter().map(row).collect();
                 let header = ["endpoint", "hash", "hash_revision"];
                 text.0.extend_from_slice(table(&header, &rows).as_bytes());
             }
-            Format::Json => text.line(json(&answers, "HashKV")?),
+            Format::Json => text.line(json(&responses, "HashKV")?),
             Format::Fields => {
                 for (endpoint, hash) in &hashes {
                     header(&display, &hash.header, text);
@@ -377,10 +398,10 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
     let mut failures = 0;
     for endpoint in endpoints(context, cluster).await? {
         let client = client(context, &endpoint).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let request = pb::DefragmentRequest::default();
         let done = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-        let took = reeve_duration::format_duration(begun.elapsed());
+        let took = reeve_duration::format_duration(started.elapsed());
         match done {
             Ok(_) => print(format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"
@@ -427,8 +448,8 @@ pub(super) async fn leader_of(context: &Context, endpoints: &[String]) -> Option
 /// The member's ID, if it is the leader.
 async fn id_if_leader(client: &Client) -> Result<Option<u64>, Failure> {
     let request = pb::StatusRequest::default();
-    let answer = client.call(maintenance_methods::STATUS, &request).await?;
-    let status: pb::StatusResponse = answer.read()?;
+    let response = client.call(maintenance_methods::STATUS, &request).await?;
+    let status: pb::StatusResponse = response.read()?;
     let member = status.header.map_or(0, |header| header.member_id);
     Ok((member == status.leader).then_some(member))
 }

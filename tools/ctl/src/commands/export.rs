@@ -29,8 +29,8 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
         revision: export.rev.max(0),
         ..pb::RangeRequest::default()
     };
-    let answer = client.call(kv_methods::RANGE, &request).await?;
-    let found: pb::RangeResponse = answer.read()?;
+    let response = client.call(kv_methods::RANGE, &request).await?;
+    let found: pb::RangeResponse = response.read()?;
     let revision = match export.rev {
         ..=0 => found.header.map_or(0, |header| header.revision),
         revision => revision,
@@ -119,16 +119,16 @@ impl Exporter<'_> {
     async fn run(mut self, out: &mut impl Write) -> Result<Counts, ExportError> {
         let mut counts = Counts::default();
         loop {
-            let pairs = self.pages.next().await.map_err(add_compaction_advice)?;
-            if pairs.is_empty() {
+            let kvs = self.pages.next().await.map_err(add_compaction_advice)?;
+            if kvs.is_empty() {
                 return Ok(counts);
             }
-            for pair in &pairs {
-                let Some(line) = self.line(pair).await? else {
+            for kv in &kvs {
+                let Some(line) = self.line(kv).await? else {
                     counts.expired += 1;
                     continue;
                 };
-                let mut text = Vec::with_capacity(size(pair) + 64);
+                let mut text = Vec::with_capacity(size(kv) + 64);
                 let written = serde_json::to_writer(&mut text, &line);
                 written.map_err(|error| ExportError::Output(error.into()))?;
                 text.push(b'\n');
@@ -136,20 +136,20 @@ impl Exporter<'_> {
                 counts.written += 1;
             }
             if let Some(progress) = &self.progress {
-                progress.add(pairs.len() as u64);
+                progress.add(kvs.len() as u64);
             }
         }
     }
 
     /// The line for a key, or `None` if its lease has expired.
-    async fn line<'a>(&mut self, pair: &'a KeyValue) -> Result<Option<Line<'a>>, Failure> {
-        let mut line = Line::new(&pair.key, &pair.value);
-        if pair.lease != 0 {
-            let ttl = self.leases.time_to_live(pair.lease).await?;
+    async fn line<'a>(&mut self, kv: &'a KeyValue) -> Result<Option<Line<'a>>, Failure> {
+        let mut line = Line::new(&kv.key, &kv.value);
+        if kv.lease != 0 {
+            let ttl = self.leases.time_to_live(kv.lease).await?;
             if ttl <= 0 {
                 return Ok(None);
             }
-            line.lease = Some(format!("{:016x}", pair.lease).into());
+            line.lease = Some(format!("{:016x}", kv.lease).into());
             line.ttl = Some(ttl);
         }
         Ok(Some(line))
@@ -158,11 +158,12 @@ impl Exporter<'_> {
 
 /// Adds advice to a compaction error.
 fn add_compaction_advice(failure: Failure) -> Failure {
-    match failure.text.contains("has been compacted") {
-        true => failure.with_context(
+    if failure.text.contains("has been compacted") {
+        failure.with_context(
             "the revision was compacted during the export: export smaller prefixes, or pause compaction",
-        ),
-        false => failure,
+        )
+    } else {
+        failure
     }
 }
 
@@ -179,15 +180,15 @@ impl Leases<'_> {
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
-        let answer = self
+        let response = self
             .client
             .call_with_retry(path, &request, usize::MAX)
             .await?;
-        let answer: pb::LeaseTimeToLiveResponse = answer.read()?;
-        let ttl = if answer.ttl < 0 {
+        let response: pb::LeaseTimeToLiveResponse = response.read()?;
+        let ttl = if response.ttl < 0 {
             0
         } else {
-            answer.granted_ttl
+            response.granted_ttl
         };
         if self.known.len() >= MAX_CACHED_LEASES {
             self.known.clear();

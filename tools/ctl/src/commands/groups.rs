@@ -32,7 +32,10 @@ impl Groups {
         for _ in 0..self.depth {
             let rest = &key[end..];
             let found = rest.windows(self.separator.len());
-            let Some(at) = found.into_iter().position(|it| it == self.separator) else {
+            let Some(at) = found
+                .into_iter()
+                .position(|window| window == self.separator)
+            else {
                 break;
             };
             end += at + self.separator.len();
@@ -43,9 +46,10 @@ impl Groups {
 
 /// Formats a prefix for display.
 pub(super) fn prefix_label(prefix: &Bytes) -> String {
-    match prefix.is_empty() {
-        true => "(no prefix)".to_owned(),
-        false => readable(prefix),
+    if prefix.is_empty() {
+        "(no prefix)".to_owned()
+    } else {
+        readable(prefix)
     }
 }
 

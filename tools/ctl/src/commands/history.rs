@@ -26,8 +26,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Unchanged lines shown around each change.
 const CONTEXT_LINES: usize = 3;
 
-pub(super) async fn history(context: &Context, words: &[String]) -> Result<(), Failure> {
-    let key = only(words, "history needs one argument as key")?;
+pub(super) async fn history(context: &Context, args: &[String]) -> Result<(), Failure> {
+    let key = only(args, "history needs one argument as key")?;
     let key = Bytes::from(key.to_owned());
     let (client, display) = context.connect().await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
@@ -43,12 +43,12 @@ pub(super) async fn history(context: &Context, words: &[String]) -> Result<(), F
     let mut from = 1;
     while let Some(compacted) = print_changes(&client, &key, from, newest, &mut printer).await? {
         // The value at the compaction revision is still readable, but earlier events are not.
-        let (_, pair) = match get_at(&client, &key, compacted).await {
+        let (_, kv) = match get_at(&client, &key, compacted).await {
             Err(failure) if failure.text.contains("has been compacted") => continue,
             found => found?,
         };
-        if let Some(pair) = pair {
-            printer.put(pair);
+        if let Some(kv) = kv {
+            printer.put(kv);
         }
         from = compacted + 1;
     }
@@ -72,8 +72,8 @@ async fn get_at(
         revision,
         ..pb::RangeRequest::default()
     };
-    let answer = client.call(kv_methods::RANGE, &request).await?;
-    let found: pb::RangeResponse = answer.read()?;
+    let response = client.call(kv_methods::RANGE, &request).await?;
+    let found: pb::RangeResponse = response.read()?;
     let newest = found.header.map_or(0, |header| header.revision);
     Ok((newest, found.kvs.into_iter().next()))
 }
@@ -112,7 +112,7 @@ async fn print_changes(
                 return Ok(None);
             }
             for event in update.events {
-                if event.kv.as_ref().is_some_and(|it| it.mod_revision > newest) {
+                if event.kv.as_ref().is_some_and(|kv| kv.mod_revision > newest) {
                     return Ok(None);
                 }
                 printer.event(event);
@@ -132,37 +132,37 @@ struct Printer {
 impl Printer {
     fn event(&mut self, event: Event) {
         let is_put = event.r#type() == EventType::Put;
-        let pair = event.kv.unwrap_or_default();
+        let kv = event.kv.unwrap_or_default();
         if is_put {
-            return self.put(pair);
+            return self.put(kv);
         }
         self.count += 1;
         self.before = None;
-        let revision = pair.mod_revision;
+        let revision = kv.mod_revision;
         match self.format {
             Format::Json => print(format!("{{\"revision\":{revision},\"type\":\"DELETE\"}}")),
             _ => print(format!("revision {revision}: deleted")),
         }
     }
 
-    fn put(&mut self, pair: KeyValue) {
+    fn put(&mut self, kv: KeyValue) {
         self.count += 1;
         if self.format == Format::Json {
-            print(json(&pair));
+            print(json(&kv));
             return;
         }
-        let (revision, version) = (pair.mod_revision, pair.version);
-        let lease = match pair.lease {
+        let (revision, version) = (kv.mod_revision, kv.version);
+        let lease = match kv.lease {
             0 => String::new(),
             lease => format!(", lease {lease:016x}"),
         };
-        let bytes = match pair.value.len() {
+        let bytes = match kv.value.len() {
             1 => "1 byte".to_owned(),
             bytes => format!("{bytes} bytes"),
         };
         let mut text = Text::default();
-        let before = self.before.replace(pair.value.clone());
-        let (what, changes) = self.changes(before.as_deref(), &pair.value);
+        let before = self.before.replace(kv.value.clone());
+        let (what, changes) = self.changes(before.as_deref(), &kv.value);
         text.line(format!(
             "revision {revision}, version {version}: {bytes}{what}{lease}"
         ));
@@ -190,7 +190,10 @@ impl Printer {
             if number > 0 {
                 text.line(" ...");
             }
-            for change in group.iter().flat_map(|it| diff.iter_changes(it)) {
+            for change in group
+                .iter()
+                .flat_map(|operation| diff.iter_changes(operation))
+            {
                 let line = change.value().trim_end_matches(['\n', '\r']);
                 text.line(match change.tag() {
                     ChangeTag::Equal => format!(" {line}"),
@@ -206,21 +209,21 @@ impl Printer {
 /// The value as text, if it is safe to print.
 fn as_text(value: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(value).ok()?;
-    let mut pieces = text.split(['\n', '\r', '\t']);
-    pieces.all(is_printable).then_some(text)
+    let mut chunks = text.split(['\n', '\r', '\t']);
+    chunks.all(is_printable).then_some(text)
 }
 
-fn json(pair: &KeyValue) -> String {
+fn json(kv: &KeyValue) -> String {
     let object = OrderedObject::default()
-        .with("revision", pair.mod_revision)
+        .with("revision", kv.mod_revision)
         .with("type", "\"PUT\"")
-        .with("version", pair.version)
-        .with("lease", format!("\"{:016x}\"", pair.lease));
-    let object = match std::str::from_utf8(&pair.value) {
+        .with("version", kv.version)
+        .with("lease", format!("\"{:016x}\"", kv.lease));
+    let object = match std::str::from_utf8(&kv.value) {
         Ok(text) => object.with("value", escaped(&text.into())),
         Err(_) => object.with(
             "value_base64",
-            format!("\"{}\"", STANDARD.encode(&pair.value)),
+            format!("\"{}\"", STANDARD.encode(&kv.value)),
         ),
     };
     object.to_string()

@@ -199,11 +199,11 @@ impl Importer<'_> {
             return Ok(id);
         }
         let request = pb::LeaseGrantRequest { ttl, id };
-        let answer = self
-            .client
-            .call_with_retry(lease_methods::LEASE_GRANT, &request, usize::MAX);
-        match answer.await {
-            Ok(answer) if id == 0 => return Ok(answer.read::<pb::LeaseGrantResponse>()?.id),
+        let response =
+            self.client
+                .call_with_retry(lease_methods::LEASE_GRANT, &request, usize::MAX);
+        match response.await {
+            Ok(response) if id == 0 => return Ok(response.read::<pb::LeaseGrantResponse>()?.id),
             Ok(_) => {}
             Err(status) if status.message() == "etcdserver: lease already exists" => {}
             Err(status) => return Err(self.failed(&status)),
@@ -217,11 +217,11 @@ impl Importer<'_> {
             return Ok(*exists);
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let answer =
+        let response =
             self.client
                 .call_with_retry(lease_methods::LEASE_TIME_TO_LIVE, &request, usize::MAX);
-        let answer = answer.await.map_err(|status| self.failed(&status))?;
-        let exists = answer.read::<pb::LeaseTimeToLiveResponse>()?.ttl >= 0;
+        let response = response.await.map_err(|status| self.failed(&status))?;
+        let exists = response.read::<pb::LeaseTimeToLiveResponse>()?.ttl >= 0;
         self.remember_lease(id, exists);
         Ok(exists)
     }
@@ -260,12 +260,15 @@ impl Importer<'_> {
             .map(|batch| (batch.last, batch.puts.len() as u64))
             .collect();
         let client = self.client;
-        let answers = join_all(batches.into_iter().map(|batch| write_batch(client, batch))).await;
-        for ((last, count), answer) in ends.into_iter().zip(answers) {
-            answer.map_err(|status| {
-                let why = crate::failure::describe_status(&status);
+        let responses = join_all(batches.into_iter().map(|batch| write_batch(client, batch))).await;
+        for ((last, count), response) in ends.into_iter().zip(responses) {
+            response.map_err(|status| {
+                let reason = crate::failure::describe_status(&status);
                 let first = self.done.load(Ordering::Relaxed) + 1;
-                Failure::error(format!("{}s {first} to {last}: {why}", self.records.unit()))
+                Failure::error(format!(
+                    "{}s {first} to {last}: {reason}",
+                    self.records.unit()
+                ))
             })?;
             self.written += count;
             self.done.store(last, Ordering::Relaxed);
@@ -285,6 +288,6 @@ async fn write_batch(client: &Client, batch: Batch) -> Result<(), Status> {
         success: batch.puts.into_iter().map(operation).collect(),
         ..pb::TxnRequest::default()
     };
-    let answer = client.call_with_retry(kv_methods::TXN, &request, usize::MAX);
-    answer.await.map(drop)
+    let response = client.call_with_retry(kv_methods::TXN, &request, usize::MAX);
+    response.await.map(drop)
 }

@@ -21,9 +21,10 @@ const TOO_MANY: &str =
 pub(super) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     let request = range(get)?;
     let (client, mut display) = context.connect().await?;
-    let answer = match get.stream {
-        true => streamed(&client, &request).await?,
-        false => client.call(kv_methods::RANGE, &request).await?,
+    let response = if get.stream {
+        streamed(&client, &request).await?
+    } else {
+        client.call(kv_methods::RANGE, &request).await?
     };
     if get.count_only && display.format != Format::Fields {
         return Err(Failure::arguments(
@@ -36,7 +37,7 @@ pub(super) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
         ));
     }
     display.value_only = get.print_value_only;
-    display.show::<pb::RangeResponse>(&answer)
+    display.show::<pb::RangeResponse>(&response)
 }
 
 /// Collects a `RangeStream` into a single response.
@@ -145,7 +146,7 @@ pub(super) async fn put(context: &Context, put: &Put) -> Result<(), Failure> {
         }
     }
     match client.call(kv_methods::PUT, &request).await {
-        Ok(answer) => display.show::<pb::PutResponse>(&answer),
+        Ok(response) => display.show::<pb::PutResponse>(&response),
         Err(failure) => {
             if put.ttl.is_some() {
                 // If this fails, the lease expires anyway.
@@ -177,8 +178,9 @@ pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
             value.into()
         }
     };
-    let lease = lease_id(&put.lease)
-        .map_err(|why| Failure::arguments(format!("bad lease ID ({why}), expecting ID in Hex")))?;
+    let lease = lease_id(&put.lease).map_err(|reason| {
+        Failure::arguments(format!("bad lease ID ({reason}), expecting ID in Hex"))
+    })?;
     Ok(pb::PutRequest {
         key: key.clone().into(),
         value,
@@ -198,8 +200,8 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
     if !delete.yes {
         removal::confirm(&client, &request).await?;
     }
-    let answer = client.call(kv_methods::DELETE_RANGE, &request).await?;
-    display.show::<pb::DeleteRangeResponse>(&answer)
+    let response = client.call(kv_methods::DELETE_RANGE, &request).await?;
+    display.show::<pb::DeleteRangeResponse>(&response)
 }
 
 pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, Failure> {
@@ -239,9 +241,9 @@ pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, 
 pub(super) async fn compact(
     context: &Context,
     physical: bool,
-    words: &[String],
+    args: &[String],
 ) -> Result<(), Failure> {
-    let word = only(words, "compaction command needs 1 argument")?;
+    let word = only(args, "compaction command needs 1 argument")?;
     let revision: i64 = word.parse().map_err(|_| {
         Failure::error(format!(
             "strconv.ParseInt: parsing {word:?}: invalid syntax"

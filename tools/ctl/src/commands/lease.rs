@@ -22,15 +22,16 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
             let id = read_id(only(&words, "lease revoke command needs 1 argument")?)?;
             let (client, display) = context.connect().await?;
             let request = pb::LeaseRevokeRequest { id };
-            let answer = client.call(lease_methods::LEASE_REVOKE, &request).await;
-            let answer = answer.map_err(|it| it.with_context("failed to revoke lease"))?;
+            let response = client.call(lease_methods::LEASE_REVOKE, &request).await;
+            let response =
+                response.map_err(|failure| failure.with_context("failed to revoke lease"))?;
             if display.format == Format::Protobuf {
                 return Err(Failure::feature(
                     "marshal unsupported for type *clientv3.LeaseRevokeResponse",
                 ));
             }
             display.show_message::<pb::LeaseRevokeResponse>(
-                &answer,
+                &response,
                 &format!("lease {id:016x} revoked"),
             )
         }
@@ -41,13 +42,13 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
 }
 
 fn read_id(word: &str) -> Result<i64, Failure> {
-    let text = |why| format!("bad lease ID arg ({why}), expecting ID in Hex");
-    lease_id(word).map_err(|why| Failure::arguments(text(why)))
+    let text = |reason| format!("bad lease ID arg ({reason}), expecting ID in Hex");
+    lease_id(word).map_err(|reason| Failure::arguments(text(reason)))
 }
 
 /// Starts a JSON object with the header's fields.
 fn object(header: &Option<pb::ResponseHeader>) -> OrderedObject {
-    let schema = method(lease_methods::LEASE_GRANT).and_then(|it| it.response.field(1));
+    let schema = method(lease_methods::LEASE_GRANT).and_then(|method| method.response.field(1));
     let Some(Kind::Message(schema)) = schema.map(|field| field.kind) else {
         return OrderedObject::default();
     };
@@ -88,9 +89,9 @@ pub(super) async fn grant_lease(
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let answer = client.call(lease_methods::LEASE_GRANT, &request).await;
-    let answer = answer.map_err(|it| it.with_context("failed to grant lease"))?;
-    answer.read()
+    let response = client.call(lease_methods::LEASE_GRANT, &request).await;
+    let response = response.map_err(|failure| failure.with_context("failed to grant lease"))?;
+    response.read()
 }
 
 /// The message printed for a new lease.
@@ -99,11 +100,11 @@ pub(super) fn grant_message(granted: &pb::LeaseGrantResponse) -> String {
     format!("lease {id:016x} granted with TTL({ttl}s)")
 }
 
-async fn grant(context: &Context, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease grant command needs TTL argument")?;
+async fn grant(context: &Context, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease grant command needs TTL argument")?;
     let ttl: i64 = word.parse().map_err(|_| {
-        let why = format!("strconv.ParseInt: parsing {word:?}: invalid syntax");
-        Failure::arguments(format!("bad TTL ({why})"))
+        let reason = format!("strconv.ParseInt: parsing {word:?}: invalid syntax");
+        Failure::arguments(format!("bad TTL ({reason})"))
     })?;
     let (client, display) = context.connect().await?;
     let granted = grant_lease(&client, ttl).await?;
@@ -121,22 +122,22 @@ async fn grant(context: &Context, words: &[String]) -> Result<(), Failure> {
     )
 }
 
-async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease timetolive command needs lease ID as argument")?;
+async fn time_to_live(context: &Context, keys: bool, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease timetolive command needs lease ID as argument")?;
     let request = pb::LeaseTimeToLiveRequest {
         id: read_id(word)?,
         keys,
     };
     let (client, display) = context.connect().await?;
-    let answer = client
+    let response = client
         .call(lease_methods::LEASE_TIME_TO_LIVE, &request)
         .await;
-    let answer: pb::LeaseTimeToLiveResponse =
-        answer.map_err(Failure::into_connection_error)?.read()?;
-    let (id, ttl, granted) = (answer.id, answer.ttl, answer.granted_ttl);
+    let response: pb::LeaseTimeToLiveResponse =
+        response.map_err(Failure::into_connection_error)?.read()?;
+    let (id, ttl, granted) = (response.id, response.ttl, response.granted_ttl);
     let mut simple = format!("lease {id:016x} granted with TTL({granted}s), remaining({ttl}s)");
     if keys {
-        let keys = answer.keys.iter().map(|key| String::from_utf8_lossy(key));
+        let keys = response.keys.iter().map(|key| String::from_utf8_lossy(key));
         let keys: Vec<_> = keys.collect();
         simple += &format!(", attached keys([{}])", keys.join(" "));
     }
@@ -149,12 +150,12 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
         format!("\"GrantedTTL\" : {granted}"),
     ];
     fields.extend(
-        answer
+        response
             .keys
             .iter()
             .map(|key| format!("\"Key\" : {}", quoted(key))),
     );
-    let encoded = answer
+    let encoded = response
         .keys
         .iter()
         .map(|key| format!("\"{}\"", STANDARD.encode(key)));
@@ -162,7 +163,7 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
         keys if keys.is_empty() => "null".to_owned(),
         keys => format!("[{}]", keys.join(",")),
     };
-    show(&display, &answer.header, simple, &fields, |object| {
+    show(&display, &response.header, simple, &fields, |object| {
         let object = object.with("id", id).with("ttl", ttl);
         object.with("granted-ttl", granted).with("keys", keys)
     })
@@ -171,10 +172,11 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
 async fn list(context: &Context) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
     let request = pb::LeaseLeasesRequest {};
-    let answer = client.call(lease_methods::LEASE_LEASES, &request).await;
-    let answer: pb::LeaseLeasesResponse = answer.map_err(Failure::into_connection_error)?.read()?;
-    let leases = answer.leases.iter();
-    let mut simple = vec![format!("found {} leases", answer.leases.len())];
+    let response = client.call(lease_methods::LEASE_LEASES, &request).await;
+    let response: pb::LeaseLeasesResponse =
+        response.map_err(Failure::into_connection_error)?.read()?;
+    let leases = response.leases.iter();
+    let mut simple = vec![format!("found {} leases", response.leases.len())];
     simple.extend(leases.clone().map(|lease| format!("{:016x}", lease.id)));
     let fields = leases.clone();
     let fields = fields.map(|lease| format!("\"ID\" : {}", shown_id(&display, lease.id)));
@@ -184,22 +186,22 @@ async fn list(context: &Context) -> Result<(), Failure> {
         .collect();
     show(
         &display,
-        &answer.header,
+        &response.header,
         simple.join("\n"),
         &fields,
         |object| object.with("leases", format!("[{}]", json.join(","))),
     )
 }
 
-async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease keep-alive command needs lease ID as argument")?;
+async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease keep-alive command needs lease ID as argument")?;
     let id = read_id(word)?;
     let (client, display) = context.connect().await?;
     loop {
-        let answer = renew(&client, id)
+        let response = renew(&client, id)
             .await
             .map_err(Failure::into_connection_error)?;
-        if answer.ttl <= 0 {
+        if response.ttl <= 0 {
             if once {
                 let text = "etcdserver: requested lease not found";
                 return Err(Failure::error(text).into_connection_error());
@@ -209,10 +211,10 @@ async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(
             }
             return Ok(());
         }
-        let ttl = answer.ttl;
+        let ttl = response.ttl;
         show(
             &display,
-            &answer.header,
+            &response.header,
             format!("lease {id:016x} keepalived with TTL({ttl})"),
             &[
                 format!("\"ID\" : {}", shown_id(&display, id)),
@@ -234,8 +236,8 @@ pub(super) async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAlive
     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
     let _ = requests.send(Bytes::from(request));
     let requests_stream = UnboundedReceiverStream::new(receiver);
-    let mut answers = client.stream(path, requests_stream).await?;
-    let bytes = answers.message().await?;
+    let mut responses = client.stream(path, requests_stream).await?;
+    let bytes = responses.message().await?;
     let bytes = bytes.ok_or_else(|| Failure::error("the server has ended the stream"))?;
     drop(requests);
     RawResponse { path, bytes }.read()

@@ -28,17 +28,17 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        let answer = client.call(maintenance_methods::ALARM, &request).await?;
+        let response = client.call(maintenance_methods::ALARM, &request).await?;
         disarmed
             .alarms
-            .extend(answer.read::<pb::AlarmResponse>()?.alarms);
+            .extend(response.read::<pb::AlarmResponse>()?.alarms);
     }
     let bytes = prost::Message::encode_to_vec(&disarmed).into();
     display.show::<pb::AlarmResponse>(&crate::client::RawResponse { bytes, ..listed })
 }
 
-pub(super) async fn move_leader(context: &Context, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "move-leader command needs 1 argument")?;
+pub(super) async fn move_leader(context: &Context, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "move-leader command needs 1 argument")?;
     let target = u64::from_str_radix(word, 16).map_err(|_| {
         Failure::arguments(format!(
             "strconv.ParseUint: parsing {word:?}: invalid syntax"
@@ -52,11 +52,11 @@ pub(super) async fn move_leader(context: &Context, words: &[String]) -> Result<(
         )));
     };
     let request = pb::MoveLeaderRequest { target_id: target };
-    let answer = client
+    let response = client
         .call(maintenance_methods::MOVE_LEADER, &request)
         .await?;
     let done = format!("Leadership transferred from {leader:x} to {target:x}");
-    display.show_message_without_fields(&answer, &done)
+    display.show_message_without_fields(&response, &done)
 }
 
 pub(super) async fn downgrade(context: &Context, command: DowngradeCommand) -> Result<(), Failure> {
@@ -78,10 +78,10 @@ pub(super) async fn downgrade(context: &Context, command: DowngradeCommand) -> R
         action: action as i32,
         version,
     };
-    let answer = client
+    let response = client
         .call(maintenance_methods::DOWNGRADE, &request)
         .await?;
-    let version = answer.read::<pb::DowngradeResponse>()?.version;
+    let version = response.read::<pb::DowngradeResponse>()?.version;
     let done = format!("Downgrade {name} success, cluster version {version}");
-    display.show_message_without_fields(&answer, &done)
+    display.show_message_without_fields(&response, &done)
 }

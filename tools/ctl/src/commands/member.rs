@@ -29,10 +29,10 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
             let id = member_id(&words)?;
             let (client, display) = context.connect().await?;
             let request = pb::MemberRemoveRequest { id };
-            let answer = client
+            let response = client
                 .call(cluster_methods::MEMBER_REMOVE, &request)
                 .await?;
-            print_change(&display, &answer, id, "removed from")
+            print_change(&display, &response, id, "removed from")
         }
         MemberCommand::Update { peer_urls, words } => {
             let id = member_id(&words)?;
@@ -41,30 +41,30 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
                 peer_ur_ls: urls(&peer_urls)?,
             };
             let (client, display) = context.connect().await?;
-            let answer = client
+            let response = client
                 .call(cluster_methods::MEMBER_UPDATE, &request)
                 .await?;
-            print_change(&display, &answer, id, "updated in")
+            print_change(&display, &response, id, "updated in")
         }
         MemberCommand::Promote { words } => {
             let id = member_id(&words)?;
             let (client, display) = context.connect().await?;
             let request = pb::MemberPromoteRequest { id };
-            let answer = client
+            let response = client
                 .call(cluster_methods::MEMBER_PROMOTE, &request)
                 .await?;
-            print_change(&display, &answer, id, "promoted in")
+            print_change(&display, &response, id, "promoted in")
         }
-        MemberCommand::Replace(it) => super::replace::replace(context, &it).await,
+        MemberCommand::Replace(options) => super::replace::replace(context, &options).await,
         MemberCommand::List { consistency, .. } => list(context, &consistency).await,
     }
 }
 
-fn member_id(words: &[String]) -> Result<u64, Failure> {
-    let word = only(words, "member ID is not provided")?;
+fn member_id(args: &[String]) -> Result<u64, Failure> {
+    let word = only(args, "member ID is not provided")?;
     u64::from_str_radix(word, 16).map_err(|_| {
-        let why = format!("strconv.ParseUint: parsing {word:?}: invalid syntax");
-        Failure::arguments(format!("bad member ID arg ({why}), expecting ID in Hex"))
+        let reason = format!("strconv.ParseUint: parsing {word:?}: invalid syntax");
+        Failure::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex"))
     })
 }
 
@@ -81,7 +81,9 @@ pub(super) fn urls(text: &str) -> Result<Vec<String>, Failure> {
 fn check_url(url: &str) -> Result<(), Failure> {
     let Some((scheme, rest)) = url.split_once("://") else {
         let first = url.split('/').next().unwrap_or_default();
-        if first.contains(':') && first.starts_with(|it: char| !it.is_ascii_alphabetic()) {
+        if first.contains(':')
+            && first.starts_with(|character: char| !character.is_ascii_alphabetic())
+        {
             let text = "first path segment in URL cannot contain colon";
             return Err(Failure::error(format!("parse {url:?}: {text}")));
         }
@@ -116,15 +118,15 @@ async fn add(
     context: &Context,
     peer_urls: &str,
     learner: bool,
-    words: &[String],
+    args: &[String],
 ) -> Result<(), Failure> {
-    let name = match words {
+    let name = match args {
         [] => return Err(Failure::arguments("member name not provided")),
         [name] => name,
         many => {
             let urls = many
                 .iter()
-                .filter(|it| it.to_lowercase().starts_with("http"));
+                .filter(|arg| arg.to_lowercase().starts_with("http"));
             let hints = urls.map(|url| format!(", did you mean --peer-urls={url}"));
             let hints: Vec<String> = hints.collect();
             return Err(Failure::arguments(format!(
@@ -138,12 +140,12 @@ async fn add(
         is_learner: learner,
     };
     let (client, display) = context.connect().await?;
-    let answer = client.call(cluster_methods::MEMBER_ADD, &request).await?;
-    let added: pb::MemberAddResponse = answer.read()?;
+    let response = client.call(cluster_methods::MEMBER_ADD, &request).await?;
+    let added: pb::MemberAddResponse = response.read()?;
     let id = added.member.as_ref().map_or(0, |member| member.id);
     print_change(
         &display,
-        &answer,
+        &response,
         id,
         if learner {
             "added as learner to"
@@ -183,22 +185,22 @@ pub(super) fn cluster_variables(
 
 fn print_change(
     display: &Display,
-    answer: &RawResponse,
+    response: &RawResponse,
     id: u64,
     done: &str,
 ) -> Result<(), Failure> {
     if display.format == Format::Json && display.hex {
-        return print_hex_json(answer);
+        return print_hex_json(response);
     }
     // All member responses start with the header, so any of their types can decode it.
-    let header = answer.read::<pb::MemberListResponse>();
+    let header = response.read::<pb::MemberListResponse>();
     let cluster = header
         .ok()
-        .and_then(|it| it.header)
+        .and_then(|list| list.header)
         .unwrap_or_default()
         .cluster_id;
     display.show_message_without_fields(
-        answer,
+        response,
         &format!("Member {id:16x} {done} cluster {cluster:16x}"),
     )
 }
@@ -208,22 +210,22 @@ async fn list(context: &Context, consistency: &str) -> Result<(), Failure> {
         linearizable: !is_serializable(consistency)?,
     };
     let (client, display) = context.connect().await?;
-    let answer = client.call(cluster_methods::MEMBER_LIST, &request).await?;
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await?;
     match display.format {
         Format::Table => {
-            let list: pb::MemberListResponse = answer.read()?;
+            let list: pb::MemberListResponse = response.read()?;
             let rows: Vec<Vec<String>> = list.members.iter().map(member_row).collect();
             print(table(&HEADER, &rows).trim_end());
             Ok(())
         }
-        Format::Json if display.hex => print_hex_json(&answer),
-        _ => display.show::<pb::MemberListResponse>(&answer),
+        Format::Json if display.hex => print_hex_json(&response),
+        _ => display.show::<pb::MemberListResponse>(&response),
     }
 }
 
 /// Prints JSON with IDs as hexadecimal strings, for `--hex`.
-fn print_hex_json(answer: &RawResponse) -> Result<(), Failure> {
-    let object = go_json::decode_response(answer.path, &answer.bytes)?;
+fn print_hex_json(response: &RawResponse) -> Result<(), Failure> {
+    let object = go_json::decode_response(response.path, &response.bytes)?;
     let id = |value: &Value| format!("\"{:x}\"", value.as_u64().unwrap_or(0));
     let header = &object["header"];
     let mut shown = OrderedObject::default()

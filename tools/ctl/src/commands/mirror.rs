@@ -108,13 +108,13 @@ impl Replicator<'_> {
                 revision,
                 ..pb::RangeRequest::default()
             };
-            let answer = source.call(kv_methods::RANGE, &request).await?;
-            let found: pb::RangeResponse = answer.read()?;
+            let response = source.call(kv_methods::RANGE, &request).await?;
+            let found: pb::RangeResponse = response.read()?;
             if revision == 0 {
                 revision = found.header.map_or(0, |header| header.revision);
             }
-            for pair in &found.kvs {
-                let request = self.put(pair);
+            for kv in &found.kvs {
+                let request = self.put(kv);
                 self.destination.call(kv_methods::PUT, &request).await?;
                 self.total.set(self.total.get() + 1);
             }
@@ -127,11 +127,11 @@ impl Replicator<'_> {
 
     async fn apply(&self, events: &[Event]) -> Result<(), Failure> {
         let operation = |event: &Event| {
-            let pair = event.kv.clone().unwrap_or_default();
+            let kv = event.kv.clone().unwrap_or_default();
             let request = match event.r#type() {
-                EventType::Put => Request::RequestPut(self.put(&pair)),
+                EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                    key: self.renamed(&pair.key),
+                    key: self.renamed(&kv.key),
                     ..pb::DeleteRangeRequest::default()
                 }),
             };
@@ -148,10 +148,10 @@ impl Replicator<'_> {
         Ok(())
     }
 
-    fn put(&self, pair: &KeyValue) -> pb::PutRequest {
+    fn put(&self, kv: &KeyValue) -> pb::PutRequest {
         pb::PutRequest {
-            key: self.renamed(&pair.key),
-            value: pair.value.clone(),
+            key: self.renamed(&kv.key),
+            value: kv.value.clone(),
             ..pb::PutRequest::default()
         }
     }
@@ -174,5 +174,5 @@ impl Replicator<'_> {
 }
 
 fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

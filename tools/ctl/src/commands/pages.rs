@@ -67,15 +67,15 @@ impl<'a> Pages<'a> {
             } else {
                 usize::MAX
             };
-            let answer = self
+            let response = self
                 .client
                 .call_with_retry(kv_methods::RANGE, &request, max_bytes);
-            match answer.await {
+            match response.await {
                 // The values are larger than estimated, so retry with fewer keys.
                 Err(status) if is_too_long(&status) && self.limit > 1 => {
                     self.limit = (self.limit / 8).max(1);
                 }
-                answer => break answer?.read::<pb::RangeResponse>()?,
+                response => break response?.read::<pb::RangeResponse>()?,
             }
         };
         if let (Some(last), true) = (found.kvs.last(), found.more) {
@@ -90,8 +90,8 @@ impl<'a> Pages<'a> {
 }
 
 /// The size of a key and its value, in bytes.
-pub(super) fn size(pair: &KeyValue) -> usize {
-    pair.key.len() + pair.value.len()
+pub(super) fn size(kv: &KeyValue) -> usize {
+    kv.key.len() + kv.value.len()
 }
 
 /// Whether the response exceeded the client's size limit.
@@ -110,6 +110,6 @@ pub(super) async fn count(
         count_only: true,
         ..pb::RangeRequest::default()
     };
-    let answer = client.call(kv_methods::RANGE, &request).await?;
-    Ok(answer.read::<pb::RangeResponse>()?.count.unsigned_abs())
+    let response = client.call(kv_methods::RANGE, &request).await?;
+    Ok(response.read::<pb::RangeResponse>()?.count.unsigned_abs())
 }

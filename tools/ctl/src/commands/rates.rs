@@ -38,12 +38,12 @@ impl Writes {
     }
 
     fn of(event: &Event) -> Writes {
-        let pair = event.kv.as_ref();
+        let kv = event.kv.as_ref();
         let is_put = event.r#type() == EventType::Put;
         Writes {
             puts: u64::from(is_put),
             deletes: u64::from(!is_put),
-            bytes: pair.map_or(0, super::pages::size) as u64,
+            bytes: kv.map_or(0, super::pages::size) as u64,
         }
     }
 }
@@ -57,7 +57,7 @@ struct Round {
 impl Round {
     fn add(&mut self, groups: &Groups, event: &Event) {
         let writes = Writes::of(event);
-        let key = event.kv.as_ref().map_or(&[][..], |pair| &pair.key);
+        let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
         let prefix = &key[..groups.length(key)];
         let is_full = self.writes.len() >= MAX_PREFIXES;
         match self.writes.get_mut(prefix) {
@@ -100,8 +100,8 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
     let mut watcher = ResumingWatch::new(&client, request.clone());
     let groups = Groups::new(&top.grouping);
     let (mut round, mut rounds) = (Round::default(), 0);
-    let mut begun = Instant::now();
-    let mut ticks = interval_at(begun + every, every);
+    let mut started = Instant::now();
+    let mut ticks = interval_at(started + every, every);
     loop {
         let update = {
             let next = watcher.next();
@@ -111,15 +111,18 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
                     update = &mut next => break update?,
                     _ = ticks.tick() => {}
                 }
-                show(&round, begun.elapsed(), top, display.format);
-                (round, begun) = (Round::default(), Instant::now());
+                show(&round, started.elapsed(), top, display.format);
+                (round, started) = (Round::default(), Instant::now());
                 rounds += 1;
                 if rounds == top.rounds {
                     return Ok(());
                 }
             }
         };
-        update.events.iter().for_each(|it| round.add(&groups, it));
+        update
+            .events
+            .iter()
+            .for_each(|event| round.add(&groups, event));
         if update.compact_revision != 0 {
             print_stderr("Some changes were compacted before they were counted.");
             watcher = ResumingWatch::new(&client, request.clone());
@@ -156,14 +159,14 @@ fn show(round: &Round, time: Duration, top: &Top, format: Format) {
     let row = |writes: &Writes, name: String| {
         let bytes = human_bytes(per_second(writes.bytes) as u64);
         let [puts, deletes] =
-            [writes.puts, writes.deletes].map(|it| format!("{:.1}", per_second(it)));
+            [writes.puts, writes.deletes].map(|count| format!("{:.1}", per_second(count)));
         [puts, deletes, bytes, name]
     };
     let mut total = others.clone();
     rows.iter().for_each(|(writes, _)| total.add(writes));
     let mut lines: Vec<_> = rows
         .iter()
-        .map(|(it, key)| row(it, prefix_label(key)))
+        .map(|(writes, key)| row(writes, prefix_label(key)))
         .collect();
     if others != Writes::default() {
         lines.push(row(&others, "(others)".to_owned()));

@@ -279,15 +279,15 @@ fn from_line(line: &Line<'_>) -> Result<Record, RecordError> {
     Ok(Record { key, value, lease })
 }
 
-fn from_key_value(pair: &KeyValue) -> Result<Record, RecordError> {
+fn from_key_value(kv: &KeyValue) -> Result<Record, RecordError> {
     let decode = |name: &str, text: &str| {
         let invalid = |error| RecordError::Invalid(format!("the {name} is not base64: {error}"));
         STANDARD.decode(text).map(Bytes::from).map_err(invalid)
     };
     Ok(Record {
-        key: decode("key", &pair.key)?,
-        value: decode("value", &pair.value)?,
-        lease: Lease::IfExisting(pair.lease),
+        key: decode("key", &kv.key)?,
+        value: decode("value", &kv.value)?,
+        lease: Lease::IfExisting(kv.lease),
     })
 }
 

@@ -22,7 +22,7 @@ pub(super) async fn show(client: &Client, request: &pb::DeleteRangeRequest) -> R
             break;
         }
         let mut text = Text::default();
-        page.iter().for_each(|pair| text.line(readable(&pair.key)));
+        page.iter().for_each(|kv| text.line(readable(&kv.key)));
         text.print();
         total += page.len();
     }

@@ -34,7 +34,7 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
     let members = list(&client).await?;
     let new = members
         .iter()
-        .find(|it| same_urls(&it.peer_ur_ls, &new_urls));
+        .find(|member| same_urls(&member.peer_ur_ls, &new_urls));
     let old = old_member(&members, &replace.old, new)?;
     let new = match (old, new) {
         (Some(old), Some(new)) if old.id == new.id => {
@@ -63,8 +63,8 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
 
 async fn list(client: &Client) -> Result<Vec<pb::Member>, Failure> {
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = client.call_with_retry(cluster_methods::MEMBER_LIST, &request, usize::MAX);
-    Ok(answer.await?.read::<pb::MemberListResponse>()?.members)
+    let response = client.call_with_retry(cluster_methods::MEMBER_LIST, &request, usize::MAX);
+    Ok(response.await?.read::<pb::MemberListResponse>()?.members)
 }
 
 /// Finds the old member by ID or name. The new member may already have the same name.
@@ -74,12 +74,15 @@ fn old_member<'a>(
     new: Option<&'a pb::Member>,
 ) -> Result<Option<&'a pb::Member>, Failure> {
     let id = u64::from_str_radix(old, 16).ok();
-    if let Some(found) = members.iter().find(|it| Some(it.id) == id) {
+    if let Some(found) = members.iter().find(|member| Some(member.id) == id) {
         return Ok(Some(found));
     }
-    let is_named = |it: &&pb::Member| !old.is_empty() && it.name == old;
-    let is_new = |it: &pb::Member| new.is_some_and(|new| new.id == it.id);
-    let mut others = members.iter().filter(is_named).filter(|it| !is_new(it));
+    let is_named = |member: &&pb::Member| !old.is_empty() && member.name == old;
+    let is_new = |member: &pb::Member| new.is_some_and(|new| new.id == member.id);
+    let mut others = members
+        .iter()
+        .filter(is_named)
+        .filter(|member| !is_new(member));
     match (others.next(), others.next()) {
         (Some(_), Some(_)) => {
             let text = "several members have that name: use the ID from `member list`";
@@ -99,13 +102,14 @@ fn same_urls(one: &[String], other: &[String]) -> bool {
 }
 
 fn describe_member(member: &pb::Member) -> String {
-    match member.name.is_empty() {
-        true => format!("member {:x}", member.id),
-        false => format!(
+    if member.name.is_empty() {
+        format!("member {:x}", member.id)
+    } else {
+        format!(
             "member {:x} ({})",
             member.id,
             readable(member.name.as_bytes())
-        ),
+        )
     }
 }
 
@@ -114,8 +118,8 @@ async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u6
         peer_ur_ls: urls,
         is_learner: true,
     };
-    let answer = change_membership(client, cluster_methods::MEMBER_ADD, &request).await?;
-    let added: pb::MemberAddResponse = answer.read()?;
+    let response = change_membership(client, cluster_methods::MEMBER_ADD, &request).await?;
+    let added: pb::MemberAddResponse = response.read()?;
     let id = added.member.as_ref().map_or(0, |member| member.id);
     print(format!(
         "Member {id:x} added as learner. Start it now with an empty data directory and:"
@@ -139,7 +143,7 @@ async fn change_membership(
             Err(status)
                 if TRANSIENT_ERRORS
                     .iter()
-                    .any(|it| status.message().starts_with(it)) =>
+                    .any(|error| status.message().starts_with(error)) =>
             {
                 if polls.is_multiple_of(POLLS_PER_REMINDER) {
                     print_stderr(&format!("Waiting: {}", status.message()));
@@ -157,7 +161,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
     let mut last_state = String::new();
     for poll in 0_u32.. {
         let members = list(client).await?;
-        let Some(member) = members.iter().find(|it| it.id == id) else {
+        let Some(member) = members.iter().find(|member| member.id == id) else {
             return Err(Failure::error(format!(
                 "member {id:x} was removed by another client"
             )));
@@ -165,9 +169,10 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
         if !member.is_learner {
             break;
         }
-        let state = match member.client_ur_ls.is_empty() {
-            true => format!("Waiting until member {id:x} is started"),
-            false => progress(context, client, member).await,
+        let state = if member.client_ur_ls.is_empty() {
+            format!("Waiting until member {id:x} is started")
+        } else {
+            progress(context, client, member).await
         };
         if state != last_state || poll.is_multiple_of(POLLS_PER_REMINDER) {
             print_stderr(&state);
@@ -186,7 +191,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
                 Err(status)
                     if TRANSIENT_ERRORS
                         .iter()
-                        .any(|it| status.message().starts_with(it)) => {}
+                        .any(|error| status.message().starts_with(error)) => {}
                 // Another client may have promoted it, or an election is in progress. The next poll will show which.
                 Err(status) if status.message().starts_with("etcdserver: can only promote") => {}
                 Err(status) if crate::client::is_unavailable(&status) => {}
@@ -201,7 +206,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
 /// Describes how far the new member has caught up.
 async fn progress(context: &Context, client: &Client, member: &pb::Member) -> String {
     let id = member.id;
-    let status = |answer: crate::client::RawResponse| answer.read::<pb::StatusResponse>();
+    let status = |response: crate::client::RawResponse| response.read::<pb::StatusResponse>();
     let request = pb::StatusRequest::default();
     let ours = client.call(maintenance_methods::STATUS, &request).await;
     let theirs = async {
@@ -225,7 +230,10 @@ async fn remove(
     new: u64,
 ) -> Result<(), Failure> {
     let all = list(client).await?;
-    let urls: Vec<String> = all.iter().flat_map(|it| it.client_ur_ls.clone()).collect();
+    let urls: Vec<String> = all
+        .iter()
+        .flat_map(|member| member.client_ur_ls.clone())
+        .collect();
     if let Some((leader, id)) = endpoint::leader_of(context, &urls).await
         && id == old.id
     {
@@ -243,8 +251,10 @@ async fn remove(
         }
     }
     // The configured endpoints may belong to the old member.
-    let others = all.iter().filter(|it| it.id != old.id);
-    let urls: Vec<String> = others.flat_map(|it| it.client_ur_ls.clone()).collect();
+    let others = all.iter().filter(|member| member.id != old.id);
+    let urls: Vec<String> = others
+        .flat_map(|member| member.client_ur_ls.clone())
+        .collect();
     let client = Client::new(&context.globals, &urls).await?;
     let request = pb::MemberRemoveRequest { id: old.id };
     change_membership(&client, cluster_methods::MEMBER_REMOVE, &request).await?;

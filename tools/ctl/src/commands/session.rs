@@ -36,8 +36,8 @@ pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
 
 async fn grant(client: &Client, ttl: i64) -> Result<i64, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let answer = client.call(lease_methods::LEASE_GRANT, &request).await?;
-    Ok(answer.read::<pb::LeaseGrantResponse>()?.id)
+    let response = client.call(lease_methods::LEASE_GRANT, &request).await?;
+    Ok(response.read::<pb::LeaseGrantResponse>()?.id)
 }
 
 /// Renews a lease until it expires. It also returns when the TTL passes without a renewal, because another client may then hold the
@@ -48,8 +48,8 @@ async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> Failure {
     loop {
         let sent = Instant::now();
         match timeout_at(end, renew(client, lease)).await {
-            Ok(Ok(answer)) if answer.ttl > 0 => {
-                end = sent + life(answer.ttl);
+            Ok(Ok(response)) if response.ttl > 0 => {
+                end = sent + life(response.ttl);
                 sleep(life(ttl) / 3).await;
             }
             Ok(Err(_)) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
@@ -79,16 +79,16 @@ async fn show_key(client: &Client, display: &Display, key: &Bytes) -> Result<boo
         key: key.clone(),
         ..pb::RangeRequest::default()
     };
-    let answer = client.call(kv_methods::RANGE, &request).await?;
-    let exists = !answer.read::<pb::RangeResponse>()?.kvs.is_empty();
+    let response = client.call(kv_methods::RANGE, &request).await?;
+    let exists = !response.read::<pb::RangeResponse>()?.kvs.is_empty();
     if exists {
-        display.show::<pb::RangeResponse>(&answer)?;
+        display.show::<pb::RangeResponse>(&response)?;
     }
     Ok(exists)
 }
 
-pub(super) async fn lock(context: &Context, ttl: i64, words: Vec<String>) -> Result<(), Failure> {
-    let Some((name, command)) = words.split_first() else {
+pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Result<(), Failure> {
+    let Some((name, command)) = args.split_first() else {
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(text));
     };
@@ -189,12 +189,8 @@ pub(super) fn exit_text(status: ExitStatus) -> String {
     }
 }
 
-pub(super) async fn elect(
-    context: &Context,
-    listen: bool,
-    words: &[String],
-) -> Result<(), Failure> {
-    let (name, proposal) = match words {
+pub(super) async fn elect(context: &Context, listen: bool, args: &[String]) -> Result<(), Failure> {
+    let (name, proposal) = match args {
         [_] if !listen => return Err(Failure::arguments("no proposal argument but -l not set")),
         [_, _] if listen => return Err(Failure::arguments("proposal given but -l is set")),
         [name] => (name, None),
@@ -287,8 +283,8 @@ mod tests {
         // Accepts connections but never responds.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let words = ["reevectl", "lock", "name"].map(str::to_owned);
-        let globals = read::<Options>(words).unwrap().globals;
+        let args = ["reevectl", "lock", "name"].map(str::to_owned);
+        let globals = read::<Options>(args).unwrap().globals;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

@@ -22,7 +22,10 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
     };
     let saving = save_snapshot(client.inner(), Path::new(path), received);
     // There is no timeout unless `--command-timeout` is set.
-    let limit = context.globals.command_timeout.map_or(UNLIMITED, |it| it.0);
+    let limit = context
+        .globals
+        .command_timeout
+        .map_or(UNLIMITED, |timeout| timeout.0);
     let saved = tokio::time::timeout(limit, saving).await;
     let saved = saved.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
     let version = saved.map_err(Failure::interrupted)?;

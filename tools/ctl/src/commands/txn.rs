@@ -55,8 +55,8 @@ pub(super) async fn txn(
         success,
         failure,
     };
-    let answer = client.call(kv_methods::TXN, &request).await?;
-    display.show::<pb::TxnResponse>(&answer)
+    let response = client.call(kv_methods::TXN, &request).await?;
+    display.show::<pb::TxnResponse>(&response)
 }
 
 /// Parses lines up to an empty one. Each is parsed immediately, so an interactive user sees errors at once.
@@ -119,8 +119,9 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, Failure> {
                 |_| Failure::input(format!("{line}: a word is not valid UTF-8: {BINARY_HINT}"));
             words.push(word.map_err(refused)?);
             rest = after;
-        } else if let Some((word, after)) =
-            rest.strip_prefix('\'').and_then(|it| it.split_once('\''))
+        } else if let Some((word, after)) = rest
+            .strip_prefix('\'')
+            .and_then(|inside| inside.split_once('\''))
         {
             words.push(word.to_owned());
             rest = after;

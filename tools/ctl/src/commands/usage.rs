@@ -31,11 +31,11 @@ impl Usage {
         self.versions += other.versions;
     }
 
-    fn of(pair: &KeyValue) -> Usage {
+    fn of(kv: &KeyValue) -> Usage {
         Usage {
-            bytes: size(pair) as u64,
+            bytes: size(kv) as u64,
             keys: 1,
-            versions: pair.version.unsigned_abs(),
+            versions: kv.version.unsigned_abs(),
         }
     }
 }
@@ -64,21 +64,21 @@ impl Sums {
         }
     }
 
-    fn add(&mut self, pair: &KeyValue) {
-        let usage = Usage::of(pair);
+    fn add(&mut self, kv: &KeyValue) {
+        let usage = Usage::of(kv);
         self.total.add(&usage);
         while let Some((prefix, _)) = self.open.last() {
-            if pair.key.starts_with(prefix) {
+            if kv.key.starts_with(prefix) {
                 break;
             }
             self.close();
         }
-        let length = self.groups.length(&pair.key);
+        let length = self.groups.length(&kv.key);
         match self.open.last_mut() {
             Some((prefix, sum)) if prefix.len() == length => sum.add(&usage),
             // Copy the prefix, so that it does not retain the whole page.
             _ => {
-                let prefix = Bytes::copy_from_slice(&pair.key[..length]);
+                let prefix = Bytes::copy_from_slice(&kv.key[..length]);
                 self.open.push((prefix, usage));
             }
         }
@@ -134,7 +134,7 @@ pub(super) async fn usage(context: &Context, grouping: &Grouping) -> Result<(), 
         if page.is_empty() {
             break;
         }
-        page.iter().for_each(|pair| sums.add(pair));
+        page.iter().for_each(|kv| sums.add(kv));
         progress.add(page.len() as u64);
     }
     drop(progress);
@@ -155,7 +155,7 @@ impl Report {
         };
         let named = self.rows.iter();
         let mut rows: Vec<_> = named
-            .map(|(usage, it)| row(usage, prefix_label(it)))
+            .map(|(usage, prefix)| row(usage, prefix_label(prefix)))
             .collect();
         if let (prefixes @ 1.., usage) = &self.others {
             rows.push(row(usage, format!("({prefixes} others)")));

@@ -24,7 +24,7 @@ const NO_COMMANDS: &str = "bad number of arguments (found separator --, but no c
 const CANCELED_BY_SERVER: &str = "watch is canceled by the server";
 
 pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure> {
-    let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+    let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let (key, end) = (
         environment("ETCDCTL_WATCH_KEY"),
         environment("ETCDCTL_WATCH_RANGE_END"),
@@ -172,7 +172,7 @@ impl<'a> ResumingWatch<'a> {
                     self.is_waiting = false;
                     let revision = update.header.as_ref().map_or(0, |header| header.revision);
                     let next = update.events.iter().filter_map(|event| event.kv.as_ref());
-                    let next = next.map(|pair| pair.mod_revision + 1).max();
+                    let next = next.map(|kv| kv.mod_revision + 1).max();
                     if let Some(next) = next {
                         self.request.start_revision = next;
                     } else if update.created && self.request.start_revision == 0 {
@@ -354,7 +354,9 @@ pub(super) fn reason(update: &pb::WatchResponse) -> String {
 fn json(update: &pb::WatchResponse) -> String {
     let schema = method(watch_methods::WATCH).map(|method| method.response);
     let part = |number: u32, bytes: Vec<u8>| {
-        let Some(Kind::Message(schema)) = schema.and_then(|it| it.field(number)).map(|it| it.kind)
+        let Some(Kind::Message(schema)) = schema
+            .and_then(|message| message.field(number))
+            .map(|field| field.kind)
         else {
             return "null".to_owned();
         };
@@ -388,7 +390,7 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
     let Some((program, arguments)) = command.split_first() else {
         return Ok(());
     };
-    let pair = event.kv.clone().unwrap_or_default();
+    let kv = event.kv.clone().unwrap_or_default();
     let kind = match event.r#type() {
         EventType::Put => "\"PUT\"",
         EventType::Delete => "\"DELETE\"",
@@ -397,14 +399,14 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
         .args(arguments)
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", kind)
-        .env("ETCD_WATCH_KEY", quoted(&pair.key))
-        .env("ETCD_WATCH_VALUE", quoted(&pair.value))
+        .env("ETCD_WATCH_KEY", quoted(&kv.key))
+        .env("ETCD_WATCH_VALUE", quoted(&kv.value))
         .status();
-    let why = match ran {
+    let reason = match ran {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => super::session::exit_text(status),
         Err(error) => describe_io_error(&error),
     };
-    print_stderr(&format!("command {command:?} error ({why})"));
+    print_stderr(&format!("command {command:?} error ({reason})"));
     Err(Failure::silent(1))
 }

@@ -31,7 +31,7 @@ fn archive(
 ) -> io::Result<()> {
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |it| it.as_secs());
+    let now = now.map_or(0, |elapsed| elapsed.as_secs());
     let mut add = |name: &str, content: &[u8]| {
         let mut header = Header::new_gnu();
         header.set_size(content.len() as u64);

@@ -14,9 +14,10 @@ pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
     let (client, _) = context.connect().await?;
     // A serializable request, so that a cluster without a leader can respond.
     let request = pb::MemberListRequest::default();
-    let answer = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let answer = answer.map_err(|it| it.with_context("no endpoint returned the member list"))?;
-    let list: pb::MemberListResponse = answer.read()?;
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
+    let response =
+        response.map_err(|failure| failure.with_context("no endpoint returned the member list"))?;
+    let list: pb::MemberListResponse = response.read()?;
     // Prefer the configured endpoints, because advertised URLs may be unreachable from here, as with containers.
     let mut known = Vec::new();
     for endpoint in &context.globals.endpoints {
@@ -35,30 +36,30 @@ pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
         if member
             .status
             .as_ref()
-            .is_ok_and(|it| it.leader != member.id)
+            .is_ok_and(|status| status.leader != member.id)
         {
             member.status = status(context, &member.endpoint).await;
         }
     }
     let request = pb::AlarmRequest::default();
     let alarms = client.call(maintenance_methods::ALARM, &request).await;
-    let alarms = alarms.and_then(|it| it.read::<pb::AlarmResponse>());
+    let alarms = alarms.and_then(|response| response.read::<pb::AlarmResponse>());
     Ok(ClusterState {
         members,
-        alarms: alarms.map(|it| it.alarms).unwrap_or_default(),
+        alarms: alarms.map(|response| response.alarms).unwrap_or_default(),
         own_certificates: certificates::own(&context.globals),
     })
 }
 
 async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse, String> {
-    let answer = async {
+    let response = async {
         let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
         let client = client.with_connect_timeout(context.globals.dial_timeout.0);
         let request = pb::StatusRequest::default();
-        let answer = client.call(maintenance_methods::STATUS, &request).await?;
-        answer.read::<pb::StatusResponse>()
+        let response = client.call(maintenance_methods::STATUS, &request).await?;
+        response.read::<pb::StatusResponse>()
     };
-    answer.await.map_err(|failure| failure.text)
+    response.await.map_err(|failure| failure.text)
 }
 
 async fn query_member(
@@ -94,17 +95,17 @@ pub(crate) async fn read_pages(
 ) {
     let http = match http {
         Ok(http) => http,
-        Err(why) => return member.pages.push(("metrics", Err(why))),
+        Err(reason) => return member.pages.push(("metrics", Err(reason))),
     };
     member.certificates = http.certificates().await;
     for &name in names {
-        let begun = (SystemTime::now(), Instant::now());
+        let started = (SystemTime::now(), Instant::now());
         let page = http.get(&format!("/{name}")).await;
         if let Ok(Page {
             date: Some(date), ..
         }) = &page
         {
-            member.clock = Some(clock_offset(*date, begun.0, begun.1.elapsed()));
+            member.clock = Some(clock_offset(*date, started.0, started.1.elapsed()));
         }
         member.pages.push((name, page.map(|page| page.body)));
     }

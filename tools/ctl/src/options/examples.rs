@@ -194,9 +194,10 @@ mod tests {
     fn paths(command: &clap::Command, path: &str, all: &mut Vec<String>) {
         for command in command.get_subcommands() {
             let path = format!("{path} {}", command.get_name());
-            match command.has_subcommands() {
-                true => paths(command, path.trim_start(), all),
-                false => all.push(path.trim_start().to_owned()),
+            if command.has_subcommands() {
+                paths(command, path.trim_start(), all)
+            } else {
+                all.push(path.trim_start().to_owned())
             }
         }
     }
@@ -212,8 +213,8 @@ mod tests {
         assert_eq!(all, known);
         for (path, example) in EXAMPLES {
             let start = example.find("reevectl").unwrap();
-            let words = example[start..].trim_end_matches(')').split(' ');
-            let read = read::<Options>(words.map(str::to_owned));
+            let args = example[start..].trim_end_matches(')').split(' ');
+            let read = read::<Options>(args.map(str::to_owned));
             assert!(read.is_ok(), "{example}: {read:?}");
             assert!(
                 example.contains(path) || path.starts_with("auth"),
@@ -224,7 +225,7 @@ mod tests {
 
     #[test]
     fn etcdctls_abbreviations_still_work() {
-        for (words, full) in [
+        for (args, full) in [
             ("t", "txn"),
             ("do validate", "downgrade validate"),
             ("compa 5", "compaction"),
@@ -237,8 +238,8 @@ mod tests {
             ("member re 1", "member remove"),
             ("p a", "put"),
         ] {
-            let words = std::iter::once("reevectl").chain(words.split(' '));
-            let matches = program().try_get_matches_from(words).unwrap();
+            let args = std::iter::once("reevectl").chain(args.split(' '));
+            let matches = program().try_get_matches_from(args).unwrap();
             let (mut path, mut rest) = (Vec::new(), &matches);
             while let Some((name, below)) = rest.subcommand() {
                 path.push(name);

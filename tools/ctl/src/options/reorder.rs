@@ -3,8 +3,8 @@
 use clap::{Arg, Command};
 
 /// Moves the command names to the front if one of their flags precedes them.
-pub(super) fn reordered(program: &Command, words: Vec<String>) -> Vec<String> {
-    let mut reordered = words.clone();
+pub(super) fn reordered(program: &Command, args: Vec<String>) -> Vec<String> {
+    let mut reordered = args.clone();
     let mut is_needed = false;
     let mut command = program;
     // Skip the program name.
@@ -25,7 +25,7 @@ pub(super) fn reordered(program: &Command, words: Vec<String>) -> Vec<String> {
         command = next;
         index += 1;
     }
-    if is_needed { reordered } else { words }
+    if is_needed { reordered } else { args }
 }
 
 /// The index of the first argument that is neither a flag nor a flag's value, and whether an unknown flag precedes it. As in Go's
@@ -33,11 +33,11 @@ pub(super) fn reordered(program: &Command, words: Vec<String>) -> Vec<String> {
 fn first_name(
     program: &Command,
     command: &Command,
-    words: Option<&[String]>,
+    args: Option<&[String]>,
 ) -> Option<(usize, bool)> {
-    let (words, mut index, mut has_unknown) = (words?, 0, false);
+    let (args, mut index, mut has_unknown) = (args?, 0, false);
     loop {
-        let word = words.get(index)?;
+        let word = args.get(index)?;
         let Some(flag) = word.strip_prefix('-') else {
             return Some((index, has_unknown));
         };
@@ -67,8 +67,8 @@ mod tests {
     use super::*;
 
     fn arrange(line: &str) -> String {
-        let words = line.split(' ').map(str::to_owned).collect();
-        reordered(&super::super::program(), words).join(" ")
+        let args = line.split(' ').map(str::to_owned).collect();
+        reordered(&super::super::program(), args).join(" ")
     }
 
     #[test]

@@ -10,8 +10,8 @@ pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
     let flag = argument.split([' ', '[', '=']).next().unwrap_or_default();
     Some(match error.kind() {
         ErrorKind::UnknownArgument => match flag.strip_prefix('-') {
-            Some(letter) if !letter.starts_with('-') => {
-                format!("unknown shorthand flag: '{letter}' in -{letter}")
+            Some(character) if !character.starts_with('-') => {
+                format!("unknown shorthand flag: '{character}' in -{character}")
             }
             _ => format!("unknown flag: {flag}"),
         },
@@ -22,12 +22,12 @@ pub(crate) fn usage_error(error: &clap::Error) -> Option<String> {
         ErrorKind::InvalidValue if is_missing(error) => format!("flag needs an argument: {flag}"),
         ErrorKind::ValueValidation | ErrorKind::InvalidValue => {
             let value = part(ContextKind::InvalidValue)?;
-            let why = std::error::Error::source(error)?;
-            let why = match why.downcast_ref::<ParseIntError>() {
-                Some(why) => not_a_number(&value, why),
-                None => why.to_string(),
+            let reason = std::error::Error::source(error)?;
+            let reason = match reason.downcast_ref::<ParseIntError>() {
+                Some(reason) => not_a_number(&value, reason),
+                None => reason.to_string(),
             };
-            format!("invalid argument {value:?} for {flag:?} flag: {why}")
+            format!("invalid argument {value:?} for {flag:?} flag: {reason}")
         }
         _ => return None,
     })
@@ -37,15 +37,15 @@ fn is_missing(error: &clap::Error) -> bool {
     matches!(error.get(ContextKind::InvalidValue), Some(ContextValue::String(value)) if value.is_empty())
 }
 
-fn not_a_number(value: &str, why: &ParseIntError) -> String {
+fn not_a_number(value: &str, reason: &ParseIntError) -> String {
     // A valid negative number is rejected only by an unsigned flag.
     let function = match value.parse::<i64>() {
         Ok(..0) => "ParseUint",
         _ => "ParseInt",
     };
-    let why = match why.kind() {
+    let reason = match reason.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "value out of range",
         _ => "invalid syntax",
     };
-    format!("strconv.{function}: parsing {value:?}: {why}")
+    format!("strconv.{function}: parsing {value:?}: {reason}")
 }

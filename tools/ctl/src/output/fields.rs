@@ -8,16 +8,18 @@ use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 
 /// Formats an ID, in hexadecimal with `--hex`.
 fn id(display: &Display, id: u64) -> String {
-    match display.hex {
-        true => format!("{id:x}"),
-        false => id.to_string(),
+    if display.hex {
+        format!("{id:x}")
+    } else {
+        id.to_string()
     }
 }
 
 pub(crate) fn lease_id(display: &Display, id: i64) -> String {
-    match display.hex {
-        true => format!("{id:016x}"),
-        false => id.to_string(),
+    if display.hex {
+        format!("{id:016x}")
+    } else {
+        id.to_string()
     }
 }
 
@@ -60,14 +62,14 @@ pub(super) fn alarm_type(alarm: &pb::AlarmMember) -> String {
     let known = pb::AlarmType::try_from(alarm.alarm);
     known.map_or_else(
         |_| alarm.alarm.to_string(),
-        |it| it.as_str_name().to_owned(),
+        |kind| kind.as_str_name().to_owned(),
     )
 }
 
 impl Fields for pb::RangeResponse {
     fn fields(&self, display: &Display, text: &mut Text) {
         header(display, &self.header, text);
-        self.kvs.iter().for_each(|it| pair(display, "", it, text));
+        self.kvs.iter().for_each(|kv| pair(display, "", kv, text));
         text.line(format!("\"More\" : {}", self.more));
         text.line(format!("\"Count\" : {}", self.count));
     }
@@ -77,7 +79,7 @@ impl Fields for pb::PutResponse {
     fn fields(&self, display: &Display, text: &mut Text) {
         header(display, &self.header, text);
         let previous = self.prev_kv.iter();
-        previous.for_each(|it| pair(display, "Prev", it, text));
+        previous.for_each(|kv| pair(display, "Prev", kv, text));
     }
 }
 
@@ -86,7 +88,7 @@ impl Fields for pb::DeleteRangeResponse {
         header(display, &self.header, text);
         text.line(format!("\"Deleted\" : {}", self.deleted));
         let previous = self.prev_kvs.iter();
-        previous.for_each(|it| pair(display, "Prev", it, text));
+        previous.for_each(|kv| pair(display, "Prev", kv, text));
     }
 }
 
@@ -96,9 +98,9 @@ impl Fields for pb::TxnResponse {
         text.line(format!("\"Succeeded\" : {}", self.succeeded));
         for operation in &self.responses {
             match &operation.response {
-                Some(Response::ResponseRange(it)) => it.fields(display, text),
-                Some(Response::ResponsePut(it)) => it.fields(display, text),
-                Some(Response::ResponseDeleteRange(it)) => it.fields(display, text),
+                Some(Response::ResponseRange(range)) => range.fields(display, text),
+                Some(Response::ResponsePut(put)) => put.fields(display, text),
+                Some(Response::ResponseDeleteRange(delete)) => delete.fields(display, text),
                 Some(Response::ResponseTxn(_)) | None => text.line("\"Unknown\" : \"\""),
             }
         }
@@ -111,8 +113,8 @@ impl Fields for pb::WatchResponse {
         for event in &self.events {
             text.line(format!("\"Type\" : {}", event_type(event)));
             let previous = event.prev_kv.iter();
-            previous.for_each(|it| pair(display, "Prev", it, text));
-            event.kv.iter().for_each(|it| pair(display, "", it, text));
+            previous.for_each(|kv| pair(display, "Prev", kv, text));
+            event.kv.iter().for_each(|kv| pair(display, "", kv, text));
         }
     }
 }

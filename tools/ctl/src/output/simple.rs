@@ -14,30 +14,31 @@ fn hexadecimal(bytes: &[u8]) -> String {
 pub(super) fn pair(display: &Display, pair: &KeyValue, text: &mut Text) {
     let parts = [&pair.key, &pair.value];
     for part in &parts[usize::from(display.value_only)..] {
-        match display.hex {
-            true => text.line(hexadecimal(part)),
-            false => text.line(part),
+        if display.hex {
+            text.line(hexadecimal(part))
+        } else {
+            text.line(part)
         }
     }
 }
 
 impl Simple for pb::RangeResponse {
     fn simple(&self, display: &Display, text: &mut Text) {
-        self.kvs.iter().for_each(|it| pair(display, it, text));
+        self.kvs.iter().for_each(|kv| pair(display, kv, text));
     }
 }
 
 impl Simple for pb::PutResponse {
     fn simple(&self, display: &Display, text: &mut Text) {
         text.line("OK");
-        self.prev_kv.iter().for_each(|it| pair(display, it, text));
+        self.prev_kv.iter().for_each(|kv| pair(display, kv, text));
     }
 }
 
 impl Simple for pb::DeleteRangeResponse {
     fn simple(&self, display: &Display, text: &mut Text) {
         text.line(self.deleted.to_string());
-        self.prev_kvs.iter().for_each(|it| pair(display, it, text));
+        self.prev_kvs.iter().for_each(|kv| pair(display, kv, text));
     }
 }
 
@@ -47,9 +48,9 @@ impl Simple for pb::TxnResponse {
         for operation in &self.responses {
             text.line("");
             match &operation.response {
-                Some(Response::ResponseRange(it)) => it.simple(display, text),
-                Some(Response::ResponsePut(it)) => it.simple(display, text),
-                Some(Response::ResponseDeleteRange(it)) => it.simple(display, text),
+                Some(Response::ResponseRange(range)) => range.simple(display, text),
+                Some(Response::ResponsePut(put)) => put.simple(display, text),
+                Some(Response::ResponseDeleteRange(delete)) => delete.simple(display, text),
                 Some(Response::ResponseTxn(_)) | None => text.line("unexpected response"),
             }
         }
@@ -60,8 +61,8 @@ impl Simple for pb::WatchResponse {
     fn simple(&self, display: &Display, text: &mut Text) {
         for event in &self.events {
             text.line(super::fields::event_type(event));
-            let pairs = event.prev_kv.iter().chain(&event.kv);
-            pairs.for_each(|it| pair(display, it, text));
+            let kvs = event.prev_kv.iter().chain(&event.kv);
+            kvs.for_each(|kv| pair(display, kv, text));
         }
     }
 }
@@ -131,8 +132,8 @@ pub(crate) fn role(name: &str, role: &pb::AuthRoleGetResponse, text: &mut Text) 
         if name == "root" && role.perm.is_empty() {
             text.line("\t[, <open ended>");
         }
-        let allowed = role.perm.iter().filter(|it| it.perm_type() != other);
-        allowed.for_each(|it| permission(it, text));
+        let allowed = role.perm.iter().filter(|perm| perm.perm_type() != other);
+        allowed.for_each(|perm| permission(perm, text));
     }
 }
 

@@ -60,13 +60,13 @@ impl Keys<'_> {
     pub(super) async fn write(
         &self,
         method: &str,
-        pair: KeyValue,
+        kv: KeyValue,
         mut fields: Fields,
     ) -> Result<(), Failure> {
-        let path = key_path(pair.key)?;
-        let value = pair.value.map(String::into_bytes);
+        let path = key_path(kv.key)?;
+        let value = kv.value.map(String::into_bytes);
         fields.push(("value", value.map_or_else(read_stdin, Ok)?));
-        fields.extend((pair.ttl != 0).then(|| field("ttl", pair.ttl)));
+        fields.extend((kv.ttl != 0).then(|| field("ttl", kv.ttl)));
         self.send(method, &path, fields).await?.print(self.format);
         Ok(())
     }

@@ -139,16 +139,16 @@ struct MaskedOutput {
 }
 
 impl MaskedOutput {
-    fn new(answer: &CommandOutput, mask: &Mask) -> MaskedOutput {
+    fn new(response: &CommandOutput, mask: &Mask) -> MaskedOutput {
         // etcdctl also writes its log and usage text to stderr.
         let is_log = |line: &&str| line.starts_with('{') || line.starts_with("stty: ");
-        let mut lines = answer.stderr.lines().filter(|line| !is_log(line));
+        let mut lines = response.stderr.lines().filter(|line| !is_log(line));
         let is_error = |line: &&str| line.starts_with("Error: ");
         let error = lines.clone().find(is_error).or_else(|| lines.next());
         MaskedOutput {
-            stdout: mask.hide(&answer.stdout),
+            stdout: mask.hide(&response.stdout),
             error: mask.hide(error.unwrap_or_default()),
-            code: answer.code,
+            code: response.code,
         }
     }
 }
@@ -201,14 +201,15 @@ impl Pair<'_> {
             let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
             command.arg(word.replace("$id", &self.id));
         }
-        let answer = match case.is_stopped {
-            true => run_until_quiet(command, self.min_lines),
-            false => run_command(command, case.input.as_bytes()),
+        let response = if case.is_stopped {
+            run_until_quiet(command, self.min_lines)
+        } else {
+            run_command(command, case.input.as_bytes())
         };
-        if let Some(found) = self.ids.captures(&answer.stdout) {
+        if let Some(found) = self.ids.captures(&response.stdout) {
             found[1].clone_into(&mut self.id);
         }
-        answer
+        response
     }
 
     /// Runs a setup step, which is not compared.
@@ -240,12 +241,12 @@ impl Pair<'_> {
     fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
         let all = [words(&case.words), words(format)].concat();
         let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
-        let run = |pair: &mut Self, program: &Path, min_lines: usize| {
+        let run = |kv: &mut Self, program: &Path, min_lines: usize| {
             for step in &case.before {
-                pair.prepare(step);
+                kv.prepare(step);
             }
-            pair.min_lines = min_lines;
-            pair.run(program, &all, case)
+            kv.min_lines = min_lines;
+            kv.run(program, &all, case)
         };
         // On a busy machine, a pause does not mean that the output is complete, so each client must print as many lines as the
         // other.
@@ -286,14 +287,14 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
         .stderr(Stdio::piped());
     let mut process = piped.spawn().unwrap();
     let mut stdout = process.stdout.take().unwrap();
-    let (sender, pieces) = std::sync::mpsc::channel();
+    let (sender, chunks) = std::sync::mpsc::channel();
     let reading = std::thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = stdout.read(&mut buffer) {
             let _ = sender.send(buffer[..length].to_vec());
         }
     });
-    let mut bytes = pieces.recv_timeout(TIMEOUT).unwrap_or_default();
+    let mut bytes = chunks.recv_timeout(TIMEOUT).unwrap_or_default();
     let wait = |bytes: &[u8]| {
         if line_count(bytes) < min_lines {
             TIMEOUT
@@ -301,15 +302,15 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
             QUIET_PERIOD
         }
     };
-    while let Ok(piece) = pieces.recv_timeout(wait(&bytes)) {
-        bytes.extend(piece);
+    while let Ok(chunk) = chunks.recv_timeout(wait(&bytes)) {
+        bytes.extend(chunk);
     }
     let id = i32::try_from(process.id()).unwrap();
     let id = rustix::process::Pid::from_raw(id).unwrap();
     let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
     let output = process.wait_with_output().unwrap();
     reading.join().unwrap();
-    bytes.extend(pieces.try_iter().flatten());
+    bytes.extend(chunks.try_iter().flatten());
     CommandOutput {
         stdout: String::from_utf8_lossy(&bytes).into_owned(),
         bytes,
@@ -323,11 +324,14 @@ fn every_command_matches_etcdctl() {
     let Some(etcdctl) = oracle("etcdctl") else {
         return;
     };
-    let Some(reeve) = programs().into_iter().find(|it| it.name == "reeve") else {
+    let Some(reeve) = programs()
+        .into_iter()
+        .find(|program| program.name == "reeve")
+    else {
         return;
     };
     let server = Server::start(&reeve, &[]);
-    let mut pair = Pair {
+    let mut kv = Pair {
         server: &server,
         etcdctl: &etcdctl,
         mask: Mask::new(),
@@ -339,8 +343,8 @@ fn every_command_matches_etcdctl() {
     let mut differences = Vec::new();
     for case in cases() {
         if case.is_first {
-            let answer = pair.prepare(&case.words);
-            assert_eq!(answer.code, Some(0), "{}: {answer:?}", case.words);
+            let response = kv.prepare(&case.words);
+            assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
             continue;
         }
         if KNOWN_DIFFERENCES
@@ -350,7 +354,7 @@ fn every_command_matches_etcdctl() {
             continue;
         }
         for format in &case.formats {
-            pair.compare(&case, format, &mut differences);
+            kv.compare(&case, format, &mut differences);
         }
     }
     let count = differences.len();

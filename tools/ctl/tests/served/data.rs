@@ -5,8 +5,8 @@ use crate::servers::{Server, command, oracle, run_command, with_each};
 #[test]
 fn put_with_ttl_grants_a_lease() {
     with_each(|server, _| {
-        let told = server.ctl("put a 1 --ttl=1m30s");
-        let (lease, rest) = told.split_once(" granted with TTL(90s)\n").unwrap();
+        let output = server.ctl("put a 1 --ttl=1m30s");
+        let (lease, rest) = output.split_once(" granted with TTL(90s)\n").unwrap();
         assert_eq!(rest, "OK\n");
         let id = lease.strip_prefix("lease ").unwrap();
         let keys = server.ctl(&format!("lease timetolive {id} --keys"));
@@ -16,12 +16,12 @@ fn put_with_ttl_grants_a_lease() {
         assert!(json.stdout.starts_with("{\"header\":"), "{json:?}");
         assert!(json.stderr.contains("TTL(30s)"), "{json:?}");
         let leases = server.ctl("lease list");
-        for words in [
+        for args in [
             &["put", "", "1", "--ttl=30s"][..],
             &["put", "a", "1", "--ttl=0s"],
             &["put", "a", "1", "--ttl=30s", "--lease=1"],
         ] {
-            let refused = server.run(words);
+            let refused = server.run(args);
             assert!(
                 refused.code != Some(0) && !refused.stderr.is_empty(),
                 "{refused:?}"
@@ -34,14 +34,14 @@ fn put_with_ttl_grants_a_lease() {
 #[test]
 fn backup_contains_the_servers_data() {
     with_each(|server, _| {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let make = format!("backup --keep=1 {}", folder.path().display());
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let make = format!("backup --keep=1 {}", directory.path().display());
         server.ctl("put a 1");
         server.ctl(&make);
         server.ctl("put a 2");
-        let told = server.ctl(&make);
-        assert!(told.contains(": revision 3, 2 changes, "), "{told}");
-        let files = std::fs::read_dir(folder.path()).unwrap();
+        let output = server.ctl(&make);
+        assert!(output.contains(": revision 3, 2 changes, "), "{output}");
+        let files = std::fs::read_dir(directory.path()).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         let backups: Vec<String> = names.filter(|name| name.ends_with(".db")).collect();
         assert!(
@@ -120,17 +120,20 @@ fn export_and_import_round_trip() {
         assert_eq!(lines[2], r#"{"key":"bytes","value_base64":"/wAK"}"#);
         assert_eq!(server.ctl("export a/").lines().count(), 2);
 
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let file = folder.path().join("keys.jsonl");
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let file = directory.path().join("keys.jsonl");
         let name = file.to_str().unwrap();
-        let told = server.run(&["export", "--output", name]);
-        assert!(told.stdout.starts_with("3 keys of revision "), "{told:?}");
+        let output = server.run(&["export", "--output", name]);
+        assert!(
+            output.stdout.starts_with("3 keys of revision "),
+            "{output:?}"
+        );
         let copy = Server::start(program, &[]);
         assert_eq!(copy.ctl(&format!("import {name}")), "3 keys imported\n");
         assert_eq!(contents(&copy), text);
         let lost = server.run(&["export", "--output", "/nowhere/keys"]);
         assert_eq!(lost.code, Some(6), "{lost:?}");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     });
 }
 
@@ -196,13 +199,13 @@ fn cp_and_mv_copy_and_rename_keys() {
         assert_eq!(server.ctl("get b/005"), "b/005\n5\n");
         assert_eq!(server.ctl("get a/ --prefix"), "");
         assert_eq!(server.ctl("export b/").lines().count(), 150);
-        for words in [
+        for args in [
             &["mv", "b/", "b/c/", "--prefix"][..],
             &["cp", "b/", "b/", "--prefix"],
             &["cp", "", "x"],
             &["cp", "nothing", "x"],
         ] {
-            let refused = server.run(words);
+            let refused = server.run(args);
             assert!(
                 refused.code != Some(0) && !refused.stderr.is_empty(),
                 "{refused:?}"
@@ -226,8 +229,8 @@ fn mv_does_not_lose_concurrent_writes() {
         loop {
             let next = last + 1;
             let input = format!("ver(\"a/9999\") > \"0\"\n\nput a/9999 {next}\n\n\n");
-            let told = server.run_with_stdin(&["txn"], input.as_bytes()).stdout;
-            if !told.starts_with("SUCCESS") {
+            let output = server.run_with_stdin(&["txn"], input.as_bytes()).stdout;
+            if !output.starts_with("SUCCESS") {
                 break;
             }
             last = next;
@@ -244,8 +247,8 @@ fn mv_does_not_lose_concurrent_writes() {
 }
 
 /// Runs a command on a pseudo-terminal with `typed` as its input.
-fn at_a_terminal(server: &Server, words: &[&str], typed: &str) -> (String, Option<i32>) {
-    let inner = server.command(words);
+fn at_a_terminal(server: &Server, args: &[&str], typed: &str) -> (String, Option<i32>) {
+    let inner = server.command(args);
     let mut outer = command("python3");
     let script =
         "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
@@ -253,8 +256,8 @@ fn at_a_terminal(server: &Server, words: &[&str], typed: &str) -> (String, Optio
         .args(["-c", script])
         .arg(inner.get_program())
         .args(inner.get_args());
-    let answer = run_command(outer, typed.as_bytes());
-    (answer.stdout, answer.code)
+    let response = run_command(outer, typed.as_bytes());
+    (response.stdout, response.code)
 }
 
 #[test]
@@ -270,21 +273,21 @@ fn large_deletions_on_a_terminal_need_confirmation() {
         assert!(shown.ends_with("\n101 keys would be deleted\n"), "{shown}");
 
         let delete = ["del", "k", "--prefix"];
-        let (said, code) = at_a_terminal(server, &delete, "n\n");
+        let (output, code) = at_a_terminal(server, &delete, "n\n");
         assert!(
-            said.contains("101 keys will be deleted. Continue? [y/N]"),
-            "{said}"
+            output.contains("101 keys will be deleted. Continue? [y/N]"),
+            "{output}"
         );
         assert_eq!((code, server.ctl("export").lines().count()), (Some(1), 101));
-        let (said, code) = at_a_terminal(server, &delete, "y\n");
-        assert!(said.ends_with("101\r\n") && code == Some(0), "{said}");
+        let (output, code) = at_a_terminal(server, &delete, "y\n");
+        assert!(output.ends_with("101\r\n") && code == Some(0), "{output}");
 
         server.run_with_stdin(&["import"], lines(101).as_bytes());
-        let (said, _) = at_a_terminal(server, &["del", "k", "--prefix", "--yes"], "");
-        assert_eq!(said, "101\r\n");
+        let (output, _) = at_a_terminal(server, &["del", "k", "--prefix", "--yes"], "");
+        assert_eq!(output, "101\r\n");
         server.run_with_stdin(&["import"], lines(100).as_bytes());
-        let (said, _) = at_a_terminal(server, &delete, "");
-        assert_eq!(said, "100\r\n");
+        let (output, _) = at_a_terminal(server, &delete, "");
+        assert_eq!(output, "100\r\n");
         // Scripts are never prompted.
         server.run_with_stdin(&["import"], lines(101).as_bytes());
         assert_eq!(server.ctl("del k --prefix"), "101\n");

@@ -18,14 +18,14 @@ fn check_replacement(program: &Program) {
     old.ctl("put a 1");
     let peer = free_url();
     let urls = format!("--peer-urls={peer}");
-    let words = ["member", "replace", "m1", "m2", &urls];
-    let mut first = old.command(&words).stdout(Stdio::piped()).spawn().unwrap();
+    let args = ["member", "replace", "m1", "m2", &urls];
+    let mut first = old.command(&args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
     let cluster = line(&mut lines, "ETCD_INITIAL_CLUSTER=");
     // Interrupt the command before the new member starts.
     first.kill().unwrap();
     first.wait().unwrap();
-    let mut again = old.command(&words).stdout(Stdio::piped()).spawn().unwrap();
+    let mut again = old.command(&args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(again.stdout.take().unwrap()).lines();
     line(&mut lines, "was already added");
     let cluster = cluster.split('"').nth(1).unwrap();
@@ -47,7 +47,7 @@ fn check_replacement(program: &Program) {
     );
     assert_eq!(new.ctl("get a"), "a\n1\n");
     // The command is idempotent.
-    assert!(new.run(&words).stdout.contains("replacement complete"));
+    assert!(new.run(&args).stdout.contains("replacement complete"));
     let same = new.run(&["member", "replace", "m2", "m3", &urls]);
     assert!(
         same.stderr.contains("already has these peer URLs"),
@@ -82,23 +82,26 @@ fn unpacked(archive: &Path) -> String {
 #[test]
 fn doctor_reports_problems_and_omits_secrets() {
     with_each(|server, _| {
-        for words in [
+        for args in [
             "put name-of-key value-of-key",
             "user add root:password-of-root",
             "user grant-role root root",
             "auth enable",
         ] {
-            server.ctl(words);
+            server.ctl(args);
         }
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let file = folder.path().join("report.tar.gz");
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let file = directory.path().join("report.tar.gz");
         let bundle = format!("--bundle={}", file.display());
         let login = "--user=root:password-of-root";
-        let told = server.run(&[login, "doctor", &bundle]);
-        assert_eq!(told.code, Some(0), "{told:?}");
-        assert!(told.stdout.contains("leader"), "{told:?}");
-        assert!(told.stdout.contains("there is one voter"), "{told:?}");
-        assert!(told.stdout.ends_with("No problems found.\n"), "{told:?}");
+        let output = server.run(&[login, "doctor", &bundle]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert!(output.stdout.contains("leader"), "{output:?}");
+        assert!(output.stdout.contains("there is one voter"), "{output:?}");
+        assert!(
+            output.stdout.ends_with("No problems found.\n"),
+            "{output:?}"
+        );
         let text = unpacked(&file);
         assert!(text.contains("No problems found.") && text.contains("etcd_server_has_leader 1"));
         for secret in ["name-of-key", "value-of-key", "password-of-root"] {
@@ -109,20 +112,20 @@ fn doctor_reports_problems_and_omits_secrets() {
             "{login} member add m2 --peer-urls={} --learner",
             free_url()
         ));
-        let told = server.run(&[login, "doctor", "-w", "json"]);
-        assert_eq!(told.code, Some(1), "{told:?}");
+        let output = server.run(&[login, "doctor", "-w", "json"]);
+        assert_eq!(output.code, Some(1), "{output:?}");
         assert!(
-            told.stdout.contains("it has never been started"),
-            "{told:?}"
+            output.stdout.contains("it has never been started"),
+            "{output:?}"
         );
     });
 }
 
 #[test]
 fn doctor_reports_expiring_certificates() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let write = |name: &str, text: String| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).unwrap();
         path
     };
@@ -138,13 +141,17 @@ fn doctor_reports_expiring_certificates() {
     let key = write("key", key.serialize_pem());
     for program in programs() {
         let server = Server::start_secured(&program, &ca, &certificate, &key);
-        let told = server.run(&["doctor"]);
-        assert_eq!(told.code, Some(0), "{told:?}");
+        let output = server.run(&["doctor"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
         assert!(
-            told.stdout
+            output
+                .stdout
                 .contains("a certificate of m1 expires in 10 days"),
-            "{told:?}"
+            "{output:?}"
         );
-        assert!(!told.stdout.contains("cannot read the metrics"), "{told:?}");
+        assert!(
+            !output.stdout.contains("cannot read the metrics"),
+            "{output:?}"
+        );
     }
 }

@@ -69,9 +69,9 @@ pub fn workspace_binary(name: &str) -> Option<PathBuf> {
 
 /// An etcd binary, if `perf/etcd/build` has built it.
 pub fn oracle(name: &str) -> Option<PathBuf> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
-    let folder = std::env::var_os("REEVE_ORACLE").map_or(folder, PathBuf::from);
-    if_exists(name, folder.join(name))
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
+    let directory = std::env::var_os("REEVE_ORACLE").map_or(directory, PathBuf::from);
+    if_exists(name, directory.join(name))
 }
 
 fn if_exists(name: &str, path: PathBuf) -> Option<PathBuf> {
@@ -197,11 +197,11 @@ impl Server {
     }
 
     /// A `reevectl` command for this server.
-    pub fn command(&self, words: &[&str]) -> Command {
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = command(env!("CARGO_BIN_EXE_reevectl"));
         command
             .arg(format!("--endpoints={}", self.client))
-            .args(words);
+            .args(args);
         if let Some(ca) = &self.ca {
             command.env("ETCDCTL_CACERT", ca);
         }
@@ -209,20 +209,20 @@ impl Server {
     }
 
     /// Runs `reevectl`.
-    pub fn run(&self, words: &[&str]) -> CommandOutput {
-        self.run_with_stdin(words, b"")
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
+        self.run_with_stdin(args, b"")
     }
 
     /// Runs `reevectl` with `input` on stdin.
-    pub fn run_with_stdin(&self, words: &[&str], input: &[u8]) -> CommandOutput {
-        run_command(self.command(words), input)
+    pub fn run_with_stdin(&self, args: &[&str], input: &[u8]) -> CommandOutput {
+        run_command(self.command(args), input)
     }
 
     /// Runs `reevectl` with space-separated arguments, asserts success and returns stdout.
-    pub fn ctl(&self, words: &str) -> String {
-        let answer = self.run(&words.split(' ').collect::<Vec<_>>());
-        assert_eq!(answer.code, Some(0), "{words}: {answer:?}");
-        answer.stdout
+    pub fn ctl(&self, args: &str) -> String {
+        let response = self.run(&args.split(' ').collect::<Vec<_>>());
+        assert_eq!(response.code, Some(0), "{args}: {response:?}");
+        response.stdout
     }
 }
 

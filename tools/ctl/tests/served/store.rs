@@ -64,22 +64,22 @@ fn history_shows_all_versions() {
         server.ctl("put k one\ntwo\n");
         server.ctl("put other 1");
         server.run_with_stdin(&["put", "k"], b"\xff");
-        let told = server.ctl("history k");
+        let output = server.ctl("history k");
         let expected = "revision 2, version 1: 3 bytes\n+one\n\
                         revision 3, version 2: 3 bytes\n-one\n+two\n\
                         revision 4: deleted\n\
                         revision 5, version 1: 8 bytes\n+one\n+two\n\
-                        revision 7, version 2: 1 byte, no text\n";
-        assert_eq!(told, expected);
+                        revision 7, version 2: 1 byte, binary\n";
+        assert_eq!(output, expected);
         // Of the compacted history, only the last state remains.
         server.ctl("compaction 3");
-        let told = server.ctl("history k -w json");
-        let lines: Vec<&str> = told.lines().collect();
+        let output = server.ctl("history k -w json");
+        let lines: Vec<&str> = output.lines().collect();
         let first =
             r#"{"revision":3,"type":"PUT","version":2,"lease":"0000000000000000","value":"two"}"#;
         assert_eq!((lines.len(), lines[0]), (4, first));
         assert_eq!(lines[1], r#"{"revision":4,"type":"DELETE"}"#);
-        assert!(lines[3].ends_with(r#""value_base64":"/w=="}"#), "{told}");
+        assert!(lines[3].ends_with(r#""value_base64":"/w=="}"#), "{output}");
         server.ctl("compaction 7");
         assert_eq!(server.ctl("history k").lines().count(), 1);
         let unknown = server.run(&["history", "nothing"]);

@@ -18,9 +18,12 @@ type Commands = BTreeMap<String, BTreeSet<String>>;
 fn read(program: &Path, path: &str, found: &mut Commands) {
     let mut help = command(program);
     help.args(path.split_whitespace()).arg("--help");
-    let told = help.output().unwrap();
-    assert!(told.status.success(), "{program:?} {path} --help: {told:?}");
-    let text = String::from_utf8(told.stdout).unwrap();
+    let output = help.output().unwrap();
+    assert!(
+        output.status.success(),
+        "{program:?} {path} --help: {output:?}"
+    );
+    let text = String::from_utf8(output.stdout).unwrap();
     found.insert(path.trim().to_owned(), flags(&text));
     let mut are_commands = false;
     for line in text.lines() {

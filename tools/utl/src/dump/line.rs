@@ -52,7 +52,9 @@ impl Line {
                 Field::Word(word) => write!(line, "{name}={word}"),
                 Field::Number(number) => write!(line, "{name}={number}"),
                 Field::Id(id) => write!(line, "{name}={id:x}"),
-                Field::Revision(it) => write!(line, "{name}={}.{}", it.main, it.sub),
+                Field::Revision(revision) => {
+                    write!(line, "{name}={}.{}", revision.main, revision.sub)
+                }
                 Field::Bytes(bytes) => match std::str::from_utf8(bytes) {
                     Ok(text) => write!(line, "{name}={text:?}"),
                     Err(_) => write!(line, "{name}=\"{}\"", bytes.escape_ascii()),
@@ -87,7 +89,7 @@ impl Line {
                 Field::Word(word) => Value::from(*word),
                 Field::Number(number) => Value::from(*number),
                 Field::Id(id) => Value::from(format!("{id:x}")),
-                Field::Revision(it) => Value::from(vec![it.main, it.sub]),
+                Field::Revision(revision) => Value::from(vec![revision.main, revision.sub]),
                 Field::Bytes(bytes) => match std::str::from_utf8(bytes) {
                     Ok(text) => Value::from(text),
                     // Binary data becomes an array of numbers, which cannot be confused with a string.

@@ -33,7 +33,7 @@ fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut segments = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(with_path)? {
         let path = entry.map_err(with_path)?.path();
-        if path.extension().is_some_and(|it| it == "wal") {
+        if path.extension().is_some_and(|extension| extension == "wal") {
             segments.push(path);
         }
     }
@@ -63,13 +63,13 @@ fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
         }
         let Some(inspector) = &mut inspector else {
             match SegmentInspector::new(&block) {
-                Ok(begun) => {
-                    let identity = begun.identity();
+                Ok(started) => {
+                    let identity = started.identity();
                     let id = |id: u64| Field::Id(id.cast_signed());
                     let line = Line::new("segment").text("segment", &name);
                     let line = line.with("cluster", id(identity.cluster_id));
                     lines.write(&line.with("member", id(identity.member_id)));
-                    inspector = Some(begun);
+                    inspector = Some(started);
                 }
                 Err(what) => {
                     // Without the segment header, the remaining blocks cannot be interpreted.

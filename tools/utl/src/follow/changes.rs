@@ -55,19 +55,19 @@ impl Changes {
 
     /// Waits for the next response. This is cancel-safe.
     pub(super) async fn next(&mut self) -> Result<WatchUpdate, Status> {
-        let answer = self.responses.message().await?;
-        let answer = answer.ok_or_else(|| Status::unavailable("the watch has ended"))?;
-        let answer = pb::WatchResponse::decode(answer);
-        let answer = answer.map_err(|error| Status::internal(error.to_string()))?;
-        if answer.compact_revision > 0 {
+        let response = self.responses.message().await?;
+        let response = response.ok_or_else(|| Status::unavailable("the watch has ended"))?;
+        let response = pb::WatchResponse::decode(response);
+        let response = response.map_err(|error| Status::internal(error.to_string()))?;
+        if response.compact_revision > 0 {
             return Ok(WatchUpdate::Compacted);
         }
-        if answer.canceled {
-            return Err(Status::aborted(answer.cancel_reason));
+        if response.canceled {
+            return Err(Status::aborted(response.cancel_reason));
         }
         Ok(WatchUpdate::Changes {
-            events: answer.events,
-            ends_revision: !answer.fragment,
+            events: response.events,
+            ends_revision: !response.fragment,
         })
     }
 }

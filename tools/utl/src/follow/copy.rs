@@ -229,8 +229,8 @@ mod tests {
 
     #[test]
     fn a_partial_import_does_not_count() {
-        let folder = tempfile::tempdir().unwrap();
-        let pages = folder.path().join("pages");
+        let directory = tempfile::tempdir().unwrap();
+        let pages = directory.path().join("pages");
         let mut disk = disk().unwrap();
         let identity = Identity {
             cluster_id: 1,

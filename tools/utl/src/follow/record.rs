@@ -83,16 +83,19 @@ mod tests {
 
     #[test]
     fn record_round_trips() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(MigrationRecord::read(folder.path()).unwrap(), None);
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(MigrationRecord::read(directory.path()).unwrap(), None);
         let record = MigrationRecord {
             cluster: u64::MAX,
             membership: Membership::default(),
         };
-        record.write(folder.path()).unwrap();
-        assert_eq!(MigrationRecord::read(folder.path()).unwrap(), Some(record));
-        fs::write(record_path(folder.path()), "{}").unwrap();
-        let refused = MigrationRecord::read(folder.path())
+        record.write(directory.path()).unwrap();
+        assert_eq!(
+            MigrationRecord::read(directory.path()).unwrap(),
+            Some(record)
+        );
+        fs::write(record_path(directory.path()), "{}").unwrap();
+        let refused = MigrationRecord::read(directory.path())
             .unwrap_err()
             .to_string();
         assert!(refused.contains("remove its directory"), "{refused}");

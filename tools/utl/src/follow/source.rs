@@ -106,21 +106,21 @@ impl Source {
 
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
         let request = pb::MemberListRequest::default();
-        let answer = self
+        let response = self
             .client
             .call_decoded(cluster_methods::MEMBER_LIST, &request);
-        let answer: pb::MemberListResponse = answer.await?;
-        Ok(answer.members)
+        let response: pb::MemberListResponse = response.await?;
+        Ok(response.members)
     }
 
     /// Whether authentication is enabled, and the auth revision. `None` before etcd 3.5, which lacks `AuthStatus`.
     pub(super) async fn auth_state(&self) -> Result<Option<AuthState>, Status> {
         let request = pb::AuthStatusRequest::default();
-        let answer = self
+        let response = self
             .client
             .call_decoded(auth_methods::AUTH_STATUS, &request)
             .await;
-        match answer {
+        match response {
             Ok(pb::AuthStatusResponse {
                 enabled,
                 auth_revision,
@@ -170,10 +170,10 @@ impl Source {
     /// A lease, if it still exists.
     async fn lease(&self, id: i64) -> Result<Option<(i64, LeaseRow)>, Status> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let answer = self
+        let response = self
             .client
             .call_decoded(lease_methods::LEASE_TIME_TO_LIVE, &request);
-        let lease: pb::LeaseTimeToLiveResponse = answer.await?;
+        let lease: pb::LeaseTimeToLiveResponse = response.await?;
         // Each lease restarts with its full TTL after the migration.
         let row = LeaseRow {
             ttl: lease.granted_ttl,

@@ -11,7 +11,7 @@ fn snapshot(revisions: i64) -> Vec<u8> {
         writer.bucket(schema::KEY)?;
         for main in 2..=revisions {
             let (mut value, key) = (Vec::new(), format!("key/{main:05}"));
-            let pair = KeyValue {
+            let kv = KeyValue {
                 key: key.as_bytes(),
                 create_revision: main,
                 mod_revision: main,
@@ -20,7 +20,7 @@ fn snapshot(revisions: i64) -> Vec<u8> {
                 value: b"value",
                 value_length: 5,
             };
-            pair.encode(&mut value);
+            kv.encode(&mut value);
             let revision = RevisionKey {
                 main,
                 ..RevisionKey::default()
@@ -40,8 +40,8 @@ fn snapshot(revisions: i64) -> Vec<u8> {
 #[test]
 fn members_restore_from_one_snapshot_and_another_joins() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     std::fs::write(path("snapshot"), snapshot(3000)).unwrap();
     let peers = [free_url(), free_url()];
     let cluster = format!("a={},b={}", peers[0], peers[1]);

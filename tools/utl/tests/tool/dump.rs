@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 fn dump(data: &Path, what: &[&str]) -> CommandOutput {
     let data = format!("--data-dir={}", data.display());
     let arguments: Vec<&str> = ["dump"].iter().chain(what).copied().collect();
-    let answer = reeveutl(&[&arguments[..], &[&data]].concat());
-    assert_eq!(answer.code, Some(0), "{}", answer.stderr);
-    answer
+    let response = reeveutl(&[&arguments[..], &[&data]].concat());
+    assert_eq!(response.code, Some(0), "{}", response.stderr);
+    response
 }
 
 fn segment(data: &Path) -> PathBuf {
     let entries = std::fs::read_dir(data.join("member/reeve-wal")).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|it| it == "wal"));
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
     paths.sort();
     paths.remove(0)
 }
@@ -25,8 +25,8 @@ fn segment(data: &Path) -> PathBuf {
 #[allow(clippy::too_many_lines, reason = "one story")]
 fn dump_reports_and_skips_corruption() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let mut server = Server::start(&oracle, Program::Reeve, &data);
     for command in [
         "put a secret",

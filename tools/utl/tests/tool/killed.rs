@@ -9,8 +9,8 @@ use std::thread::{scope, sleep};
 #[test]
 fn the_wal_of_a_killed_etcd_is_replayed() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
     // With these flags, etcd no longer commits to its database.

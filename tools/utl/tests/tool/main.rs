@@ -60,7 +60,7 @@ fn contents(server: &Server) -> Vec<String> {
         "role get reader",
         "user list",
     ] {
-        let answer = server.ctl(command);
+        let response = server.ctl(command);
         // Lines that describe the member rather than the data.
         let is_own = |line: &&str| {
             let own = [
@@ -71,7 +71,13 @@ fn contents(server: &Server) -> Vec<String> {
             ];
             !own.iter().any(|name| line.starts_with(name))
         };
-        found.push(answer.lines().filter(is_own).collect::<Vec<_>>().join("\n"));
+        found.push(
+            response
+                .lines()
+                .filter(is_own)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
     }
     found
 }
@@ -118,8 +124,8 @@ fn compare_tools(oracle: &Oracle, file: &Path) {
 #[test]
 fn restore_and_migrate_preserve_etcds_state() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let text = |name: &str| path(name).display().to_string();
     let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
@@ -159,8 +165,8 @@ fn restore_and_migrate_preserve_etcds_state() {
     // Verify and defragment the stopped member's files.
     let data = format!("--data-dir={}", text("restored"));
     for command in ["verify", "defrag", "verify"] {
-        let answer = reeveutl(&[command, &data]);
-        assert_eq!(answer.code, Some(0), "{command}: {}", answer.stderr);
+        let response = reeveutl(&[command, &data]);
+        assert_eq!(response.code, Some(0), "{command}: {}", response.stderr);
     }
     let mut reeve = Server::start(&oracle, Program::Reeve, &path("restored"));
     assert_eq!(reeve.ctl("get after --print-value-only"), "1\n");
@@ -171,8 +177,8 @@ fn restore_and_migrate_preserve_etcds_state() {
     let bumped = restore("bumped", &["--bump-revision=1000", "--mark-compacted"]);
     assert_eq!(bumped.code, Some(0), "{}", bumped.stderr);
     let reeve = Server::start(&oracle, Program::Reeve, &path("bumped"));
-    let answer = reeve.ctl("get a -w fields");
-    assert!(answer.contains("\"Revision\" : 1010"), "{answer}");
+    let response = reeve.ctl("get a -w fields");
+    assert!(response.contains("\"Revision\" : 1010"), "{response}");
     assert!(reeve.fails("get a --rev=9").contains("has been compacted"));
     drop(reeve);
 
@@ -207,8 +213,8 @@ fn empty_snapshot() -> Vec<u8> {
 
 #[test]
 fn the_wal_directory_can_be_anywhere() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("db");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("db");
     std::fs::write(&file, empty_snapshot()).unwrap();
     // The first path is etcd's default WAL location.
     for (data, log) in [
@@ -217,7 +223,7 @@ fn the_wal_directory_can_be_anywhere() {
         ("c", "c/wal"),
         ("d", "log"),
     ] {
-        let path = |name: &str| folder.path().join(name).display().to_string();
+        let path = |name: &str| directory.path().join(name).display().to_string();
         let places = [
             format!("--data-dir={}", path(data)),
             format!("--wal-dir={}", path(log)),
@@ -227,17 +233,17 @@ fn the_wal_directory_can_be_anywhere() {
         for command in [&restore[..], &["verify"]] {
             let arguments = command.iter().copied();
             let arguments: Vec<&str> = arguments.chain(places.iter().map(String::as_str)).collect();
-            let answer = reeveutl(&arguments);
-            assert_eq!(answer.code, Some(0), "{arguments:?}: {}", answer.stderr);
+            let response = reeveutl(&arguments);
+            assert_eq!(response.code, Some(0), "{arguments:?}: {}", response.stderr);
         }
     }
 }
 
 #[test]
 fn corrupt_snapshots_are_rejected_and_leave_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("snapshot");
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("snapshot");
+    let data = directory.path().join("data");
     std::fs::write(&file, vec![7; 10_000]).unwrap();
     let restore = |more: &[&str]| {
         let data = format!("--data-dir={}", data.display());

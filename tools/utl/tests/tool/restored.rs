@@ -12,8 +12,8 @@ fn hash(server: &Server) -> String {
 #[test]
 fn a_bumped_revision_keeps_the_hash_of_etcd() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let text = |name: &str| path(name).display().to_string();
     let data = |name: &str| format!("--data-dir={}", text(name));
     let first = Server::start(&oracle, Program::Etcd, &path("first"));
@@ -65,9 +65,9 @@ fn a_bumped_revision_keeps_the_hash_of_etcd() {
 #[test]
 fn a_snapshot_has_the_storage_version_of_the_downgrade() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let reeve = Server::start(&oracle, Program::Reeve, &folder.path().join("data"));
-    let file = folder.path().join("snapshot").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let reeve = Server::start(&oracle, Program::Reeve, &directory.path().join("data"));
+    let file = directory.path().join("snapshot").display().to_string();
     for (command, version) in [
         ("downgrade enable 3.6", "3.6.0"),
         ("downgrade cancel", "3.7.0"),

@@ -20,8 +20,8 @@ use rustix::process::{Pid, Signal, kill_process};
 /// How long each stage writes. Use minutes to search for rare failures.
 pub fn stage() -> Duration {
     let seconds = std::env::var("REEVE_MIGRATION_SECONDS").ok();
-    seconds.map_or(Duration::from_millis(400), |it| {
-        Duration::from_secs_f64(it.parse().unwrap())
+    seconds.map_or(Duration::from_millis(400), |text| {
+        Duration::from_secs_f64(text.parse().unwrap())
     })
 }
 
@@ -73,7 +73,7 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
                 let granted = client
                     .call_decoded(lease_methods::LEASE_GRANT, &request)
                     .await;
-                lease = granted.map_or(0, |it: pb::LeaseGrantResponse| it.id);
+                lease = granted.map_or(0, |response: pb::LeaseGrantResponse| response.id);
                 true
             }
             1 => {
@@ -85,7 +85,7 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
             }
             2 => {
                 let puts =
-                    (0..4).map(|it| Request::RequestPut(put(key(it * 60), value.clone(), 0)));
+                    (0..4).map(|index| Request::RequestPut(put(key(index * 60), value.clone(), 0)));
                 let gone = Request::RequestDeleteRange(delete(key(7), key(11)));
                 let request = pb::TxnRequest {
                     success: puts
@@ -141,14 +141,14 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
         // The request stream must stay open.
         let requests = tokio_stream::iter([request.encode_to_vec().into()]);
         let requests = tokio_stream::StreamExt::chain(requests, tokio_stream::pending());
-        let mut answers = client.stream(watch_methods::WATCH, requests).await.unwrap();
+        let mut responses = client.stream(watch_methods::WATCH, requests).await.unwrap();
         let mut events: Vec<Event> = Vec::new();
         let revision = |event: &Event| event.kv.as_ref().unwrap().mod_revision;
         while events.last().is_none_or(|last| revision(last) < to) {
-            let answer = answers.message().await.unwrap().unwrap();
-            let answer = pb::WatchResponse::decode(answer).unwrap();
-            assert!(!answer.canceled, "{answer:?}");
-            events.extend(answer.events);
+            let response = responses.message().await.unwrap().unwrap();
+            let response = pb::WatchResponse::decode(response).unwrap();
+            assert!(!response.canceled, "{response:?}");
+            events.extend(response.events);
         }
         events
     })
@@ -156,31 +156,31 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
 
 /// Reads a command's output up to the line that contains `text`.
 fn wait_for(process: &mut Child, text: &str) {
-    let (mut said, mut letter) = (Vec::new(), [0]);
+    let (mut message, mut character) = (Vec::new(), [0]);
     let output = process.stderr.as_mut().unwrap();
-    while !said.ends_with(text.as_bytes()) {
-        let length = output.read(&mut letter).unwrap();
-        let output_so_far = String::from_utf8_lossy(&said);
+    while !message.ends_with(text.as_bytes()) {
+        let length = output.read(&mut character).unwrap();
+        let output_so_far = String::from_utf8_lossy(&message);
         assert!(length > 0, "it ended before {text:?}: {output_so_far}");
-        said.push(letter[0]);
+        message.push(character[0]);
     }
 }
 
 fn number(text: &str, name: &str) -> i64 {
     let rest = text.split(&format!("\"{name}\":")).nth(1).unwrap();
-    let digits = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '-');
+    let digits = rest.find(|character: char| !character.is_ascii_digit() && character != '-');
     rest[..digits.unwrap_or(rest.len())].parse().unwrap()
 }
 
 /// Waits for the process to exit and returns its remaining output.
 fn end(mut process: Child) -> String {
-    let (mut said, mut complaints) = (String::new(), String::new());
+    let (mut message, mut complaints) = (String::new(), String::new());
     let output = process.stdout.as_mut().unwrap();
-    output.read_to_string(&mut said).unwrap();
+    output.read_to_string(&mut message).unwrap();
     let errors = process.stderr.as_mut().unwrap();
     errors.read_to_string(&mut complaints).unwrap();
-    assert!(process.wait().unwrap().success(), "{said}{complaints}");
-    said
+    assert!(process.wait().unwrap().success(), "{message}{complaints}");
+    message
 }
 
 fn interrupt(process: &Child) {
@@ -205,22 +205,25 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
     };
     let revision = |etcd: &Server| number(&etcd.ctl("endpoint status -w json"), "revision");
     sleep(stage());
-    let begun = revision(etcd);
+    let started = revision(etcd);
     let mut killed = follow(&[]);
     wait_for(&mut killed, "following etcd");
     sleep(stage());
     killed.kill().unwrap();
     killed.wait().unwrap();
     // The copy already has this revision.
-    etcd.ctl(&format!("compaction {begun}"));
+    etcd.ctl(&format!("compaction {started}"));
     let mut second = follow(&[]);
     wait_for(&mut second, "resuming from revision");
     etcd.restart(&[]);
-    wait_for(&mut second, "trying again");
+    wait_for(&mut second, "retrying");
     sleep(stage());
     interrupt(&second);
-    let said = end(second);
-    assert!(said.contains("Run the same command to resume"), "{said}");
+    let output = end(second);
+    assert!(
+        output.contains("Run the same command to resume"),
+        "{output}"
+    );
     // Changes that a watch does not deliver.
     for command in [
         "user add later --new-user-password=later",
@@ -243,8 +246,8 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
 #[test]
 fn a_running_etcd_is_followed_until_the_cut_over() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
     let url = etcd.url().to_owned();
@@ -284,8 +287,8 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
 #[test]
 fn migrates_an_etcd_compacted_to_its_latest_revision() {
     let Some(oracle) = Oracle::find() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
     // From now on, etcd returns a stale cached hash.
@@ -311,7 +314,7 @@ pub fn compare(etcd: &Server, reeve: &Server) {
         let hashes = [etcd, reeve].map(|server| number(&server.ctl(&command), "hash"));
         assert_eq!(hashes[0], hashes[1], "at {revision}");
     }
-    let [theirs, own] = [etcd, reeve].map(|it| changes(it.url(), compacted + 1, last));
+    let [theirs, own] = [etcd, reeve].map(|server| changes(server.url(), compacted + 1, last));
     assert!(theirs == own, "the changes differ");
     for command in [
         "get a --from-key",
@@ -321,12 +324,12 @@ pub fn compare(etcd: &Server, reeve: &Server) {
         "role list",
         "role get reader",
     ] {
-        let answers = [etcd, reeve].map(|server| {
-            let answer = server.ctl(command);
-            let mut lines: Vec<String> = answer.lines().map(str::to_owned).collect();
+        let responses = [etcd, reeve].map(|server| {
+            let response = server.ctl(command);
+            let mut lines: Vec<String> = response.lines().map(str::to_owned).collect();
             lines.sort();
             lines
         });
-        assert!(answers[0] == answers[1], "{command}");
+        assert!(responses[0] == responses[1], "{command}");
     }
 }

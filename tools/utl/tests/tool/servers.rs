@@ -166,16 +166,16 @@ impl Server {
 
     /// Runs etcdctl, asserts success and returns stdout.
     pub fn ctl(&self, command: &str) -> String {
-        let answer = self.etcdctl_output(command);
-        assert_eq!(answer.code, Some(0), "{command}: {}", answer.stderr);
-        answer.stdout
+        let response = self.etcdctl_output(command);
+        assert_eq!(response.code, Some(0), "{command}: {}", response.stderr);
+        response.stdout
     }
 
     /// Runs etcdctl, asserts failure and returns its error output.
     pub fn fails(&self, command: &str) -> String {
-        let answer = self.etcdctl_output(command);
-        assert_ne!(answer.code, Some(0), "{command}");
-        answer.stderr
+        let response = self.etcdctl_output(command);
+        assert_ne!(response.code, Some(0), "{command}");
+        response.stderr
     }
 
     /// The client URL.

@@ -29,24 +29,24 @@ const SAMPLES: [Sample; 2] = [
 /// Extracts one file of a sample to `path`.
 fn unpack(sample: &Sample, part: &str, path: &Path) {
     let name = format!("etcd-{}-{part}.gz", sample.version);
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tool/samples");
-    let packed = std::fs::read(folder.join(name)).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tool/samples");
+    let packed = std::fs::read(directory.join(name)).unwrap();
     let mut bytes = Vec::new();
     GzDecoder::new(&packed[..]).read_to_end(&mut bytes).unwrap();
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, bytes).unwrap();
 }
 
-fn succeeds(answer: CommandOutput) -> String {
-    assert_eq!(answer.code, Some(0), "{}", answer.stderr);
-    answer.stdout
+fn succeeds(response: CommandOutput) -> String {
+    assert_eq!(response.code, Some(0), "{}", response.stderr);
+    response.stdout
 }
 
 #[test]
 fn files_of_earlier_etcds_are_read() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for sample in &SAMPLES {
-        let path = |name: &str| folder.path().join(sample.version).join(name);
+        let path = |name: &str| directory.path().join(sample.version).join(name);
         let text = |name: &str| path(name).display().to_string();
         unpack(sample, "snapshot", &path("snapshot"));
         unpack(sample, "db", &path("etcd/member/snap/db"));
