@@ -1,4 +1,4 @@
-//! Cluster diagnostics. The caller collects a [`ClusterState`] of the cluster; [`findings`] says what is wrong with it.
+//! Cluster diagnostics. The caller collects a [`ClusterState`], and [`findings`] reports its problems.
 
 mod advice;
 pub mod certificates;

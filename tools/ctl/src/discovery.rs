@@ -43,7 +43,7 @@ mod tests {
                 target: "a.example.org".to_owned(),
                 port,
                 priority: 0,
-                severity: 0,
+                weight: 0,
             }])
         };
         let found = |flags: &[&str]| {

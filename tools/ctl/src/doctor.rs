@@ -62,7 +62,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
     let bytes = |bytes: i64| human_bytes(bytes.unsigned_abs());
     let role = match (status, member.is_learner) {
         (Some(_), true) => "learner",
-        (Some(it), false) if it.leader == member.id => "leader",
+        (Some(status), false) if status.leader == member.id => "leader",
         (Some(_), false) => "follower",
         (None, _) => "unreachable",
     };

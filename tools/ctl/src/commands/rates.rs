@@ -72,8 +72,8 @@ impl Round {
     /// Returns the busiest prefixes and the sum of all others.
     fn rows(&self, limit: usize) -> (Vec<(&Writes, &Bytes)>, Writes) {
         let mut rows: Vec<_> = self.writes.iter().map(|(key, sum)| (sum, key)).collect();
-        let severity = |writes: &Writes| writes.puts + writes.deletes;
-        rows.sort_by_key(|(writes, key)| (std::cmp::Reverse(severity(writes)), *key));
+        let operations = |writes: &Writes| writes.puts + writes.deletes;
+        rows.sort_by_key(|(writes, key)| (std::cmp::Reverse(operations(writes)), *key));
         let mut others = self.others.clone();
         for (writes, _) in rows.drain(limit.min(rows.len())..) {
             others.add(writes);
