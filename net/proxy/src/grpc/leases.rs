@@ -95,7 +95,7 @@ impl Renewals {
 
     async fn renew(self: &Arc<Self>, metadata: &MetadataMap, lease: i64, slot: ResponseSlot) {
         let identity = Identity::of(metadata);
-        let mut renewals = (lease, slot);
+        let mut renewal = (lease, slot);
         loop {
             let stream = {
                 let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
@@ -108,10 +108,10 @@ impl Renewals {
                 });
                 stream.clone()
             };
-            match stream.send(renewals).await {
+            match stream.send(renewal).await {
                 Ok(()) => return,
                 // The stream has just been closed for being idle.
-                Err(mpsc::error::SendError(unsent)) => renewals = unsent,
+                Err(mpsc::error::SendError(unsent)) => renewal = unsent,
             }
             self.remove_closed(&identity);
         }
